@@ -27,6 +27,10 @@ struct Program {
 
 #[path = "contract_tests/etcd.rs"]
 mod etcd;
+#[path = "contract_tests/redis.rs"]
+mod redis;
+#[path = "contract_tests/relay.rs"]
+mod relay;
 #[path = "contract_tests/zookeeper.rs"]
 mod zookeeper;
 
@@ -269,6 +273,16 @@ fn consul_s_answers_and_a_good_file() {
     set(&shared, SomeAndSaysSo, 7);
     let accepts = Scene::start(&format!("{flags} --accept-partial"), "/app", "old");
     accepts.confdir.becomes("out", "7 ");
+
+    let folder = tempfile::tempdir().unwrap();
+    let relay = relay::Relay::over_tls(server.address().port(), folder.path());
+    let flags = format!(
+        "--backend consul --node https://{} --cacert {}/ca.pem",
+        relay.address,
+        folder.path().display()
+    );
+    let rows = [(relay::Says::Expired, "unreachable")];
+    relay.play(&flags, &rows, |value| set(&shared, Well, value));
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

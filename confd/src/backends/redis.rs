@@ -206,6 +206,11 @@ impl RedisReader {
         let read = open.refresh(&self.beginnings).await;
         read.map_err(|why| match why {
             Unread::Failed(failed) => self.trouble(&failed),
+            Unread::Detached => {
+                let hint = "check its link to the primary, and that the user may run INFO; the last known keys stay";
+                let message = format!("Redis at {}: the replica has no keys and is not known to follow its primary", open.name());
+                Trouble::hinted(message, hint).because(Reason::Unconfirmed)
+            }
             Unread::Partly(why) => {
                 let hint = "the last known keys stay until it shows all";
                 let message = format!("Redis Cluster at {}: {why}", open.name());
@@ -282,6 +287,8 @@ enum Unread {
     Failed(Failed),
     /// The nodes of a cluster do not show all keys now.
     Partly(String),
+    /// A replica shows no keys, and may never have received any.
+    Detached,
 }
 
 impl Open {
@@ -323,8 +330,13 @@ impl Open {
                 .map(|(key, _)| key)
                 .collect();
             if is_whole {
+                // Asked first: the copy may arrive during the scan.
+                let is_detached = node.is_detached_replica().await.map_err(failed)?;
                 for beginning in beginnings {
                     own.extend(node.scan(beginning).await.map_err(failed)?);
+                }
+                if is_detached && own.is_empty() {
+                    return Err(Unread::Detached);
                 }
             }
             let own: Vec<Vec<u8>> = own.into_iter().collect();

@@ -1,10 +1,49 @@
-//! A real ZooKeeper, one of whose nodes may not be read for a while.
+//! A real ZooKeeper: behind a relay, and with a node that may not be read for a while.
 
 use ::zookeeper::{Access, Client, Kind, Options};
 use end_to_end::zookeeper::ZooKeeper;
 use tokio::runtime::Runtime;
 
 use super::Scene;
+use super::relay::{Relay, Says};
+
+#[test]
+fn zookeeper_s_answers_and_a_good_file() {
+    use Says::*;
+    let server = ZooKeeper::start();
+    let runtime = Runtime::new().unwrap();
+    let (servers, options) = (server.address().to_string(), Options::default());
+    let client = runtime
+        .block_on(Client::connect(&servers, &options))
+        .unwrap();
+    for path in ["/app", "/app/a", "/app/b"] {
+        let made = client.create(path, b"", Access::Everybody, Kind::Persistent);
+        runtime.block_on(made).unwrap();
+    }
+    let relay = Relay::start(server.address().port());
+    let rows = [
+        // A server without a quorum, and one past its limit of connections, closes without a word.
+        (CutShort(0), "unreachable"),
+        // The session has begun, and one of the two nodes was read.
+        (CutShort(300), "unreachable"),
+        (Stalls(300), "unreachable"),
+        (Html, "unreachable"),
+    ];
+    let flags = format!("--backend zookeeper --node {}", relay.address);
+    relay.play(&flags, &rows, |value| {
+        let mut step = client.transaction();
+        for path in ["/app/a", "/app/b"] {
+            step.delete(path, -1);
+            step.create(
+                path,
+                value.to_string().as_bytes(),
+                Access::Everybody,
+                Kind::Persistent,
+            );
+        }
+        runtime.block_on(step.commit()).unwrap();
+    });
+}
 
 #[test]
 fn a_node_that_may_not_be_read_keeps_a_good_file() {

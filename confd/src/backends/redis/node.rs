@@ -1,12 +1,14 @@
 //! One server of Redis: its connection, the keys it has, and what stands under them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, ConnectionAddr, RedisError, Value, cmd, pipe};
+use redis::{
+    AsyncConnectionConfig, Client, ConnectionAddr, ErrorKind, RedisError, Value, cmd, pipe,
+};
 use tokio::time::timeout;
 
 use super::{cluster, names};
@@ -15,6 +17,8 @@ use super::{cluster, names};
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Names asked for at once.
 const SCAN_COUNT: usize = 1000;
+/// 100,000 pages: a hundred million keys. A longer scan counts as one that never ends.
+const SCAN_PAGES_MAX: usize = 100_000;
 /// 16 of a server's keys are looked for now and then: when all are gone at once it tells of none.
 const PROBED_MAX: usize = 16;
 
@@ -61,16 +65,8 @@ impl Node {
     /// The server says so itself since Redis 6 (<https://redis.io/docs/latest/commands/hello/>). Another one, and one that
     /// does not let this user ask, refuses keys that are on other nodes.
     async fn is_part_of_cluster(&mut self, beginnings: &[String]) -> Result<bool, RedisError> {
-        let hello = cmd("HELLO").query_async(&mut self.connection).await;
-        match hello {
-            Ok(answer) => {
-                let facts: HashMap<String, Value> = redis::from_redis_value(answer)?;
-                let mode = facts.get("mode").cloned();
-                let mode = mode.map(redis::from_redis_value::<String>).transpose()?;
-                return Ok(mode.as_deref() == Some("cluster"));
-            }
-            Err(error) if error.is_io_error() || error.is_timeout() => return Err(error),
-            Err(_) => {}
+        if let Some(mode) = self.hello("mode").await? {
+            return Ok(mode == "cluster");
         }
         let beginning = beginnings.first().map_or("", String::as_str);
         for number in 0..PROBED_MAX {
@@ -83,6 +79,37 @@ impl Node {
             }
         }
         Ok(false)
+    }
+
+    /// Whether it is a replica that is not known to follow its primary. Such a replica answers from what it has, and that is
+    /// nothing before its first synchronisation (`redis.conf`, `replica-serve-stale-data`).
+    pub(super) async fn is_detached_replica(&mut self) -> Result<bool, RedisError> {
+        match cmd("INFO")
+            .arg("replication")
+            .query_async::<String>(&mut self.connection)
+            .await
+        {
+            Ok(info) => return Ok(info.contains("master_link_status:down")),
+            Err(error) if error.is_io_error() || error.is_timeout() => return Err(error),
+            Err(_) => {}
+        }
+        // Every user may ask for the role.
+        Ok(self.hello("role").await?.as_deref() == Some("replica"))
+    }
+
+    /// A field of the answer to `HELLO`; `None` where the server does not have the command or the field.
+    async fn hello(&mut self, field: &str) -> Result<Option<String>, RedisError> {
+        match cmd("HELLO").query_async(&mut self.connection).await {
+            Ok(answer) => {
+                let mut facts: HashMap<String, Value> = redis::from_redis_value(answer)?;
+                Ok(facts
+                    .remove(field)
+                    .map(redis::from_redis_value)
+                    .transpose()?)
+            }
+            Err(error) if error.is_io_error() || error.is_timeout() => Err(error),
+            Err(_) => Ok(None),
+        }
     }
 
     /// What it says of the cluster.
@@ -187,7 +214,8 @@ impl Node {
     pub(super) async fn scan(&mut self, beginning: &str) -> Result<Vec<Vec<u8>>, RedisError> {
         let mut found = Vec::new();
         let mut cursor = 0_u64;
-        loop {
+        let mut cursors = BTreeSet::new();
+        while cursors.insert(cursor) && cursors.len() <= SCAN_PAGES_MAX {
             let (next, names): (u64, Vec<Vec<u8>>) = cmd("SCAN")
                 .arg(cursor)
                 .arg("MATCH")
@@ -202,6 +230,11 @@ impl Node {
             }
             cursor = next;
         }
+        Err((
+            ErrorKind::UnexpectedReturnType,
+            "SCAN does not come to an end",
+        )
+            .into())
     }
 
     /// What stands under these keys, of one moment unless they are a cluster's, whose slots know no common transaction; `None`

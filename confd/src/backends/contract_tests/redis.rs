@@ -1,0 +1,105 @@
+//! A real Redis: behind a relay, with rights that end and return, and as a replica that has no copy yet.
+
+use end_to_end::port;
+use end_to_end::redis::Redis;
+
+use super::Scene;
+use super::relay::{Relay, Says};
+
+const NOTIFYING: [&str; 2] = ["--notify-keyspace-events", "KA"];
+
+fn put(server: &Redis, value: usize) {
+    let value = value.to_string();
+    server.tell(&["MSET", "/app/a", &value, "/app/b", &value]);
+}
+
+#[test]
+fn redis_s_answers_and_a_good_file() {
+    use Says::*;
+    let server = Redis::start(&NOTIFYING);
+    let folder = tempfile::tempdir().unwrap();
+    let relay = Relay::over_tls(server.address().port(), folder.path());
+    let flags = format!(
+        "--backend redis --node rediss://{} --cacert {}/ca.pem",
+        relay.address,
+        folder.path().display()
+    );
+    let scan = |answer| Instead("SCAN", answer);
+    let rows = [
+        (scan("-NOAUTH Authentication required.\r\n"), "refused"),
+        (scan("-LOADING Redis is loading the dataset\r\n"), "busy"),
+        (scan("-MASTERDOWN Link with MASTER is down\r\n"), "busy"),
+        (scan("-BUSY Redis is busy running a script\r\n"), "busy"),
+        // Empty pages whose cursor never gets to the end.
+        (scan("*2\r\n$1\r\n7\r\n*0\r\n"), "invalid"),
+        // One of two names, then silence.
+        (
+            scan("*2\r\n$1\r\n0\r\n*2\r\n$6\r\n/app/a\r\n"),
+            "unreachable",
+        ),
+        (Html, "invalid"),
+        (CutShort(200), "unreachable"),
+        (Expired, "unreachable"),
+    ];
+    relay.play(&flags, &rows, |value| put(&server, value));
+}
+
+#[test]
+fn rights_in_redis_that_end_and_return() {
+    let server = Redis::start(&NOTIFYING);
+    let allow = |keys| {
+        server.tell(&[
+            "ACL",
+            "SETUSER",
+            "nora",
+            "on",
+            ">word",
+            "+@all",
+            "&*",
+            "resetkeys",
+            keys,
+        ]);
+    };
+    allow("~/app/*");
+    put(&server, 1);
+    let flags = format!(
+        "--backend redis --node {} --user nora:word",
+        server.address()
+    );
+    let running = Scene::start(&flags, "/app", "");
+    running.confdir.becomes("out", "1 1 ");
+    for (value, keys) in [(2, "~/app/a"), (3, "~/other")] {
+        let before = running.file();
+        allow(keys);
+        server.tell(&["SET", "/app/b", &value.to_string()]);
+        let starting = Scene::start(&flags, "/app", &before);
+        for scene in [&running, &starting] {
+            scene.says("refused", keys);
+            assert_eq!(scene.file(), before, "{keys}");
+        }
+        allow("~/app/*");
+        for scene in [&running, &starting] {
+            scene.confdir.becomes("out", &format!("1 {value} "));
+        }
+    }
+}
+
+#[test]
+fn a_replica_without_a_copy_empties_no_file() {
+    let replica = Redis::start(&["--replicaof", "127.0.0.1", &port::free().to_string()]);
+    let flags = format!("--backend redis --node {}", replica.address());
+    let scene = Scene::start(&flags, "/app", "1 1 ");
+    scene.says("unconfirmed", "a replica that never reached its primary");
+    assert_eq!(scene.file(), "1 1 ");
+    let primary = Redis::start(&["--repl-diskless-sync-delay", "0"]);
+    put(&primary, 2);
+    replica.tell(&[
+        "REPLICAOF",
+        "127.0.0.1",
+        &primary.address().port().to_string(),
+    ]);
+    scene.confdir.becomes("out", "2 2 ");
+    // A replica that follows its primary may show that nothing is left.
+    primary.tell(&["FLUSHALL"]);
+    scene.confdir.becomes("out", "");
+}
