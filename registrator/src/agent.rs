@@ -202,6 +202,7 @@ impl Agent {
                     self.evaluate_all(now, effects);
                 }
             }
+            Input::Owners(owners) => self.owners_changed(now, owners, effects),
             Input::Leased {
                 lease,
                 adopted,

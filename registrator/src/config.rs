@@ -1,6 +1,7 @@
 //! What a person sets: flags, and a YAML file with the same names. A flag beats the file, the file
 //! beats the default. Reads the files that options name; everything after works on [`Config`] alone.
 
+mod access;
 mod args;
 mod deciding;
 mod engine;
@@ -15,10 +16,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use registrator_catalog::layout::{Kind, Layout};
-use store_client::connect::{Files, Options, Tls};
+use store_client::connect::Options;
 use store_client::endpoint::Endpoint;
 use store_transport::dial::Target;
 
+use access::{credentials, tls};
 pub use args::Args;
 pub(crate) use deciding::{Deciding, apply};
 pub use engine::{DOCKER_HOST_DEFAULT, EngineAt, EngineTls};
@@ -36,6 +38,9 @@ use crate::own_layout::OwnLayout;
 use crate::registry::{consul, zookeeper};
 use crate::routes::Allowed;
 use crate::template::{self, Filter};
+
+/// 5 min: longer than a reboot of the owner's host.
+const ROUTE_HOLD_DEFAULT: Duration = Duration::from_secs(300);
 
 /// Everything the agent needs to know, checked.
 #[derive(Clone, Debug)]
@@ -96,6 +101,8 @@ pub struct Config {
     pub allow_scripts: bool,
     /// The routes that containers may claim; `None` is any.
     pub routes: Option<Allowed>,
+    /// How long a service keeps a route after its last instance has left.
+    pub route_hold: Duration,
     /// File with services that no container offers.
     pub services: Option<PathBuf>,
     /// File to keep for Prometheus' `file_sd`.
@@ -176,6 +183,7 @@ impl Config {
             keep_failed: false,
             allow_scripts: false,
             routes: None,
+            route_hold: ROUTE_HOLD_DEFAULT,
             services: None,
             file_sd: None,
             takeover: false,
@@ -389,6 +397,11 @@ impl Config {
         let allowed =
             |text: String| Allowed::parse(&text).map_err(|_| wrong("routes", &text, want));
         config.routes = pick(&args.routes, file.routes).map(allowed).transpose()?;
+        if let Some(text) = pick(&args.route_hold, file.route_hold) {
+            config.route_hold = store_duration::setting(&text)
+                .filter(|hold| (5..=86_400).contains(&hold.as_secs()))
+                .ok_or_else(|| wrong("route-hold", &text, "a time from 5s to 24h"))?;
+        }
         config.services = args.services.clone().or(file.services);
         config.file_sd = args.file_sd.clone().or(file.file_sd);
         config.keep_failed = match pick(&args.deregister, file.deregister).as_deref() {
@@ -521,58 +534,6 @@ fn wrong(name: &'static str, text: &str, want: &'static str) -> ConfigError {
         text: text.to_owned(),
         want,
     }
-}
-
-fn credentials(
-    user: Option<String>,
-    password: Option<String>,
-) -> Result<Option<(String, String)>, ConfigError> {
-    Ok(match (user, password) {
-        (None, None) => None,
-        (None, Some(_)) => return Err(wrong("password", "(hidden)", "--user beside it")),
-        (Some(user), Some(password)) => Some((user, password)),
-        (Some(user), None) => match user.split_once(':') {
-            Some((name, password)) => Some((name.to_owned(), password.to_owned())),
-            None => {
-                return Err(wrong(
-                    "user",
-                    &user,
-                    "NAME:PASSWORD, or --password beside it",
-                ));
-            }
-        },
-    })
-}
-
-fn tls(
-    cacert: Option<&PathBuf>,
-    cert: Option<&PathBuf>,
-    key: Option<&PathBuf>,
-) -> Result<Option<Tls>, ConfigError> {
-    if cacert.is_none() && cert.is_none() && key.is_none() {
-        return Ok(None);
-    }
-    let read = |path: &PathBuf| {
-        std::fs::read(path).map_err(|source| ConfigError::Read {
-            path: path.clone(),
-            source,
-        })
-    };
-    let identity_pem = match (cert, key) {
-        (Some(cert), Some(key)) => Some((read(cert)?, read(key)?)),
-        (None, None) => None,
-        (Some(_), None) => return Err(wrong("cert", "a certificate", "--key beside it")),
-        (None, Some(_)) => return Err(wrong("key", "a key", "--cert beside it")),
-    };
-    Ok(Some(Tls {
-        ca_pem: cacert.map(read).transpose()?,
-        identity_pem,
-        server_name: None,
-        files: Files {
-            ca: cacert.cloned(),
-            identity: cert.cloned().zip(key.cloned()),
-        },
-    }))
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use registrator_catalog::layout::{Entry, Layout};
 use registrator_catalog::overrides::Overrides;
 use registrator_catalog::record::{Record, State};
+use registrator_catalog::route::lock::Owners;
 
 pub use crate::address::{HostAddresses, Preference};
 use crate::address::{Place, places};
@@ -60,6 +61,8 @@ pub struct Rules {
     pub scripts: bool,
     /// The routes that containers may claim; `None` is any.
     pub routes: Option<Allowed>,
+    /// Owners of routes, as the store has them.
+    pub owners: Owners,
     /// What people said over the heads of all rules.
     pub overrides: Overrides,
 }
@@ -83,6 +86,7 @@ impl Rules {
             keep_failed_ms: None,
             scripts: false,
             routes: None,
+            owners: Owners::new(),
             overrides: Overrides::default(),
         }
     }

@@ -64,6 +64,12 @@ pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
             status.skipped.len() as u64,
         ),
         (
+            "routes_refused",
+            "Claims for routes that another service owns.",
+            "gauge",
+            status.routes_refused as u64,
+        ),
+        (
             "faults",
             "Things that are wrong.",
             "gauge",

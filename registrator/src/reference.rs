@@ -130,7 +130,7 @@ fn setting(key: &str) -> String {
         "docker-host" => "tcp://127.0.0.1:1",
         "endpoints" => "http://127.0.0.1:1",
         "registry" => "etcd://127.0.0.1:1/services",
-        "ttl" | "resync" | "gate-timeout" => "30s",
+        "ttl" | "resync" | "gate-timeout" | "route-hold" => "30s",
         "layout" => "native",
         "prefix" => "/services",
         "gate" => "wait",

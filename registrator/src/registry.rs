@@ -26,7 +26,7 @@ use crate::plan::Txn;
 pub(crate) use announce::Announce;
 pub(crate) use backend::Backend;
 use backend::{Opened, Outcome, Over, Session};
-pub(crate) use etcd::{Etcd, Presence};
+pub(crate) use etcd::{Etcd, LockKeeper, LockTable, Presence};
 pub(crate) use upstreams::Upstreams;
 pub(crate) use words::Words;
 

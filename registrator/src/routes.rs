@@ -4,6 +4,7 @@
 mod caddy;
 mod nginx_proxy;
 mod own;
+pub mod ownership;
 mod rule;
 mod traefik;
 

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use registrator_catalog::layout::{Kind, Layout};
+use registrator_catalog::route::lock;
 use store_client::connect::Connector;
 use store_client::lease::lease_id;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -24,7 +25,9 @@ use crate::journal::Journal;
 use crate::probe;
 use crate::registry::consul::{ConsulKv, ConsulServices};
 use crate::registry::zookeeper::ZooKeeper;
-use crate::registry::{Announce, Backend, Beats, Etcd, Order, Presence, Registry, Task, Upstreams};
+use crate::registry::{
+    Announce, Backend, Beats, Etcd, LockKeeper, Order, Presence, Registry, Task, Upstreams,
+};
 use crate::status::{Fault, Status};
 use crate::systemd;
 use crate::verb;
@@ -232,7 +235,13 @@ async fn run(
         }
     };
     let id = config.node_id.as_deref().unwrap_or(&node);
-    let backend = backend(&config, id, &node);
+    let locks = lock::layout(&config.layouts).map(|layout| LockKeeper {
+        layout: layout.clone(),
+        hold: config.route_hold,
+        status: publish.subscribe(),
+        facts: facts.clone(),
+    });
+    let backend = backend(&config, id, &node, locks);
     let announce = Announce::new(
         publish.subscribe(),
         config.publish_status,
@@ -277,7 +286,12 @@ async fn run(
 }
 
 /// The registry that the settings name, for the node with this id and name.
-pub(crate) fn backend(config: &Config, id: &str, node: &str) -> Box<dyn Backend> {
+pub(crate) fn backend(
+    config: &Config,
+    id: &str,
+    node: &str,
+    locks: Option<LockKeeper>,
+) -> Box<dyn Backend> {
     let upstreams = config.cleanup.then(|| Upstreams::of(node));
     let ttl = Duration::from_secs(u64::try_from(config.ttl_seconds).unwrap_or(0));
     match &config.registry {
@@ -285,7 +299,7 @@ pub(crate) fn backend(config: &Config, id: &str, node: &str) -> Box<dyn Backend>
             let lease = lease_id(&format!("registrator/{id}"), config.ttl_seconds);
             let connector = Connector::new(config.store.clone());
             let presence = Presence::new(id, rand_seed(), config.takeover);
-            let etcd = Etcd::new(connector, (lease, config.ttl_seconds), presence);
+            let etcd = Etcd::new(connector, (lease, config.ttl_seconds), presence, locks);
             let upstreams_kind = |layout: &&Layout| layout.kind() == Kind::Registrator;
             let roots = config.layouts.iter().filter(upstreams_kind);
             Box::new(etcd.with_upstreams(upstreams, roots.map(Layout::root).collect()))

@@ -12,6 +12,7 @@ use registrator_catalog::route::{Claim, Table};
 use serde::Serialize;
 
 use crate::latency::{Latency, LatencySummary};
+use crate::routes::ownership::Claimant;
 use crate::work::Work;
 
 /// A picture of the agent at one moment.
@@ -36,6 +37,11 @@ pub struct Status {
     /// The records behind them in their JSON form, in any order.
     #[serde(skip)]
     pub records: Vec<Arc<[u8]>>,
+    /// The routes that its containers claim, oldest container first.
+    #[serde(skip)]
+    pub claimants: Vec<Claimant>,
+    /// How many of these belong to another service.
+    pub routes_refused: usize,
     /// Containers and ports that run but are not registered, with the reason.
     pub skipped: Vec<Skipped>,
     /// What is wrong.
@@ -70,6 +76,8 @@ impl Status {
                 whole.services.entry(name).or_default().extend(instances);
             }
             whole.records.extend(part.records);
+            whole.claimants.extend(part.claimants);
+            whole.routes_refused += part.routes_refused;
             whole.skipped.extend(part.skipped);
             whole.faults.extend(part.faults);
             whole.latency.add(&part.latency);

@@ -2,6 +2,7 @@
 //! which every character is one that no proxy's configuration reads as syntax. Which service owns a route of several is
 //! decided in `table.rs`; which labels make one, in the registrator.
 
+pub mod lock;
 mod table;
 
 use std::fmt;
@@ -41,6 +42,9 @@ pub struct Route {
     /// Largest request in bytes, where it is not the proxy's own; 0 for any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body_bytes_max: Option<u64>,
+    /// The service that owns this host and path, if that is another one. Such a route gets no requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owned_by: Option<String>,
 }
 
 #[expect(
@@ -123,6 +127,7 @@ impl Route {
             strip: false,
             timeout_seconds: None,
             body_bytes_max: None,
+            owned_by: None,
         })
     }
 

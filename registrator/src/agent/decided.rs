@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use litemap::LiteMap;
 use registrator_catalog::record::{Record, State, same_apart_from_time};
+use registrator_catalog::route::lock;
 
 use crate::check::Check;
 use crate::container::Port;
@@ -55,6 +56,8 @@ pub(super) struct Offer {
     pub(super) address: IpAddr,
     pub(super) port: u16,
     pub(super) state: State,
+    /// Names of the locks of its routes.
+    pub(super) locks: Box<[String]>,
     /// The record's JSON form.
     pub(super) record: Arc<[u8]>,
 }
@@ -127,6 +130,7 @@ impl Offer {
             address: record.address,
             port: record.port,
             state: record.state,
+            locks: record.routes.iter().map(lock::name).collect(),
             record: shared.unwrap_or_else(|| json.into_bytes().into()),
         }
     }
@@ -152,6 +156,18 @@ impl Decided {
         self.skipped.as_ref().is_some_and(LeftOut::is_unclear)
             || rulings
                 .any(|ruling| matches!(&ruling.outcome, Ruled::Skipped(why) if why.is_unclear()))
+    }
+
+    /// The lock of each route, and the service that claims it.
+    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str)> {
+        let offers = self
+            .rulings
+            .iter()
+            .filter_map(|ruling| match &ruling.outcome {
+                Ruled::Offered(offer) => Some(offer),
+                Ruled::Skipped(_) => None,
+            });
+        offers.flat_map(|offer| offer.locks.iter().map(|lock| (lock.as_str(), &*offer.name)))
     }
 
     /// It as it was made.

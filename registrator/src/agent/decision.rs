@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use registrator_catalog::record::State;
+use registrator_catalog::route::lock::Owners;
 
 use super::Agent;
 use super::damping::{Damping, Standing};
@@ -24,6 +25,17 @@ impl Agent {
     pub(super) fn evaluate_all(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let ids: Vec<Arc<str>> = self.containers.keys().cloned().collect();
         for id in ids {
+            self.evaluate(now, &id, effects);
+        }
+    }
+
+    /// Decides again for the containers whose routes have changed their owner.
+    pub(super) fn owners_changed(&mut self, now: Now, owners: Owners, effects: &mut Vec<Effect>) {
+        let before = std::mem::replace(&mut self.rules.owners, owners);
+        let differs = |(lock, _): (&str, &str)| before.get(lock) != self.rules.owners.get(lock);
+        let all = self.containers.iter();
+        let affected = all.filter(|(_, tracked)| tracked.decided.claimed_locks().any(differs));
+        for id in affected.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
             self.evaluate(now, &id, effects);
         }
     }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use registrator_catalog::overrides::Overrides;
+use registrator_catalog::route::lock::Owners;
 
 use crate::container::Container;
 use crate::plan::Held;
@@ -56,6 +57,8 @@ pub enum Input {
     Happened(Event),
     /// What people said over the heads of all rules, as the store has it. Replaces what was said before.
     Overrides(Overrides),
+    /// The owners of all routes, as the store has them.
+    Owners(Owners),
     /// The registry does not let this user read something, or does not say whether it does. What was known of it holds.
     Hidden {
         /// What.

@@ -9,6 +9,7 @@ use super::{Agent, Secret};
 use crate::container::Port;
 use crate::desired::LeftOut;
 use crate::explain::Explanation;
+use crate::routes::ownership::Claimant;
 use crate::status::{Fault, Instance, Link, Skipped, Status};
 
 impl Agent {
@@ -89,7 +90,35 @@ impl Agent {
         for instances in status.services.values_mut() {
             instances.sort_by(|a, b| a.instance.cmp(&b.instance));
         }
+        status.claimants = self.claimants();
+        let is_refused = |one: &&Claimant| {
+            self.rules
+                .owners
+                .get(&one.lock)
+                .is_some_and(|owner| *owner != one.service)
+        };
+        status.routes_refused = status.claimants.iter().filter(is_refused).count();
         status
+    }
+
+    /// The claims of all containers, in the order in which the containers started.
+    fn claimants(&self) -> Vec<Claimant> {
+        let mut all = Vec::new();
+        for tracked in self.containers.values() {
+            let started = tracked.seen.as_ref().and_then(|seen| seen.started_nanos);
+            all.extend(
+                tracked
+                    .decided
+                    .claimed_locks()
+                    .map(|claim| (started, claim)),
+            );
+        }
+        all.sort_unstable();
+        let claimant = |(_, (lock, service)): (_, (&str, &str))| Claimant {
+            lock: lock.to_owned(),
+            service: service.to_owned(),
+        };
+        all.into_iter().map(claimant).collect()
     }
 
     /// Everything decided about the container a person calls `name`, if there is one.

@@ -150,6 +150,9 @@ pub struct Args {
     /// none for none [default: any]
     #[arg(long, value_name = "HOSTS", env = "MUSTER_ROUTES")]
     pub routes: Option<String>,
+    /// How long a service keeps its routes against waiting claims after its last instance has left [default: 5m]
+    #[arg(long, value_name = "TIME", env = "MUSTER_ROUTE_HOLD")]
+    pub route_hold: Option<String>,
     /// YAML file with services that no container offers, read again with every look (see --resync)
     #[arg(long, value_name = "FILE")]
     pub services: Option<PathBuf>,

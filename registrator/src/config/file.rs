@@ -46,11 +46,12 @@ pub(super) struct File {
     pub(super) file_sd: Option<PathBuf>,
     pub(super) layout_template: Vec<String>,
     pub(super) routes: Option<Text>,
+    pub(super) route_hold: Option<Text>,
     pub(super) services: Option<PathBuf>,
     pub(super) publish_status: Option<bool>,
 }
 
-pub(crate) const NAMES: [&str; 38] = [
+pub(crate) const NAMES: [&str; 39] = [
     "docker-host",
     "docker-ssh-config",
     "endpoints",
@@ -86,6 +87,7 @@ pub(crate) const NAMES: [&str; 38] = [
     "allow-scripts",
     "file-sd",
     "routes",
+    "route-hold",
     "services",
     "layout-template",
     "publish-status",

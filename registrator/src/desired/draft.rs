@@ -11,6 +11,7 @@ use crate::check::{Check, Terms};
 use crate::container::{Container, Port};
 use crate::gate::Policy;
 use crate::labels::PortLabels;
+use crate::routes::ownership;
 use crate::template::Subject;
 
 /// What the records of one container have in common.
@@ -99,6 +100,7 @@ impl Draft<'_> {
             let label = format!("com.docker.compose.{key}");
             container.labels.get(&label).cloned()
         };
+        let routes = ownership::marked(&self.routes, &name, &rules.owners, warnings);
         let record = Record {
             version: record::VERSION,
             instance: instance(&rules.node, &container.id, &port_name),
@@ -119,7 +121,7 @@ impl Draft<'_> {
             health: None,
             tags,
             meta: settings.attributes.clone(),
-            routes: self.routes.clone(),
+            routes,
             container: (!container.image.is_empty()).then(|| record::Container {
                 id: container.id.clone(),
                 name: container.name.clone(),

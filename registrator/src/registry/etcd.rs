@@ -1,7 +1,9 @@
 //! The registry in etcd and in our own store: keys on the agent's lease, writes in guarded transactions, overrides from
 //! a watch. `etcd/presence.rs` sees to it that one agent at a time speaks for a node.
 
+mod call;
 mod left;
+mod locks;
 mod presence;
 mod words;
 
@@ -27,7 +29,9 @@ use super::words::{Unread, hidden, hidden_keys};
 use super::{Beats, CALL_TIMEOUT, Upstreams, Words};
 use crate::agent::{Input, Token};
 use crate::plan::{Held, OPS_MAX, Txn};
+use call::call;
 use left::Left;
+pub(crate) use locks::{LockKeeper, LockTable};
 pub(crate) use presence::Presence;
 use presence::Refused;
 use words::{EtcdWords, lacks_right};
@@ -40,6 +44,7 @@ pub(crate) struct Etcd {
     presence: Presence,
     /// What is taken for its own beside what hangs on the lease.
     left: Option<Arc<Left>>,
+    locks: Option<LockKeeper>,
     /// Whether the connector's last connection was used and is so no more.
     used: bool,
 }
@@ -51,6 +56,7 @@ impl Etcd {
         connector: Connector,
         (lease, ttl_seconds): (LeaseId, i64),
         presence: Presence,
+        locks: Option<LockKeeper>,
     ) -> Self {
         Self {
             connector,
@@ -58,6 +64,7 @@ impl Etcd {
             ttl_seconds,
             presence,
             left: None,
+            locks,
             used: false,
         }
     }
@@ -109,7 +116,14 @@ impl Etcd {
         };
         let held = leased(&taken, held);
         let (overrides, seen) = overrides_of(&client).await?;
+        // Before the first write, or a refused claim would count for a moment.
+        if let Some(locks) = &self.locks
+            && let Err(Unread::Failed(why)) = locks.load(&client).await
+        {
+            return Err(why.into());
+        }
         let session = EtcdSession {
+            locks: self.locks.clone(),
             client,
             lease: taken.lease,
             terms,
@@ -211,6 +225,7 @@ impl Terms {
 
 /// What a session with a store is made of.
 struct EtcdSession {
+    locks: Option<LockKeeper>,
     client: Client,
     lease: Lease,
     terms: Terms,
@@ -258,6 +273,11 @@ impl Session for EtcdSession {
                     Err(why) => return why,
                 },
             };
+            // Ends with the session.
+            let mut beside = tokio::task::JoinSet::new();
+            if let Some(locks) = self.locks.clone() {
+                beside.spawn(locks.keep(self.client.clone()));
+            }
             let mut hold = std::pin::pin!(self.lease.hold(&self.client, |left| beats.hear(left)));
             loop {
                 tokio::select! {
@@ -325,13 +345,9 @@ fn leased(taken: &Taken, held: Vec<(String, Held)>) -> Input {
 async fn overrides_of(client: &Client) -> Result<(Input, Option<i64>), String> {
     let options = GetOptions::new().with_prefix();
     let mut kv = client.kv_client();
-    let found = match timeout(CALL_TIMEOUT, kv.get(overrides::PREFIX, Some(options))).await {
-        Ok(Ok(found)) => found,
-        Ok(Err(error)) if lacks_right(&error) => {
-            return Ok((hidden(failure::describe(&error)), None));
-        }
-        Ok(Err(error)) => return Err(failure::describe(&error)),
-        Err(_) => return Err(format!("no answer to a read within {CALL_TIMEOUT:?}")),
+    let found = match call(kv.get(overrides::PREFIX, Some(options))).await {
+        Err(Unread::Hidden(why)) => return Ok((hidden(why), None)),
+        found => found?,
     };
     let entries = found
         .kvs()
@@ -350,16 +366,7 @@ async fn watch(client: &Client, revision: i64) -> Result<WatchStream, String> {
         .with_prefix()
         .with_start_revision(revision + 1);
     let mut watcher = client.watch_client();
-    match timeout(
-        CALL_TIMEOUT,
-        watcher.watch(overrides::PREFIX, Some(options)),
-    )
-    .await
-    {
-        Ok(Ok(stream)) => Ok(stream),
-        Ok(Err(error)) => Err(failure::describe(&error)),
-        Err(_) => Err(format!("no answer to a watch within {CALL_TIMEOUT:?}")),
-    }
+    Ok(call(watcher.watch(overrides::PREFIX, Some(options))).await?)
 }
 
 impl EtcdSession {
@@ -514,20 +521,7 @@ async fn read_keys(
     let mut kv = client.kv_client();
     for chunk in names.chunks(OPS_MAX) {
         let reads: Vec<TxnOp> = chunk.iter().map(|key| TxnOp::get(*key, None)).collect();
-        let answer = match timeout(CALL_TIMEOUT, kv.txn(StoreTxn::new().and_then(reads))).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(error)) => {
-                let why = failure::describe(&error);
-                return Err(match lacks_right(&error) {
-                    true => Unread::Hidden(why),
-                    false => Unread::Failed(why),
-                });
-            }
-            Err(_) => {
-                let why = format!("no answer to a read within {CALL_TIMEOUT:?}");
-                return Err(Unread::Failed(why));
-            }
-        };
+        let answer = call(kv.txn(StoreTxn::new().and_then(reads))).await?;
         for (key, response) in chunk.iter().zip(answer.op_responses()) {
             if let Some(held) = held(&response, lease) {
                 found.push(((*key).to_owned(), held));

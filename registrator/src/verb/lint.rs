@@ -66,7 +66,8 @@ fn report(found: &BTreeMap<String, Vec<String>>, json: bool) -> u8 {
 
 /// Lints a container's labels.
 pub(super) async fn container(config: &Config, name: &str, json: bool) -> Done {
-    let (look, container) = Look::of(config, name).await?;
+    let (mut look, container) = Look::of(config, name).await?;
+    look.read_owners(config).await;
     let ports: Vec<Port> = container
         .exposed
         .iter()

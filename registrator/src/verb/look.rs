@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use etcd_client::Client;
 use registrator_catalog::layout::Layout;
 use registrator_catalog::record::{Record, State};
+use registrator_catalog::route::lock;
 use registrator_catalog::timestamp;
 use store_client::connect::Connector;
 
@@ -14,7 +15,7 @@ use crate::container::{Container, NetworkMode, Run};
 use crate::desired::{Evaluation, Moment, Rules, evaluate_at, labelled_ports};
 use crate::docker::{Engine, wall_nanos};
 use crate::registry::words::now;
-use crate::registry::{Backend, Words};
+use crate::registry::{Backend, LockTable, Words};
 use crate::run::{backend, rules};
 
 /// The engine, answering.
@@ -156,7 +157,18 @@ impl Look {
     /// Takes what people said over all rules from the registry, where it keeps that.
     pub(super) async fn read_overrides(&mut self, config: &Config) -> Result<(), String> {
         self.rules.overrides = now(&words(config).await?.read().await?).0;
+        Box::pin(self.read_owners(config)).await;
         Ok(())
+    }
+
+    /// Takes the owners of routes from the store, if it answers and this user may read them.
+    pub(super) async fn read_owners(&mut self, config: &Config) {
+        if let Some(layout) = lock::layout(&config.layouts)
+            && let Ok(client) = store(config).await
+            && let Ok(table) = LockTable::read(&client, layout).await
+        {
+            self.rules.owners = table.owners();
+        }
     }
 
     /// What the registry holds of this node, and of what it should hold.
@@ -200,14 +212,14 @@ pub(super) async fn held(
     let own = config.own_layouts.iter().map(|own| own.root().to_owned());
     let roots: Vec<String> = config.layouts.iter().map(Layout::root).chain(own).collect();
     let id = config.node_id.as_deref().unwrap_or(node);
-    let mut registry: Box<dyn Backend> = backend(config, id, node);
+    let mut registry: Box<dyn Backend> = backend(config, id, node, None);
     registry.look(&roots, wanted).await
 }
 
 /// Where the registry keeps what people say over all rules.
 pub(super) async fn words(config: &Config) -> Result<Box<dyn Words>, String> {
     // The node matters to nobody there.
-    let mut registry: Box<dyn Backend> = backend(config, "", "");
+    let mut registry: Box<dyn Backend> = backend(config, "", "", None);
     registry.words().await
 }
 

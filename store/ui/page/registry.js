@@ -23,7 +23,7 @@ const RECORD = {
   state: "up",
   tags: [""],
   addresses: [parts("address", "")],
-  routes: [{ ...parts("host path", ""), exact: false }],
+  routes: [{ ...parts("host path owned_by", ""), exact: false }],
   container: parts("name image started_at", ""),
   health: parts("source since", ""),
 };

@@ -13,15 +13,19 @@ const INSTANCES_MAX = 5_000;
 /** All routes. The first of `services` claimed it first and has it; a proxy sends nothing to the others. */
 export const routesOf = (instances) => {
   const claims = instances.flatMap(({ record, created, service, id, state }) =>
-    (record?.routes ?? []).map(({ host, path, exact }) => ({
+    (record?.routes ?? []).map(({ host, path, exact, owned_by: owner }) => ({
       text: `${host === "_" ? "*" : host}${path === "/" ? "" : path}${exact ? " (this path only)" : ""}`,
-      ...{ created, service, id, state },
+      ...{ created, service, id, state, owner },
     })),
   );
   // Of one transaction the names decide, as in the proxies' configuration.
   claims.sort((a, b) => a.created - b.created || (a.service < b.service ? -1 : a.service > b.service ? 1 : 0));
   return [...Map.groupBy(claims, ({ text }) => text)]
-    .map(([text, claims]) => ({ text, claims, services: [...new Set(claims.map(({ service }) => service))] }))
+    .map(([text, claims]) => {
+      // The owner of a lock keeps the route while it has no instance.
+      const first = claims.find(({ owner }) => !owner)?.service ?? claims[0].owner;
+      return { text, claims, services: [...new Set([first, ...claims.map(({ service }) => service)])] };
+    })
     .sort((a, b) => (a.text < b.text ? -1 : 1));
 };
 

@@ -1,5 +1,5 @@
-//! Which service answers for which route. Of several that claim one, the first keeps it; the others are told. A pure
-//! function of the records and of when their keys were created, so every front end comes to the same.
+//! Which service answers for which route: a pure function of the records, so that all front ends agree. Registrators mark the claims
+//! that lost against a lock (`lock.rs`). Among the other claims for one route, the oldest key wins.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,12 @@ impl<'a> Table<'a> {
         let mut places: BTreeMap<_, Vec<(Claim<'a>, &'a Route)>> = BTreeMap::new();
         for claim in claims {
             for route in &claim.record.routes {
-                match route.check() {
+                let checked = match (route.check(), &route.owned_by) {
+                    (Err(why), _) => Err(why.to_string()),
+                    (Ok(()), Some(owner)) => Err(taken_by(owner)),
+                    (Ok(()), None) => Ok(()),
+                };
+                match checked {
                     Ok(()) => places
                         .entry(route.place())
                         .or_default()
@@ -62,7 +67,7 @@ impl<'a> Table<'a> {
                     Err(why) => table.refused.push(Refused {
                         route,
                         record: claim.record,
-                        why: why.to_string(),
+                        why,
                     }),
                 }
             }
@@ -81,7 +86,7 @@ impl<'a> Table<'a> {
                 .extend(others.into_iter().map(|(claim, route)| Refused {
                     route,
                     record: claim.record,
-                    why: format!("service {service} had it before"),
+                    why: taken_by(service),
                 }));
             let latest = own.last().map(|(_, route)| *route);
             let mut instances: Vec<&Record> = own.iter().map(|(claim, _)| claim.record).collect();
@@ -95,6 +100,10 @@ impl<'a> Table<'a> {
         table.routes.sort_by_key(|served| order(served.route));
         table
     }
+}
+
+fn taken_by(service: &str) -> String {
+    format!("service {service} had it before")
 }
 
 /// Names, then patterns with the longest first, then every host; below each the exact path and the longest first.
@@ -156,6 +165,21 @@ mod tests {
         assert_eq!(table(&[(7, &b), (9, &a2), (5, &a1)]), expected, "any order");
         // When the first one has left, the next one has it.
         assert_eq!(table(&[(7, &b)]), ["x.test b b1", "y.test b b1"]);
+    }
+
+    #[test]
+    fn a_claim_that_lost_against_a_lock_never_counts() {
+        let (owner, mut second) = (
+            record("a", "a1", &["x.test"]),
+            record("b", "b1", &["x.test"]),
+        );
+        second.routes[0].owned_by = Some("a".into());
+        let refused = "x.test not b1: service a had it before";
+        assert_eq!(table(&[(7, &second)]), [refused]);
+        assert_eq!(
+            table(&[(7, &second), (9, &owner)]),
+            ["x.test a a1", refused]
+        );
     }
 
     #[test]

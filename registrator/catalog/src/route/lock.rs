@@ -1,0 +1,46 @@
+//! The stored owner of a route. Records come and go with every restart, so their age cannot say which service was first; a lock
+//! can. It is a key under a lease that every registrator with an instance of the owner renews.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::Route;
+use crate::instance::{LABEL_BYTES_MAX, label};
+use crate::layout::{Kind, Layout};
+
+/// Locks are stored as `<PREFIX><registry>/<host><path>`.
+pub const PREFIX: &str = "/muster/routes/";
+
+/// The owning service of each route, by [`name`].
+pub type Owners = BTreeMap<String, String>;
+
+/// The value of a lock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lock {
+    /// The owner.
+    pub service: String,
+    /// Services that claimed the route while the owner had instances. They wait until the lock has expired.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub waiting: BTreeSet<String>,
+}
+
+/// The name of a route's lock. `=` in front marks a route for one path only.
+#[must_use]
+pub fn name(route: &Route) -> String {
+    let exact = if route.exact { "=" } else { "" };
+    format!("{exact}{}{}", route.host, route.path)
+}
+
+/// The layout whose routes are locked; `None` if no layout carries routes.
+#[must_use]
+pub fn layout(layouts: &[Layout]) -> Option<&Layout> {
+    let of = |kind| layouts.iter().find(|layout| layout.kind() == kind);
+    of(Kind::Native).or_else(|| of(Kind::Traefik))
+}
+
+/// The prefix of a layout's locks. Registries below different prefixes have different front ends, and so different owners.
+#[must_use]
+pub fn prefix(layout: &Layout) -> String {
+    format!("{PREFIX}{}/", label(&layout.root(), LABEL_BYTES_MAX))
+}

@@ -1,0 +1,284 @@
+//! Keeps the locks of routes in the store: follows all of them, takes those that this host's services claim, and renews those that
+//! they own. `routes/ownership.rs` decides. Registration never waits for a lock: a free route is served at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use etcd_client::{
+    Client, Compare, CompareOp, EventType, GetOptions, KeyValue, PutOptions, Txn, TxnOp,
+    WatchOptions,
+};
+use registrator_catalog::layout::{Kind, Layout};
+use registrator_catalog::record::Record;
+use registrator_catalog::route::lock::{self, Lock, Owners};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::call::{call, unread};
+use super::{HIDDEN_AGAIN, Unread};
+use crate::agent::Input;
+use crate::routes::ownership::{Claimant, Move, moves};
+use crate::status::Status;
+
+/// 20 s between two renewals at most: the host that granted a lease may have a shorter `--route-hold`.
+const RENEWAL_MAX: Duration = Duration::from_secs(20);
+/// 1 s after a failed call. A lost connection also ends the session, which has its own backoff.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The locks of one registry at one revision.
+pub(crate) struct LockTable {
+    prefix: String,
+    revision: i64,
+    locks: BTreeMap<String, StoredLock>,
+}
+
+struct StoredLock {
+    lock: Lock,
+    lease: i64,
+    revision: i64,
+}
+
+impl LockTable {
+    pub(crate) async fn read(client: &Client, layout: &Layout) -> Result<Self, Unread> {
+        let prefix = lock::prefix(layout);
+        let all = Some(GetOptions::new().with_prefix());
+        let found = call(client.kv_client().get(prefix.as_str(), all)).await?;
+        let revision = found
+            .header()
+            .map_or(0, etcd_client::ResponseHeader::revision);
+        let mut table = Self {
+            prefix,
+            revision,
+            locks: BTreeMap::new(),
+        };
+        for pair in found.kvs() {
+            table.apply(EventType::Put, pair);
+        }
+        Ok(table)
+    }
+
+    pub(crate) fn owners(&self) -> Owners {
+        let locks = self.locks.iter();
+        locks
+            .map(|(name, stored)| (name.clone(), stored.lock.service.clone()))
+            .collect()
+    }
+
+    fn apply(&mut self, event: EventType, pair: &KeyValue) {
+        let Some(name) = pair
+            .key_str()
+            .ok()
+            .and_then(|key| key.strip_prefix(&self.prefix))
+        else {
+            return;
+        };
+        self.revision = self.revision.max(pair.mod_revision());
+        if event == EventType::Delete {
+            self.locks.remove(name);
+        } else if let Ok(lock) = serde_json::from_slice(pair.value()) {
+            let stored = StoredLock {
+                lock,
+                lease: pair.lease(),
+                revision: pair.mod_revision(),
+            };
+            self.locks.insert(name.to_owned(), stored);
+        }
+    }
+
+    /// Renews the locks that these claimants own.
+    async fn renew(&self, client: &Client, claimants: Vec<&Claimant>) -> Result<(), Unread> {
+        for one in claimants {
+            let stored = self.locks.get(&one.lock);
+            if let Some(stored) =
+                stored.filter(|stored| stored.lock.service == one.service && stored.lease != 0)
+            {
+                // Opening the stream sends one renewal and waits for its answer.
+                call(client.lease_client().keep_alive(stored.lease)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Keeps the locks for one agent.
+#[derive(Clone)]
+pub(crate) struct LockKeeper {
+    pub(crate) layout: Layout,
+    /// How long a lock outlives the last instance of its owner.
+    pub(crate) hold: Duration,
+    pub(crate) status: watch::Receiver<Status>,
+    pub(crate) facts: mpsc::UnboundedSender<Input>,
+}
+
+impl LockKeeper {
+    /// Reads the owners and tells the agent.
+    pub(super) async fn load(&self, client: &Client) -> Result<LockTable, Unread> {
+        let table = LockTable::read(client, &self.layout).await?;
+        self.publish(&table);
+        Ok(table)
+    }
+
+    fn publish(&self, table: &LockTable) {
+        // Fails only when the agent stops.
+        let _ = self.facts.send(Input::Owners(table.owners()));
+    }
+
+    /// Runs until it is dropped. Safe to cancel: every write is guarded.
+    pub(super) async fn keep(mut self, client: Client) {
+        let mut warned = false;
+        loop {
+            let Err(error) = self.follow(&client).await;
+            match error {
+                Unread::Failed(why) => {
+                    tracing::debug!("owners of routes: {why}");
+                    sleep(RETRY).await;
+                }
+                Unread::Hidden(why) => {
+                    // A host without routes needs no such right.
+                    drop(
+                        self.status
+                            .wait_for(|status| !status.claimants.is_empty())
+                            .await,
+                    );
+                    if !std::mem::replace(&mut warned, true) {
+                        tracing::warn!(
+                            "cannot store the owners of routes, so a restart may hand a route to another service: {why}; \
+                             let the user read and write {}",
+                            lock::PREFIX
+                        );
+                    }
+                    sleep(HIDDEN_AGAIN).await;
+                }
+            }
+        }
+    }
+
+    async fn follow(&mut self, client: &Client) -> Result<Infallible, Unread> {
+        let mut table = self.load(client).await?;
+        let from = WatchOptions::new()
+            .with_prefix()
+            .with_start_revision(table.revision + 1);
+        let mut changes = call(
+            client
+                .watch_client()
+                .watch(table.prefix.as_str(), Some(from)),
+        )
+        .await?;
+        let period = (self.hold / 3).min(RENEWAL_MAX);
+        let mut renewal = Instant::now() + period;
+        let mut claimants: Vec<Claimant> = Vec::new();
+        let mut written = 0;
+        let mut status = self.status.clone();
+        loop {
+            let other_claims = async {
+                let other = status
+                    .wait_for(|now| now.synced && now.claimants != claimants)
+                    .await;
+                other.map(|now| now.claimants.clone())
+            };
+            tokio::select! {
+                // Safe to cancel: each hands out an item or nothing.
+                answer = changes.message() => {
+                    let answer = answer.map_err(|error| unread(&error))?.filter(|answer| !answer.canceled());
+                    let answer = answer.ok_or_else(|| Unread::Failed("the watch ended".to_owned()))?;
+                    for event in answer.events() {
+                        if let Some(pair) = event.kv() {
+                            table.apply(event.event_type(), pair);
+                        }
+                    }
+                    if table.revision >= written {
+                        self.publish(&table);
+                    }
+                }
+                Ok(now) = other_claims => {
+                    // An owner that returns may find its lock near the end; one that leaves gets the whole hold.
+                    let (old, new) = (BTreeSet::from_iter(&claimants), BTreeSet::from_iter(&now));
+                    let changed = old.symmetric_difference(&new).copied().collect();
+                    table.renew(client, changed).await?;
+                    claimants = now;
+                }
+                () = sleep_until(renewal), if !claimants.is_empty() => {
+                    renewal = Instant::now() + period;
+                    table.renew(client, Vec::from_iter(BTreeSet::from_iter(&claimants))).await?;
+                }
+            }
+            // The table is behind until the watch has brought this agent's own writes.
+            if table.revision >= written {
+                let locks = table
+                    .locks
+                    .iter()
+                    .map(|(name, stored)| (name.as_str(), &stored.lock))
+                    .collect();
+                for (claimant, step) in moves(&claimants, &locks) {
+                    written = self
+                        .perform(client, &table, claimant, step)
+                        .await?
+                        .unwrap_or(written);
+                }
+            }
+        }
+    }
+
+    /// Returns the revision of the write; `None` if another agent was faster.
+    async fn perform(
+        &self,
+        client: &Client,
+        table: &LockTable,
+        claimant: &Claimant,
+        step: Move,
+    ) -> Result<Option<i64>, Unread> {
+        let stored = table.locks.get(&claimant.lock);
+        let mut lock = stored.map(|stored| stored.lock.clone()).unwrap_or_default();
+        let takes = match step {
+            Move::Acquire => true,
+            Move::Wait => false,
+            // A lock without a lease was written by hand and stays.
+            Move::Challenge => {
+                stored.is_some_and(|stored| stored.lease != 0)
+                    && self.has_left(client, &lock.service, &claimant.lock).await?
+            }
+        };
+        let options = if takes {
+            lock.service.clone_from(&claimant.service);
+            let seconds = i64::try_from(self.hold.as_secs()).unwrap_or(i64::MAX);
+            PutOptions::new()
+                .with_lease(call(client.lease_client().grant(seconds, None)).await?.id())
+        } else {
+            lock.waiting.insert(claimant.service.clone());
+            PutOptions::new().with_ignore_lease()
+        };
+        let key = format!("{}{}", table.prefix, claimant.lock);
+        let guard = stored.map_or(0, |stored| stored.revision);
+        // Names always have a JSON form.
+        let value = serde_json::to_vec(&lock).unwrap_or_default();
+        let txn = Txn::new()
+            .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, guard)])
+            .and_then([TxnOp::put(key, value, Some(options))]);
+        let answer = call(client.kv_client().txn(txn)).await?;
+        Ok(answer
+            .header()
+            .filter(|_| answer.succeeded())
+            .map(etcd_client::ResponseHeader::revision))
+    }
+
+    /// Whether the records prove that a service has no instance for the route.
+    async fn has_left(&self, client: &Client, service: &str, name: &str) -> Result<bool, Unread> {
+        if self.layout.kind() != Kind::Native {
+            return Ok(false);
+        }
+        let prefix = format!("{}{service}/", self.layout.root());
+        let all = Some(GetOptions::new().with_prefix());
+        let found = match call(client.kv_client().get(prefix, all)).await {
+            Err(Unread::Hidden(_)) => return Ok(false),
+            found => found?,
+        };
+        let records = found
+            .kvs()
+            .iter()
+            .filter_map(|pair| Record::from_json(pair.value()).ok());
+        Ok(records
+            .flat_map(|record| record.routes)
+            .all(|route| lock::name(&route) != name))
+    }
+}
