@@ -21,7 +21,7 @@ use proptest::test_runner::TestRunner;
 use registrator_catalog::record::{
     PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT,
 };
-use registrator_catalog::route::Route;
+use registrator_catalog::route::{Options, Route};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use store_client::mirror::{Entry, Snapshot};
@@ -61,6 +61,8 @@ struct Service {
     timeout: Option<u32>,
     #[serde(default)]
     body_max: Option<u64>,
+    #[serde(default)]
+    options: Options,
 }
 
 impl Service {
@@ -79,6 +81,7 @@ impl Service {
             strip: false,
             timeout: None,
             body_max: None,
+            options: Options::default(),
         }
     }
 
@@ -88,6 +91,7 @@ impl Service {
             let route = Route {
                 timeout_seconds: self.timeout,
                 body_bytes_max: self.body_max,
+                options: self.options.clone(),
                 ..Route::parse(text).unwrap()
             };
             if self.strip { route.stripped() } else { route }
@@ -288,14 +292,7 @@ fn grown(mut case: Case) -> Case {
                 _ => [10, 200, number.to_be_bytes()[0], number.to_be_bytes()[1]].into(),
             },
             port: 65_000,
-            proto: None,
-            state: None,
-            weight: None,
-            priority: None,
-            route: None,
-            strip: false,
-            timeout: None,
-            body_max: None,
+            ..Service::web()
         }
     }));
     case

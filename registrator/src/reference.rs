@@ -85,7 +85,15 @@ fn labels() -> Vec<String> {
         .iter()
         .map(|key| format!("{PREFIX}ports.web.{key}={}", value(key)));
     let meta = [own("meta.key"), own("ports.web.meta.key")];
-    let routes = [("strip", "true"), ("timeout", "90s"), ("body-max", "64m")];
+    let routes = [
+        ("strip", "true"),
+        ("timeout", "90s"),
+        ("body-max", "64m"),
+        ("tls", "required"),
+        ("scheme", "https"),
+        ("request-header.x-name", "a"),
+        ("response-header.x-name", "a"),
+    ];
     let routes = routes.map(|(key, value)| format!("{PREFIX}route.{key}={value}"));
     let checks = OF_CHECK.iter().map(|key| own(&format!("check.{key}")));
     let upstream = OF_UPSTREAM

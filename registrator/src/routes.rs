@@ -14,7 +14,7 @@ use registrator_catalog::record::Proto;
 use registrator_catalog::route::{Route, RouteError, covers};
 
 use crate::container::{Container, Port};
-pub(crate) use own::OF_ROUTE;
+pub(crate) use own::{OF_HEADERS, OF_ROUTE};
 
 /// Says that a container, or all of an agent, has no route.
 const NONE: &str = "none";
@@ -136,7 +136,21 @@ impl Claims {
             match (found, other) {
                 (Ok(port), None) => routes.entry(port).or_default().push(route),
                 // Said twice: routers for HTTP and for HTTPS, or labels for two front ends.
-                (Ok(port), Some(other)) if port == other => {}
+                (Ok(port), Some(other)) if port == other => {
+                    let mut taken = routes.entry(port).or_default().iter_mut();
+                    // The router for HTTP mostly redirects and has no options of its own.
+                    if let Some(first) = taken.find(|first| first.place() == route.place()) {
+                        first.strip |= route.strip;
+                        first
+                            .options
+                            .request_headers
+                            .extend(route.options.request_headers);
+                        first
+                            .options
+                            .response_headers
+                            .extend(route.options.response_headers);
+                    }
+                }
                 (Ok(_), Some(other)) => {
                     self.refuse(&label, format!("{route} leads to port {other} already"));
                 }
@@ -217,6 +231,18 @@ fn tcp(number: u16) -> Port {
     Port {
         number,
         proto: Proto::Tcp,
+    }
+}
+
+/// Whether a service's scheme, as a label has it, is HTTPS.
+fn is_https(scheme: Option<&str>) -> Result<bool, String> {
+    match scheme
+        .map(|text| text.trim().to_ascii_lowercase())
+        .as_deref()
+    {
+        None | Some("http") => Ok(false),
+        Some("https") => Ok(true),
+        Some(other) => Err(format!("{other} is not supported, only http and https are")),
     }
 }
 

@@ -231,7 +231,7 @@ fn variables_of_nginx_proxy() {
         ),
         (
             &["VIRTUAL_HOST=a.test", "VIRTUAL_PROTO=uwsgi"],
-            &["no route from VIRTUAL_PROTO: uwsgi is not supported, only http is"],
+            &["no route from VIRTUAL_PROTO: uwsgi is not supported, only http and https are"],
         ),
         (
             &["VIRTUAL_HOST=a.test", "NETWORK_ACCESS=internal"],
@@ -512,6 +512,70 @@ proptest! {
             for route in claims.assign(&offered, None).values().flatten() {
                 prop_assert_eq!(route.check(), Ok(()));
             }
+        }
+    }
+}
+
+#[test]
+fn tls_and_headers_from_labels_of_each_kind() {
+    let own = "muster.route=a.test";
+    let router = "traefik.http.routers.a.rule=Host(`a.test`)|traefik.http.routers.a.middlewares=m";
+    let headers = "traefik.http.middlewares.m.headers";
+    for (settings, expected) in [
+        (
+            format!("{own}|muster.route.tls=Required|muster.route.scheme=HTTPS"),
+            r#"{"tls":"required","https":true}"#,
+        ),
+        (
+            format!(
+                "{own}|muster.route.request-header.X-A= b c |muster.route.response-header.X-B="
+            ),
+            r#"{"request_headers":{"x-a":"b c"},"response_headers":{"x-b":""}}"#,
+        ),
+        (
+            format!("{own}|muster.route.request-header.X-A=$host"),
+            "its value must be",
+        ),
+        (
+            format!("{own}|muster.route.response-header.X-A=a\nb: c"),
+            "its value must be",
+        ),
+        (
+            format!("{own}|muster.route.request-header.a;b=c"),
+            "its name must be",
+        ),
+        (
+            format!("{own}|muster.route.request-header.Host=c"),
+            "the proxy sets it",
+        ),
+        (format!("{own}|muster.route.auth=a:b"), "would be open"),
+        (
+            "VIRTUAL_HOST=a.test|VIRTUAL_PROTO=https|HTTPS_METHOD=noredirect".to_owned(),
+            r#"{"tls":"optional","https":true}"#,
+        ),
+        (
+            format!(
+                "{router}|{headers}.stsSeconds=9|{headers}.stsPreload=true|{headers}.frameDeny=false"
+            ),
+            r#"{"response_headers":{"strict-transport-security":"max-age=9; preload"}}"#,
+        ),
+        (
+            format!(
+                "{router}|{headers}.customRequestHeaders.X-A=b|traefik.http.services.a.loadbalancer.server.scheme=https"
+            ),
+            r#"{"https":true,"request_headers":{"x-a":"b"}}"#,
+        ),
+    ] {
+        let env: Vec<String> = settings.split('|').map(str::to_owned).collect();
+        let pairs = env.iter().filter_map(|pair| pair.split_once('='));
+        let labels = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let found = Claims::new(&labels.collect(), &env);
+        match found.claims.first() {
+            Some(claim) => assert_eq!(
+                serde_json::to_string(&claim.route.options).unwrap(),
+                expected
+            ),
+            None => assert!(found.faults[0].contains(expected), "{found:?}"),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use crate::container::Port;
 use crate::labels::{PortLabels, boolean, split_tags};
-use crate::routes::OF_ROUTE;
+use crate::routes::{OF_HEADERS, OF_ROUTE};
 use crate::template::Subject;
 
 /// What every label of the scheme begins with.
@@ -277,6 +277,7 @@ impl Wishes {
                     self.check.insert(name.to_owned(), value.to_owned());
                 }
                 Some(("route", name)) if OF_ROUTE.contains(&name) => {}
+                Some(("route", name)) if OF_HEADERS.iter().any(|kind| name.starts_with(kind)) => {}
                 _ => return Err(unknown(key)),
             },
         }

@@ -413,13 +413,18 @@ fn service_names(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 
 /// The routes that records claim; those of `fixed`, a list of maps with `host`, `path` and `service`, go before them.
 fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
-    check("routes", &kwargs, &["root", "fixed", "certificates"])?;
+    check(
+        "routes",
+        &kwargs,
+        &["root", "fixed", "certificates", "per_host"],
+    )?;
+    let per_host = kwargs.get("per_host")?.unwrap_or(false);
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     let given: Option<Value> = kwargs.get("fixed")?;
     let fixed = fixed_routes(given.as_ref().and_then(Value::as_array).unwrap_or_default())?;
     let given: Option<Value> = kwargs.get("certificates")?;
     let certificates = certificates(given.as_ref().and_then(Value::as_array).unwrap_or_default())?;
-    let found = with_frame(|frame| Ok(routes::routes(&mut frame.reader, root, &fixed)))?;
+    let found = with_frame(|frame| Ok(routes::routes(&mut frame.reader, root, &fixed, per_host)))?;
     let value = |mut route: routes::Entry| {
         let host = route.fields["host"].as_str().unwrap_or_default();
         route.fields["certificate"] = certificate_for(host, &certificates).into();

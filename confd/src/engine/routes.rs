@@ -1,10 +1,10 @@
 //! Pure: The routes that records claim, beside those that the template was given, in the form that both engines hand to
 //! templates. A claim that does not count becomes a note of the render.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use registrator_catalog::record::Record;
-use registrator_catalog::route::{ANY_HOST, Claim, Route, Table};
+use registrator_catalog::route::{ANY_HOST, Claim, Route, Served, Table, covers};
 use serde_json::{Map, Value, json};
 
 use crate::tree::{Reader, Registration};
@@ -75,8 +75,14 @@ pub(super) fn certificate_for<'a>(host: &str, all: &'a [Certificate]) -> Option<
     found.map(|one| one.file.as_str())
 }
 
-/// All of them, in the order in which they are to be tried.
-pub(super) fn routes(reader: &mut Reader, root: &str, fixed: &[Fixed]) -> Vec<Entry> {
+/// All of them, in the order in which they are to be tried. `per_host` is for proxies that choose a host first and never look
+/// at another: the routes of patterns are repeated for each host that they cover.
+pub(super) fn routes(
+    reader: &mut Reader,
+    root: &str,
+    fixed: &[Fixed],
+    per_host: bool,
+) -> Vec<Entry> {
     let found = reader.services(root, None);
     let claims = found.iter().map(|one| Claim {
         since: one.created,
@@ -105,33 +111,58 @@ pub(super) fn routes(reader: &mut Reader, root: &str, fixed: &[Fixed]) -> Vec<En
             instances: instances.cloned().collect(),
         }
     });
-    let is_free = |route: &Route| {
-        let taken = |fixed: &Fixed| fixed.host == route.host && fixed.path == route.path;
-        route.exact || !fixed.iter().any(taken)
-    };
     let by_record: BTreeMap<*const Record, &Registration> = found
         .iter()
         .map(|one| (std::ptr::from_ref(&one.record), one))
         .collect();
-    let claimed = table.routes.iter().filter(|served| is_free(served.route));
-    let claimed = claimed.map(|served| {
+    let mut taken: BTreeSet<_> = fixed
+        .iter()
+        .map(|route| (route.host.as_str(), route.path.clone(), false))
+        .collect();
+    let own = table
+        .routes
+        .iter()
+        .map(|served| (served.route.host.as_str(), served));
+    let inherited = if per_host {
+        inherited(&table)
+    } else {
+        Vec::new()
+    };
+    let claimed = own.chain(inherited).filter_map(|(host, served)| {
         let route = served.route;
+        // `/api` with `strip` matches the same paths as `/api/`, and nginx refuses a file that has a location twice.
+        let places = places(route)
+            .into_iter()
+            .filter(|(path, exact)| taken.insert((host, path.clone(), *exact)));
+        let places: Vec<Value> = places
+            .map(|(path, exact)| json!({"path": path, "exact": exact}))
+            .collect();
+        if places.is_empty() {
+            return None;
+        }
         let mut fields = fields(
-            &route.host,
+            host,
             &route.path,
             served.service,
             &route.upstream(),
-            &places(route),
+            &places,
         );
+        fields["claimed"] = true.into();
+        fields["tls"] = json!(route.options.tls);
+        if route.options.https {
+            fields["scheme"] = "https".into();
+        }
+        fields["request_headers"] = json!(route.options.request_headers);
+        fields["response_headers"] = json!(route.options.response_headers);
         fields["strip"] = route.strip.into();
         fields["timeout"] = route.timeout_seconds.into();
         fields["body_max"] = route.body_bytes_max.into();
         let own = served.instances.iter();
         let own = own.filter_map(|record| by_record.get(&std::ptr::from_ref(*record)));
-        Entry {
+        Some(Entry {
             fields,
             instances: own.map(|one| (*one).clone()).collect(),
-        }
+        })
     });
     of_variables.chain(claimed).collect()
 }
@@ -145,7 +176,8 @@ fn fields(
 ) -> Map<String, Value> {
     let any_host = host == ANY_HOST;
     let value = json!({"host": host, "any_host": any_host, "path": path, "service": service, "upstream": upstream,
-        "places": places, "certificate": null, "strip": false, "timeout": null, "body_max": null});
+        "places": places, "certificate": null, "strip": false, "timeout": null, "body_max": null, "claimed": false,
+        "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}});
     match value {
         Value::Object(fields) => fields,
         // It is one, above.
@@ -155,14 +187,39 @@ fn fields(
 
 /// The paths that a proxy has to match: what is taken away from a path ends at a slash, so that is a path and what is below
 /// it.
-fn places(route: &Route) -> Vec<Value> {
+fn places(route: &Route) -> Vec<(String, bool)> {
     match route.strip {
-        false => vec![json!({"path": route.path, "exact": route.exact})],
+        false => vec![(route.path.clone(), route.exact)],
         true => vec![
-            json!({"path": route.path, "exact": true}),
-            json!({"path": format!("{}/", route.path), "exact": false}),
+            (route.path.clone(), true),
+            (format!("{}/", route.path), false),
         ],
     }
+}
+
+/// For each host, the routes of wider patterns that get the requests which its own routes leave.
+fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a Served<'a>)> {
+    let is_pattern =
+        |served: &&Served<'_>| served.route.host == ANY_HOST || served.route.host.starts_with('*');
+    let patterns: Vec<_> = table.routes.iter().filter(is_pattern).collect();
+    let mut found = Vec::new();
+    for own in table.routes.chunk_by(|a, b| a.route.host == b.route.host) {
+        let host = own[0].route.host.as_str();
+        let mut before: Vec<&Route> = own.iter().map(|served| served.route).collect();
+        for wider in patterns
+            .iter()
+            .filter(|wider| wider.route.host != host && covers(&wider.route.host, host))
+        {
+            if !before
+                .iter()
+                .any(|route| !route.exact && route.matches(host, &wider.route.path))
+            {
+                before.push(wider.route);
+                found.push((host, *wider));
+            }
+        }
+    }
+    found
 }
 
 #[cfg(test)]

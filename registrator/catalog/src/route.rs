@@ -3,12 +3,14 @@
 //! decided in `table.rs`; which labels make one, in the registrator.
 
 pub mod lock;
+mod options;
 mod table;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use options::{Headers, Options, Tls, add_header};
 pub use table::{Claim, Refused, Served, Table};
 
 /// Stands for every host that no other route names.
@@ -31,10 +33,10 @@ pub struct Route {
     /// What the paths of its requests begin with; begins with a slash.
     pub path: String,
     /// Whether only this very path counts.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub exact: bool,
     /// Whether the service gets its requests without the path in front. The path then ends at a slash of the request.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub strip: bool,
     /// Longest silence of the service, in seconds, where it is not the proxy's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -42,17 +44,16 @@ pub struct Route {
     /// Largest request in bytes, where it is not the proxy's own; 0 for any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body_bytes_max: Option<u64>,
+    /// TLS and headers.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: Options,
     /// The service that owns this host and path, if that is another one. Such a route gets no requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owned_by: Option<String>,
 }
 
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde hands over a reference"
-)]
-fn is_false(flag: &bool) -> bool {
-    !flag
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// Why a text is no route.
@@ -82,6 +83,14 @@ pub enum RouteError {
     /// A number out of its range.
     #[error("has a timeout of {0} s; 1 to {TIMEOUT_SECONDS_MAX} can be")]
     Timeout(u32),
+    /// A header that cannot be set.
+    #[error("cannot set the header {name:?}: {why}")]
+    Header {
+        /// Its name.
+        name: String,
+        /// The reason.
+        why: &'static str,
+    },
 }
 
 impl Route {
@@ -127,6 +136,7 @@ impl Route {
             strip: false,
             timeout_seconds: None,
             body_bytes_max: None,
+            options: Options::default(),
             owned_by: None,
         })
     }
@@ -157,8 +167,16 @@ impl Route {
             Some(seconds) if seconds == 0 || seconds > TIMEOUT_SECONDS_MAX => {
                 Err(RouteError::Timeout(seconds))
             }
-            _ => Ok(()),
+            _ => self.options.check(),
         }
+    }
+
+    /// Whether a request for this host, in canonical form, and this path is one of the route's.
+    #[must_use]
+    pub fn matches(&self, host: &str, path: &str) -> bool {
+        let fits =
+            |rest: &str| rest.is_empty() || (!self.exact && (!self.strip || rest.starts_with('/')));
+        covers(&self.host, host) && path.strip_prefix(&self.path).is_some_and(fits)
     }
 
     /// What tells routes apart: a proxy can send the requests of one such place to one service only.

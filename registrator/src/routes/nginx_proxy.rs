@@ -1,8 +1,8 @@
 //! Variables of nginx-proxy and its companion for certificates.
 
-use registrator_catalog::route::Route;
+use registrator_catalog::route::{Options, Route, Tls};
 
-use super::{Claims, Pick, host, number};
+use super::{Claims, Pick, host, is_https, number};
 
 /// Reads them from the environment.
 pub(super) fn read(env: &[String], found: &mut Claims) {
@@ -21,6 +21,7 @@ pub(super) fn read(env: &[String], found: &mut Claims) {
         match host(text).and_then(|host| Route::new(&host, terms.path)) {
             Ok(mut route) => {
                 route.exact = terms.exact;
+                route.options = terms.options.clone();
                 if terms.strip {
                     route = route.stripped();
                 }
@@ -49,6 +50,7 @@ struct Terms<'a> {
     exact: bool,
     strip: bool,
     port: Pick,
+    options: Options,
 }
 
 fn terms(env: &[String]) -> Result<Terms<'_>, (&'static str, String)> {
@@ -57,12 +59,15 @@ fn terms(env: &[String]) -> Result<Terms<'_>, (&'static str, String)> {
         let why = format!("{text} is not supported, and without it everybody would have access");
         return Err(("NETWORK_ACCESS", why));
     }
-    if let Some(text) = get("VIRTUAL_PROTO").filter(|text| *text != "http") {
-        return Err((
-            "VIRTUAL_PROTO",
-            format!("{text} is not supported, only http is"),
-        ));
-    }
+    let options = Options {
+        https: is_https(get("VIRTUAL_PROTO")).map_err(|why| ("VIRTUAL_PROTO", why))?,
+        tls: match get("HTTPS_METHOD") {
+            Some("noredirect" | "nohttps") => Tls::Optional,
+            Some("nohttp") => Tls::Required,
+            _ => Tls::Auto,
+        },
+        ..Options::default()
+    };
     let path = get("VIRTUAL_PATH").unwrap_or("/");
     // nginx's modifiers of a location stand in front of the path.
     let (exact, path) = match path.strip_prefix('=') {
@@ -89,5 +94,6 @@ fn terms(env: &[String]) -> Result<Terms<'_>, (&'static str, String)> {
         exact,
         strip,
         port,
+        options,
     })
 }

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::route::{Route, TIMEOUT_SECONDS_MAX};
+use registrator_catalog::route::{Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
 
-use super::{Claims, NONE, Pick};
+use super::{Claims, NONE, Pick, is_https};
 use crate::labels::boolean;
 use crate::scheme::PREFIX;
 
 /// Labels of a route, below `route.`.
-pub(crate) const OF_ROUTE: [&str; 3] = ["strip", "timeout", "body-max"];
+pub(crate) const OF_ROUTE: [&str; 5] = ["strip", "timeout", "body-max", "tls", "scheme"];
+/// The same, each followed by the name of a header.
+pub(crate) const OF_HEADERS: [&str; 2] = ["request-header.", "response-header."];
 
 /// Reads them; false when they say that the container has no routes at all.
 pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> bool {
@@ -63,6 +65,31 @@ fn with_options(
     if let Some(text) = option("body-max") {
         let want = "a size such as 64m, or 0 for any";
         route.body_bytes_max = Some(size(text).ok_or_else(|| wrong("body-max", text, want))?);
+    }
+    if option("auth").is_some() {
+        return Err(
+            "its option auth is not supported, and the service would be open without it".to_owned(),
+        );
+    }
+    let options = &mut route.options;
+    options.tls = match option("tls").map(str::to_ascii_lowercase).as_deref() {
+        None | Some("auto") => Tls::Auto,
+        Some("optional") => Tls::Optional,
+        Some("required") => Tls::Required,
+        Some(text) => return Err(wrong("tls", text, "auto, optional or required")),
+    };
+    options.https =
+        is_https(option("scheme")).map_err(|why| format!("its option scheme: {why}"))?;
+    for (kind, headers) in OF_HEADERS
+        .iter()
+        .zip([&mut options.request_headers, &mut options.response_headers])
+    {
+        let prefix = format!("{label}.{kind}");
+        for (key, value) in labels {
+            if let Some(name) = key.strip_prefix(&prefix) {
+                add_header(headers, name, value).map_err(|why| why.to_string())?;
+            }
+        }
     }
     match option("strip").map(|text| (text, boolean(text))) {
         Some((_, Some(true))) => Ok(route.stripped()),

@@ -3,23 +3,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::route::Route;
+use registrator_catalog::route::{Options, Route, add_header};
 
-use super::{Claims, Pick, number, rule};
+use super::{Claims, Pick, is_https, number, rule};
 use crate::labels::boolean;
 
 const PREFIX: &str = "traefik.";
 /// Entry points for everybody, by the names that Traefik's documents give them. Others may be for few.
 const ENTRY_POINTS: [&str; 4] = ["web", "websecure", "http", "https"];
 /// Middlewares without which the same people get the same content.
-const HARMLESS: [&str; 12] = [
+const HARMLESS: [&str; 11] = [
     "buffering",
     "circuitbreaker",
     "compress",
     "contenttype",
     "errors",
     "grpcweb",
-    "headers",
     "inflightreq",
     "passtlsclientcert",
     "ratelimit",
@@ -29,12 +28,19 @@ const HARMLESS: [&str; 12] = [
 /// 8: chains of middlewares inside each other; more is a circle.
 const CHAINS_MAX: usize = 8;
 
-type Options<'a> = BTreeMap<String, BTreeMap<String, &'a str>>;
+type Named<'a> = BTreeMap<String, BTreeMap<String, &'a str>>;
+
+/// What the middlewares and the service of a router do to its routes.
+#[derive(Default)]
+struct Treatment {
+    /// Prefixes that are taken away.
+    prefixes: BTreeSet<String>,
+    options: Options,
+}
 
 /// Reads them.
 pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
-    let (mut routers, mut services, mut middlewares) =
-        (Options::new(), Options::new(), Options::new());
+    let (mut routers, mut services, mut middlewares) = (Named::new(), Named::new(), Named::new());
     for (label, value) in labels {
         // Traefik does not mind the case of letters.
         let lower = label.to_ascii_lowercase();
@@ -77,8 +83,9 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
                 "does not count: longer paths go first",
             );
         }
+        let mut treatment = Treatment::default();
         let read = open_to_all(router)
-            .and_then(|()| port(router, &services))
+            .and_then(|()| port(router, &services, &mut treatment.options))
             .and_then(|port| Ok((port, rule::routes(rule)?)));
         let (port, routes) = match read {
             Ok(read) => read,
@@ -88,10 +95,12 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
             }
         };
         let names = router.get("middlewares").copied().unwrap_or_default();
-        let mut prefixes = BTreeSet::new();
-        let known = apply(names, &middlewares, &mut prefixes, found, 0);
+        let known = apply(names, &middlewares, &mut treatment, found, 0);
         let routes = known.and_then(|()| {
-            let routes = routes.into_iter().map(|route| stripped(route, &prefixes));
+            let routes = routes.into_iter().map(|route| {
+                let options = treatment.options.clone();
+                stripped(Route { options, ..route }, &treatment.prefixes)
+            });
             routes.collect::<Result<Vec<Route>, String>>()
         });
         match routes {
@@ -116,7 +125,11 @@ fn open_to_all(router: &BTreeMap<String, &str>) -> Result<(), String> {
 }
 
 /// The port of the service that a router names, or of the only one there is.
-fn port(router: &BTreeMap<String, &str>, services: &Options<'_>) -> Result<Pick, String> {
+fn port(
+    router: &BTreeMap<String, &str>,
+    services: &Named<'_>,
+    options: &mut Options,
+) -> Result<Pick, String> {
     let named = router.get("service").map(|name| name.trim());
     let service = match (named, services.len()) {
         (Some(name), _) => {
@@ -134,13 +147,8 @@ fn port(router: &BTreeMap<String, &str>, services: &Options<'_>) -> Result<Pick,
     let Some(service) = service else {
         return Ok(Pick::Lowest);
     };
-    if let Some(scheme) = service.get("loadbalancer.server.scheme")
-        && *scheme != "http"
-    {
-        return Err(format!(
-            "its service speaks {scheme}, and only http is supported"
-        ));
-    }
+    let scheme = service.get("loadbalancer.server.scheme").copied();
+    options.https = is_https(scheme).map_err(|why| format!("the scheme of its service: {why}"))?;
     if service.contains_key("loadbalancer.server.url") {
         return Err("its service is elsewhere".to_owned());
     }
@@ -150,11 +158,11 @@ fn port(router: &BTreeMap<String, &str>, services: &Options<'_>) -> Result<Pick,
     }
 }
 
-/// Collects the prefixes that middlewares take away; refuses those without which the service would be open.
+/// Collects what middlewares do; refuses those without which the service would be open.
 fn apply(
     names: &str,
-    known: &Options<'_>,
-    prefixes: &mut BTreeSet<String>,
+    known: &Named<'_>,
+    treatment: &mut Treatment,
     found: &mut Claims,
     depth: usize,
 ) -> Result<(), String> {
@@ -180,10 +188,23 @@ fn apply(
                     let paths = value
                         .split(',')
                         .map(|path| path.trim().trim_end_matches('/'));
-                    prefixes.extend(paths.map(str::to_owned));
+                    treatment.prefixes.extend(paths.map(str::to_owned));
                 }
                 ("stripprefix", _) => {}
-                ("chain", "middlewares") => apply(value, known, prefixes, found, depth + 1)?,
+                ("headers", "allowedhosts") => {
+                    return Err(format!(
+                        "its middleware {name} (headers.allowedhosts) is not supported"
+                    ));
+                }
+                ("headers", field) => {
+                    if let Err(why) = header(field, value, options, &mut treatment.options) {
+                        found.ignore(&format!("traefik.http.middlewares.{own}.{option}"), why);
+                    }
+                }
+                // Every host with a certificate is redirected.
+                ("redirectscheme", "scheme") if value.trim() == "https" => {}
+                ("redirectscheme", "permanent") => {}
+                ("chain", "middlewares") => apply(value, known, treatment, found, depth + 1)?,
                 (kind, _) if HARMLESS.contains(&kind) => {
                     let label = format!("traefik.http.middlewares.{own}.{kind}");
                     let text = format!("{label} is not applied");
@@ -198,6 +219,52 @@ fn apply(
         }
     }
     Ok(())
+}
+
+/// Applies one field of the middleware `headers`; `all` are its fields (Traefik documentation, "Headers").
+fn header(
+    field: &str,
+    value: &str,
+    all: &BTreeMap<String, &str>,
+    options: &mut Options,
+) -> Result<(), String> {
+    let is_on = |field: &str| {
+        all.get(&format!("headers.{field}"))
+            .and_then(|text| boolean(text))
+            == Some(true)
+    };
+    let (name, value) = match field.split_once('.').unwrap_or((field, "")) {
+        ("customrequestheaders", name) => {
+            return add_header(&mut options.request_headers, name, value)
+                .map_err(|why| why.to_string());
+        }
+        ("customresponseheaders", name) => (name, value),
+        ("framedeny" | "contenttypenosniff" | "browserxssfilter", _) if !is_on(field) => {
+            return Ok(());
+        }
+        ("framedeny", _) if all.contains_key("headers.customframeoptionsvalue") => return Ok(()),
+        ("framedeny", _) => ("x-frame-options", "DENY"),
+        ("customframeoptionsvalue", _) => ("x-frame-options", value),
+        ("contenttypenosniff", _) => ("x-content-type-options", "nosniff"),
+        ("browserxssfilter", _) => ("x-xss-protection", "1; mode=block"),
+        ("contentsecuritypolicy", _) => ("content-security-policy", value),
+        ("referrerpolicy", _) => ("referrer-policy", value),
+        ("permissionspolicy", _) => ("permissions-policy", value),
+        ("stsincludesubdomains" | "stspreload" | "forcestsheader", _) => return Ok(()),
+        ("stsseconds", _) => {
+            let part = |field, text| if is_on(field) { text } else { "" };
+            let more = [
+                part("stsincludesubdomains", "; includeSubDomains"),
+                part("stspreload", "; preload"),
+            ];
+            (
+                "strict-transport-security",
+                &*format!("max-age={}{}", value.trim(), more.concat()),
+            )
+        }
+        _ => return Err("is not applied".to_owned()),
+    };
+    add_header(&mut options.response_headers, name, value).map_err(|why| why.to_string())
 }
 
 /// Traefik takes away the first prefix that a request has. Only the path of the route itself can be done here.

@@ -133,7 +133,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic("routes", STRING, |args| {
         let root = args.text_or_none(0)?;
         let root = root.as_deref().unwrap_or("/services");
-        let found = with_frame(|frame| routes(&mut frame.reader, root, &[]));
+        let found = with_frame(|frame| routes(&mut frame.reader, root, &[], false));
         let found = found.ok_or_else(outside)?;
         Ok(json::value_of(found.iter().map(Entry::to_json).collect()))
     }),

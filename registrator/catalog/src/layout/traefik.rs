@@ -2,6 +2,8 @@
 //! each change and refuses all of it for one key it cannot decode, so only keys are written that every
 //! version with this provider knows, and only under names it cannot mistake.
 
+mod router;
+
 use std::net::SocketAddr;
 
 use super::{Entry, Found, LayoutError, check_address, service_label};
@@ -15,7 +17,7 @@ const ATTRIBUTE: &str = "traefik";
 /// meet once in 18,000 million.
 const INDEX_BITS: u32 = 53;
 
-/// One entry; none for SCTP, and for ports that say `none`.
+/// The server, and a router for each of its routes; nothing for SCTP, and for ports that say `none`.
 pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
     let told = record.meta.get(ATTRIBUTE).map(String::as_str);
     let (tree, scheme) = match (record.proto, told) {
@@ -49,14 +51,28 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
         None => ("address", at.to_string()),
     };
     let index = index(record);
-    Ok(vec![Entry {
+    let mut entries = vec![Entry {
         key: format!("{prefix}/{tree}/services/{name}/loadbalancer/servers/{index}/{field}"),
         value,
-    }])
+    }];
+    if let Some(scheme) = scheme {
+        for route in record
+            .routes
+            .iter()
+            .filter(|route| route.owned_by.is_none())
+        {
+            let keys = router::keys(route, &name, (index, scheme, at)).into_iter();
+            entries.extend(keys.map(|(key, value)| Entry {
+                key: format!("{prefix}/http/{key}"),
+                value,
+            }));
+        }
+    }
+    Ok(entries)
 }
 
 /// The server's place in Traefik's list: a number that no other instance has, so that every agent
-/// owns its keys alone. FNV-1a over container and port.
+/// owns its keys alone.
 fn index(record: &Record) -> u64 {
     let owner = record
         .container
@@ -66,6 +82,11 @@ fn index(record: &Record) -> u64 {
         .bytes()
         .chain(std::iter::once(0))
         .chain(record.port_name.bytes());
+    hash(bytes)
+}
+
+/// FNV-1a, cut to [`INDEX_BITS`].
+fn hash(bytes: impl Iterator<Item = u8>) -> u64 {
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
@@ -77,6 +98,9 @@ pub(super) fn read(path: &str, value: &[u8]) -> Option<Found> {
     let [tree, "services", name, "loadbalancer", "servers", id, field] = parts[..] else {
         return None;
     };
+    if name.starts_with(router::PREFIX) {
+        return None;
+    }
     let value = std::str::from_utf8(value).ok()?;
     let at: SocketAddr = match (tree, field) {
         ("http", "url") => value.split_once("://")?.1.parse().ok()?,
