@@ -1,6 +1,7 @@
 //! The `muster` program: finds out which of its programs was asked for, sets logging up, and hands over. Owns nothing
 //! else; each part stands in a crate of its own, and `up.rs` runs them together.
 
+mod explain;
 mod failure;
 mod health;
 mod logging;
@@ -54,8 +55,8 @@ enum Command {
     Confd(Box<confd::Args>),
     /// The DNS server alone: services answer to their names, such as shop.muster.internal
     Dns(Box<dns::Args>),
-    /// Why the name of a service is answered as it is: its instances, and which of them are told
-    Explain(Box<dns::ExplainArgs>),
+    /// Why an address, a container or a DNS name answers or does not, step by step
+    Explain(Box<explain::Args>),
     /// What etcdctl does: read, write and look after a store; takes etcdctl's commands and flags
     #[command(disable_help_flag = true)]
     Ctl(CtlWords),
@@ -224,7 +225,7 @@ fn run(
         }
         Command::Explain(args) => {
             logging.start("error");
-            Ok(runtime()?.block_on(dns::explain(&args)))
+            Ok(runtime()?.block_on(explain::run(*args)))
         }
         Command::Ctl(ctl) => Ok(runtime()?.block_on(store_ctl::run(ctl.words))),
         Command::Gateway(gateway) => {

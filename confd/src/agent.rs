@@ -34,7 +34,7 @@ use store_client::mirror::{Change, Entry, Event, Snapshot};
 pub use self::durations::Durations;
 use self::groups::{Groups, Reload};
 use self::kept::Kept;
-pub use self::report::{Phase, Report, Step};
+pub use self::report::{Phase, Report, Routing, Step};
 use self::unit::{Next, Unit};
 use crate::plan::{Book, ContentHash, Generation};
 use crate::reads::ReadSet;

@@ -1,6 +1,8 @@
 //! What the agent says about itself in the store: its status in a few words, kept under a lease of its own. Which values
 //! follow from which status is pure; `store_client::announce` writes them, seldom.
 
+mod proxies;
+
 use std::time::Duration;
 
 use registrator_catalog::agent::{self, Agent, Confd, Failure, RESOURCES_MAX};
@@ -8,17 +10,22 @@ use registrator_catalog::timestamp::format_millis;
 use store_client::announce::{Announcer, Options, Said};
 use tokio::sync::watch;
 
+use self::proxies::Proxies;
 use crate::config::{BackendKind, Config};
 use crate::status::{Resource, Status};
 
 /// 12 hex digits, 48 bits: enough to tell the few versions of one file apart.
 const CONTENT_DIGITS: usize = 12;
 
+/// 250 ms between two counts of requests in flight: each reads the table of processes.
+const RECOUNT: Duration = Duration::from_millis(250);
+
 /// Who speaks.
 struct Speaker {
     node: String,
     confdir: String,
     since: String,
+    proxies: Proxies,
 }
 
 /// What keeps the key up to date.
@@ -53,17 +60,28 @@ impl Announcement {
             key: agent::confd_key(&node, &place),
             seed,
         };
-        let speaker = Speaker {
+        let mut speaker = Speaker {
+            proxies: Proxies::default(),
             node,
             confdir: config.confdir.display().to_string(),
             since: format_millis(u64::try_from(started_unix.as_millis()).unwrap_or(0)),
         };
         let first = speaker.said(&status.borrow_and_update());
         let (tell, said) = watch::channel(first);
+        let proxies = Proxies::new(config.front.clone(), connect.endpoints.first().cloned());
         let teller = tokio::spawn(async move {
-            // Safe to cancel: the status stays in its channel.
-            while status.changed().await.is_ok() {
-                let said = speaker.said(&status.borrow_and_update());
+            speaker.proxies = proxies.await;
+            loop {
+                tokio::select! {
+                    // Safe to cancel: the status stays in its channel.
+                    changed = status.changed() => if changed.is_err() {
+                        return;
+                    },
+                    () = tokio::time::sleep(RECOUNT), if speaker.proxies.are_busy() => {}
+                }
+                let routings = proxies::routings(&status.borrow_and_update());
+                speaker.proxies.update(routings).await;
+                let said = speaker.said(&status.borrow());
                 tell.send_if_modified(|old| {
                     let changed = *old != said;
                     *old = said;
@@ -86,9 +104,10 @@ impl Announcement {
 
 impl Speaker {
     fn said(&self, status: &Status) -> Said {
-        let mut resources: Vec<agent::Resource> = status.resources.iter().map(resource).collect();
+        let announced = |one: &Resource| resource(one, self.proxies.all.get(&one.name).cloned());
+        let mut resources: Vec<agent::Resource> = status.resources.iter().map(announced).collect();
         // Stable: otherwise by name.
-        resources.sort_by_key(|resource| resource.failure.is_none());
+        resources.sort_by_key(|resource| (resource.failure.is_none(), resource.proxy.is_none()));
         let left_out = resources.len().saturating_sub(RESOURCES_MAX);
         resources.truncate(RESOURCES_MAX);
         let error = status.source.error.as_ref().or(status.problems.first());
@@ -110,7 +129,7 @@ impl Speaker {
     }
 }
 
-fn resource(resource: &Resource) -> agent::Resource {
+fn resource(resource: &Resource, proxy: Option<agent::Proxy>) -> agent::Resource {
     let failure = match (&resource.stale, &resource.load_fault) {
         (Some(stale), _) => Some(Failure {
             step: stale.step.to_owned(),
@@ -142,6 +161,7 @@ fn resource(resource: &Resource) -> agent::Resource {
             .map(|hash| hash.chars().take(CONTENT_DIGITS).collect()),
         succeeded: resource.succeeded_unix_ms.map(format_millis),
         failure,
+        proxy,
     }
 }
 
@@ -172,6 +192,7 @@ mod tests {
             rolled_back: 0,
             reload_times: Durations::default(),
             notes: vec![],
+            routing: None,
             because: String::new(),
             would_change: false,
         }
@@ -179,6 +200,7 @@ mod tests {
 
     fn speaker() -> Speaker {
         Speaker {
+            proxies: Proxies::default(),
             node: "n1".into(),
             confdir: "/etc/confd".into(),
             since: "2026-11-20T04:48:44.123Z".into(),

@@ -3,10 +3,12 @@
 
 mod haproxy;
 mod http;
+mod in_flight;
 mod process;
 
 use std::sync::Arc;
 
+pub(crate) use self::in_flight::in_flight;
 pub(crate) use self::process::signal_number;
 use crate::agent::Fault;
 use crate::command;

@@ -19,6 +19,11 @@ pub(crate) const NAME: &str = "proxy";
 /// 30 s: requests that are under way have so long to end.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+/// Longest silence of a service: a request of a full minute must pass.
+const SILENCE_MAX: &str = "75s";
+/// How long connections outlive a reload. Any container may cause one, which must not end the WebSockets of the others.
+const OLD_WORKERS_MAX: &str = "1h";
+
 /// The proxies there are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Proxy {
@@ -174,6 +179,7 @@ impl Front {
         let vars = &mut resource["vars"];
         vars["listen"] = json!(self.listen.to_string());
         vars["routes"] = json!([]);
+        vars["timeout"] = json!(SILENCE_MAX);
         if let (Some((address, _)), Some(certificates)) = (&self.tls, certificates) {
             vars["listen_tls"] = json!(address.to_string());
             vars["tls_port"] = json!(address.port());
@@ -183,6 +189,7 @@ impl Front {
         let pid_file = self.pid_file();
         match self.proxy {
             Proxy::Nginx => {
+                vars["shutdown_timeout"] = json!(OLD_WORKERS_MAX);
                 vars["pid"] = json!(pid_file);
                 vars["temp_dir"] = json!(self.folder);
                 vars["error_log"] = json!("stderr");
@@ -198,6 +205,7 @@ impl Front {
             Proxy::Haproxy => {
                 let socket = self.folder.join("admin.sock");
                 let master = self.folder.join("master.sock");
+                vars["hard_stop_after"] = json!(OLD_WORKERS_MAX);
                 vars["user"] = json!(self.user.unwrap_or_default());
                 vars["group"] = json!(self.user.unwrap_or_default());
                 vars["stats_socket"] = json!(socket);

@@ -4,6 +4,7 @@
 //! for a render that failed, since it read everything that led to the failure.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use store_client::mirror::ChangeKind;
 
@@ -24,6 +25,17 @@ pub struct ReadSet {
     time: bool,
     /// Whether the machine was asked for something. It may answer otherwise later, and tells nobody.
     machine: bool,
+    /// Present if the template asked for routes.
+    pub(crate) routes: Option<Box<RoutesRead>>,
+}
+
+/// The routes that a render has read, as far as other agents need to know.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RoutesRead {
+    /// Prefix of the records in the store, with a slash at the end.
+    pub registry: String,
+    /// Instances that are draining or in maintenance.
+    pub drained: BTreeSet<SocketAddr>,
 }
 
 /// One of the things a render has read.

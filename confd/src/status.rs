@@ -116,6 +116,9 @@ pub struct Resource {
     pub reload_times: Durations,
     /// What the last pass left out or did not do as wished.
     pub notes: Vec<String>,
+    /// Present if its template reads routes.
+    #[serde(skip)]
+    pub routing: Option<crate::agent::Routing>,
     /// With `noop`: whether the file would change.
     pub would_change: bool,
 }
@@ -391,6 +394,7 @@ mod tests {
             rolled_back: 0,
             reload_times,
             notes: vec![],
+            routing: None,
             would_change: false,
         };
         let status = Status {

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use registrator_catalog::record::Record;
+use registrator_catalog::record::{Record, State};
 use store_client::mirror::{Entry, KeyRange, Snapshot};
 
 use crate::glob::{Glob, GlobError};
-use crate::reads::ReadSet;
+use crate::reads::{ReadSet, RoutesRead};
 
 /// Key of a snapshot that holds some spaces of keys, but not yet the one that all see. That a space is there whole is said by
 /// its own name as a key.
@@ -261,6 +261,19 @@ impl Reader {
     /// The machine was asked for something.
     pub fn machine(&mut self) {
         self.reads.machine();
+    }
+
+    /// Routes were made of these records below `root`.
+    pub fn routed(&mut self, root: &str, found: &[Registration]) {
+        let records = found.iter().map(|one| &one.record);
+        let drained =
+            records.filter(|record| matches!(record.state, State::Draining | State::Maintenance));
+        self.reads.routes = Some(Box::new(RoutesRead {
+            registry: format!("{}{}/", self.scope.prefix, clean(root)),
+            drained: drained
+                .map(|record| (record.address, record.port).into())
+                .collect(),
+        }));
     }
 
     /// Something that was read does not count.

@@ -89,20 +89,3 @@ pub struct RegistryArgs {
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
 }
-
-/// Flags of `muster explain`.
-#[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "\
-Examples:
-  muster explain shop                       the service shop, below muster.internal
-  muster explain _http._tcp.shop.muster.internal
-
-Exit statuses: 0 the name has records, 1 it has none or the store does not answer, 2 wrong usage.")]
-pub struct ExplainArgs {
-    /// The name; without a domain, one of the first domain
-    #[arg(value_name = "NAME")]
-    pub name: String,
-    /// Where names come from.
-    #[command(flatten)]
-    pub registry: RegistryArgs,
-}

@@ -29,10 +29,10 @@ mod status;
 pub mod table;
 mod verb;
 
-pub use args::{Args, ExplainArgs, RegistryArgs};
+pub use args::{Args, RegistryArgs};
 pub use config::{Config, ConfigError};
 pub use forward::Servers;
 pub use run::{Agent, StartError, main};
 pub use sockets::BindError;
 pub use status::{Status, Store};
-pub use verb::explain;
+pub use verb::{explain, is_own_name};

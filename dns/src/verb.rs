@@ -8,21 +8,40 @@ use registrator_catalog::overrides;
 use store_client::mirror::{Event, Feed, FeedOptions, KeyRange, may_read};
 use tokio::time::timeout;
 
-use crate::args::{Args, ExplainArgs};
-use crate::config::Config;
+use crate::args::{Args, RegistryArgs};
+use crate::config::{Config, ConfigError};
 use crate::table::{HOSTS, Table};
 
 /// 10 s: a registry of ten thousand keys is read in less than one.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+fn config(registry: &RegistryArgs) -> Result<Config, ConfigError> {
+    Config::resolve(&Args {
+        registry: registry.clone(),
+        ..Args::default()
+    })
+}
+
+/// Whether a name lies below one of the domains, or is a reverse name.
+#[must_use]
+pub fn is_own_name(registry: &RegistryArgs, name: &str) -> bool {
+    let name = format!(".{}.", name.trim_end_matches('.').to_lowercase());
+    let domains = config(registry)
+        .map(|config| config.settings.domains)
+        .unwrap_or_default();
+    let mut ends = domains
+        .iter()
+        .map(|domain| format!(".{}.", domain.to_utf8().trim_end_matches('.')));
+    !name.contains('/')
+        && (name.ends_with(".in-addr.arpa.")
+            || name.ends_with(".ip6.arpa.")
+            || ends.any(|end| name.ends_with(&end)))
+}
+
 /// Explains a name. Exit codes: 0 it has records, 1 it has none or the store does not answer, 2 wrong usage.
 #[expect(clippy::print_stdout, clippy::print_stderr, reason = "its answer")]
-pub async fn explain(args: &ExplainArgs) -> ExitCode {
-    let flags = Args {
-        registry: args.registry.clone(),
-        ..Args::default()
-    };
-    let config = match Config::resolve(&flags) {
+pub async fn explain(registry: &RegistryArgs, name: &str) -> ExitCode {
+    let config = match config(registry) {
         Ok(config) => config,
         Err(error) => {
             eprintln!("error: {error}");
@@ -33,8 +52,8 @@ pub async fn explain(args: &ExplainArgs) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let Ok(name) = Name::from_utf8(&args.name) else {
-        eprintln!("error: {:?} is no DNS name", args.name);
+    let Ok(name) = Name::from_utf8(name) else {
+        eprintln!("error: {name:?} is not a DNS name");
         eprintln!(
             "hint: labels of at most 63 characters with dots between them, such as shop.muster.internal"
         );

@@ -43,4 +43,6 @@ pub mod work;
 pub use config::{Args, Config, ConfigError, StopPolicy};
 pub use run::{Agent, StartError, main};
 pub use status::Status;
+pub use verb::address::explain as explain_address;
 pub use verb::declared as declared_verb;
+pub use verb::of_clients as with_client_variables;

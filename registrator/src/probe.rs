@@ -25,7 +25,7 @@ pub(crate) async fn ask(engine: &Engine, check: &Check) -> Result<(), String> {
                 get(connect(check.at).await?, check.at, path).await
             }
             Question::Http { tls: true, path } => {
-                get(over_tls(check.at).await?, check.at, path).await
+                get(over_tls(check.at, None).await?, check.at, path).await
             }
             Question::Grpc(service) => health(check.at, service).await,
             Question::Exec(command) => engine.exec(&check.container, command).await,
@@ -38,7 +38,7 @@ pub(crate) async fn ask(engine: &Engine, check: &Check) -> Result<(), String> {
     }
 }
 
-async fn connect(at: SocketAddr) -> Result<TcpStream, String> {
+pub(crate) async fn connect(at: SocketAddr) -> Result<TcpStream, String> {
     TcpStream::connect(at)
         .await
         .map_err(|error| format!("connect to {at}: {error}"))
@@ -49,12 +49,26 @@ async fn get(
     at: SocketAddr,
     path: &str,
 ) -> Result<(), String> {
+    let status = head_of_get(stream, &at.to_string(), path).await?.status;
+    if status.is_success() || status.is_redirection() {
+        Ok(())
+    } else {
+        Err(format!("GET {path}: {status}"))
+    }
+}
+
+/// Sends a GET and reads the head of the response.
+pub(crate) async fn head_of_get(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    host: &str,
+    path: &str,
+) -> Result<hyper::http::response::Parts, String> {
     let said = |error: &dyn std::fmt::Display| format!("GET {path}: {error}");
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| said(&error))?;
     let request = Request::get(path)
-        .header(hyper::header::HOST, at.to_string())
+        .header(hyper::header::HOST, host)
         .header(hyper::header::USER_AGENT, "muster-registrator")
         .header(hyper::header::CONNECTION, "close")
         .body(Empty::<Bytes>::new())
@@ -66,16 +80,14 @@ async fn get(
         .send_request(request)
         .await
         .map_err(|error| said(&error))?;
-    let status = answer.status();
-    if status.is_success() || status.is_redirection() {
-        Ok(())
-    } else {
-        Err(format!("GET {path}: {status}"))
-    }
+    Ok(answer.into_parts().0)
 }
 
 /// TLS to whoever answers: a check goes to an address, and no certificate names it.
-async fn over_tls(at: SocketAddr) -> Result<tokio_rustls::client::TlsStream<TcpStream>, String> {
+pub(crate) async fn over_tls(
+    at: SocketAddr,
+    host: Option<&str>,
+) -> Result<tokio_rustls::client::TlsStream<TcpStream>, String> {
     let stream = connect(at).await?;
     let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider.clone())
@@ -85,7 +97,8 @@ async fn over_tls(at: SocketAddr) -> Result<tokio_rustls::client::TlsStream<TcpS
         .with_custom_certificate_verifier(std::sync::Arc::new(AnyCertificate(provider)))
         .with_no_client_auth();
     let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(config));
-    let name = rustls::pki_types::ServerName::from(at.ip());
+    let name = host.and_then(|host| host.to_owned().try_into().ok());
+    let name = name.unwrap_or_else(|| rustls::pki_types::ServerName::from(at.ip()));
     connector
         .connect(name, stream)
         .await

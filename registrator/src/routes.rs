@@ -6,6 +6,7 @@ mod nginx_proxy;
 mod own;
 pub mod ownership;
 mod rule;
+pub(crate) mod trace;
 mod traefik;
 
 use std::collections::BTreeMap;

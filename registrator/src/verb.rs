@@ -2,8 +2,10 @@
 //! the store to whichever agent they concern. Each runs by itself, with the settings of the agent
 //! that runs for this node where there is one (`verb/beside.rs`).
 
+pub(crate) mod address;
 mod beside;
 mod drain;
+mod front_ends;
 mod lint;
 mod look;
 mod migration;
@@ -203,7 +205,8 @@ pub(crate) fn run(args: &Args) -> Option<ExitCode> {
 }
 
 /// Where no store is named, the one that `muster ctl` and its like ask in this shell: who looks at one must not drain another.
-fn of_clients(args: &Args) -> Args {
+#[must_use]
+pub fn of_clients(args: &Args) -> Args {
     let mut args = args.clone();
     if args.endpoints.is_some() || args.registry.is_some() || args.config.is_some() {
         return args;

@@ -103,7 +103,15 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "any")]
     pub(crate) proxy: Option<String>,
 
-    /// Where it listens, and behind a comma where it speaks TLS [default: ports 80 and 443, or from 8080 and 8443 on the next
+    /// Host names that containers may claim, with commas, such as shop.example.com,*.internal [default: any]
+    #[arg(long, value_name = "HOSTS", env = "MUSTER_ROUTES")]
+    pub(crate) routes: Option<String>,
+
+    /// How long a service keeps its routes against waiting claims after its last instance has left [default: 5m]
+    #[arg(long, value_name = "TIME", env = "MUSTER_ROUTE_HOLD")]
+    pub(crate) route_hold: Option<String>,
+
+    /// Where the proxy listens, and behind a comma where it speaks TLS [default: ports 80 and 443, or from 8080 and 8443 on the next
     /// free ones]
     #[arg(long, value_name = "HOST:PORT", requires = "proxy")]
     pub(crate) proxy_listen: Option<String>,
@@ -239,6 +247,8 @@ fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failur
         ttl: args.ttl.clone(),
         layout: args.layout.iter().cloned().collect(),
         ip: args.ip.clone(),
+        routes: args.routes.clone(),
+        route_hold: args.route_hold.clone(),
         // What runs on this machine reaches containers at their own addresses, published or not.
         internal: args.internal || (args.proxy.is_some() && args.ip.is_none()),
         ..registrator::Args::default()

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{Durations, Fault};
+use crate::reads::RoutesRead;
+use crate::reload::Driver;
 
 /// Where a resource is in its life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +78,17 @@ impl Phase {
     }
 }
 
+/// A resource that configures a proxy from routes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Routing {
+    /// The routes of the last render.
+    pub read: RoutesRead,
+    /// Whether the proxy runs on that render.
+    pub is_applied: bool,
+    /// The way to the proxy.
+    pub driver: Option<Driver>,
+}
+
 /// How one resource is doing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
@@ -107,6 +120,8 @@ pub struct Report {
     pub counts: Counts,
     /// What the last pass left out or did not do as wished.
     pub notes: Vec<String>,
+    /// Present if its template reads routes.
+    pub routing: Option<Routing>,
     /// True in `noop` mode if the file would change.
     pub would_change: bool,
 }
@@ -147,6 +162,7 @@ impl Report {
             generation: 0,
             counts: Counts::default(),
             notes: Vec::new(),
+            routing: None,
             would_change: false,
         }
     }

@@ -25,7 +25,7 @@ const REMOVAL: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One command and its whole answer.
-async fn say(socket: &Path, command: &str) -> Result<String, Fault> {
+pub(super) async fn say(socket: &Path, command: &str) -> Result<String, Fault> {
     let failed = |error: std::io::Error| {
         hinted(
             format!("haproxy at {}: {error}", socket.display()),

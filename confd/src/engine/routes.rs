@@ -84,6 +84,7 @@ pub(super) fn routes(
     per_host: bool,
 ) -> Vec<Entry> {
     let found = reader.services(root, None);
+    reader.routed(root, &found);
     let claims = found.iter().map(|one| Claim {
         since: one.created,
         record: &one.record,

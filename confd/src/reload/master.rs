@@ -31,6 +31,8 @@ pub fn verdict(answer: &str) -> Verdict {
 pub struct Processes {
     /// Numbers of the workers that run on the newest configuration it took.
     pub workers: Vec<u32>,
+    /// Numbers of earlier workers, which finish their requests.
+    pub old_workers: Vec<u32>,
     /// Reloads that failed since the last that did not.
     pub failed: u64,
 }
@@ -49,6 +51,7 @@ pub fn processes(answer: &str) -> Processes {
         };
         match (words.next(), section) {
             (Some("worker"), "workers") => found.workers.push(pid),
+            (Some("worker"), "old workers") => found.old_workers.push(pid),
             (Some("master"), _) => {
                 let failed = line.split_once("[failed:").map(|(_, rest)| rest);
                 let number = failed.and_then(|rest| rest.split(']').next());
@@ -104,6 +107,7 @@ mod tests {
         let before = processes(BEFORE);
         let expected = Processes {
             workers: vec![1271],
+            old_workers: vec![1233],
             failed: 0,
         };
         assert_eq!(before, expected);

@@ -116,6 +116,7 @@ impl Runner {
             rolled_back: report.counts.rolled_back,
             reload_times: report.counts.reloads,
             notes: report.notes,
+            routing: report.routing,
             would_change: report.would_change,
         }
     }

@@ -2,7 +2,7 @@
 //! sees which agents live, which version each runs and how far each is. Written by the agents, read by `muster agents`.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,9 @@ use crate::instance::{LABEL_BYTES_MAX, label};
 
 /// Where the values stand: `<PREFIX>registrator/<node id>` and `<PREFIX>confd/<node>/<place>`.
 pub const PREFIX: &str = "/muster/status/";
+
+/// Where the values of all confds stand.
+pub const CONFD_PREFIX: &str = "/muster/status/confd/";
 
 /// The version written into values. Readers accept later ones: fields are only ever added.
 pub const VERSION: u32 = 1;
@@ -107,6 +110,58 @@ pub struct Resource {
     /// Why the file may be stale.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    /// Present if the file configures a proxy from routes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<Proxy>,
+}
+
+/// A proxy that serves routes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Proxy {
+    /// Prefix of the records that it serves, with a slash at the end.
+    pub registry: String,
+    /// Where it is reached, if confd started it. An unspecified address stands for the store's host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http: Option<SocketAddr>,
+    /// The same for HTTPS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub https: Option<SocketAddr>,
+    /// Drained instances that get no new requests from it, each with its requests in flight.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub drained: BTreeMap<SocketAddr, usize>,
+}
+
+/// A proxy with the state of its configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FrontEnd {
+    /// `<node>/<resource>`.
+    pub name: String,
+    /// Its configuration file.
+    pub dest: String,
+    /// Why the file is stale.
+    pub failure: Option<Failure>,
+    /// The proxy.
+    pub proxy: Proxy,
+}
+
+impl FrontEnd {
+    /// The front ends for the records below `registry` that an agent's value names.
+    #[must_use]
+    pub fn all_in(value: &[u8], registry: &str) -> Vec<Self> {
+        let Some(Agent::Confd(confd)) = Agent::from_json(value) else {
+            return Vec::new();
+        };
+        let front_end = |resource: Resource| {
+            Some(Self {
+                proxy: resource.proxy.filter(|proxy| proxy.registry == registry)?,
+                name: format!("{}/{}", confd.node, resource.name),
+                dest: resource.dest,
+                failure: resource.failure,
+            })
+        };
+        confd.resources.into_iter().filter_map(front_end).collect()
+    }
 }
 
 /// Why a file may be stale.
@@ -160,7 +215,7 @@ pub fn registrator_key(node_id: &str) -> String {
 #[must_use]
 pub fn confd_key(node: &str, confdir: &str) -> String {
     let place = label(confdir, LABEL_BYTES_MAX);
-    format!("{PREFIX}confd/{node}/{place}")
+    format!("{CONFD_PREFIX}{node}/{place}")
 }
 
 /// The first line of a message, cut to what stands in a value.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::look::{Look, held, words};
 use super::show::print;
-use super::{DONE, Done};
+use super::{DONE, Done, front_ends};
 use crate::config::{Args, Config, Registry};
 use crate::container::Container;
 use crate::registry::Words;
@@ -22,6 +22,9 @@ use crate::scheme::Scheme;
 const PERIOD: Duration = Duration::from_millis(50);
 /// 30 s: an agent that has not followed by then does not run.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
+
+/// 90 s for requests in flight at the front ends: longer than the built-in proxy waits for a silent service.
+const REQUESTS_DEFAULT: Duration = Duration::from_secs(90);
 
 /// 60 s for requests under way after the stop signal: as long as the shipped nginx templates let a worker finish
 /// (`worker_shutdown_timeout`). Docker's own default of 10 s cuts slow downloads.
@@ -77,6 +80,11 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
         }
     }
     over.reason = args.reason.clone().or(over.reason);
+    let time = |text: &str| {
+        store_duration::setting(text)
+            .ok_or_else(|| format!("--timeout: {text:?} is not a time such as 30s"))
+    };
+    let limit = args.timeout.as_deref().map(time).transpose()?;
     let began = Instant::now();
     let lasts = args.expires.as_deref().map(lasting).transpose()?;
     words.write(&target.key(), &over, lasts).await?;
@@ -89,11 +97,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
     }
     let mut text = format!("{target}: {}\n", over.to_json());
     if args.wait || args.then.is_some() {
-        let limit = match &args.timeout {
-            None => WAIT_DEFAULT,
-            Some(text) => store_duration::setting(text)
-                .ok_or_else(|| format!("--timeout: {text:?} is not a time such as 30s"))?,
-        };
+        let limit = limit.unwrap_or(WAIT_DEFAULT);
         let keys = look
             .as_ref()
             .map(|(look, container)| look.at_best(container).wanted);
@@ -104,7 +108,11 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
             began.elapsed().as_millis()
         ));
     }
+    let mut unfinished = Vec::new();
     if let (Some(_), Some((look, container))) = (&args.then, look) {
+        unfinished =
+            await_requests(config, words, &target, limit.unwrap_or(REQUESTS_DEFAULT)).await?;
+        text.extend(unfinished.iter().map(|line| format!("{line}\n")));
         let delay = Scheme::new(&container.labels).drain_delay_ms;
         sleep(Duration::from_millis(delay.unwrap_or(0))).await;
         // Without the label the signal comes at once, so the process needs the time for requests under way afterwards.
@@ -129,7 +137,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
     }
     print(
         args.json,
-        &json!({"target": target.key(), "override": over, "ms": began.elapsed().as_millis()}),
+        &json!({"target": target.key(), "override": over, "unfinished": unfinished, "ms": began.elapsed().as_millis()}),
         &text,
     );
     Ok(DONE)
@@ -239,6 +247,27 @@ async fn await_gone(
         }
         sleep(PERIOD).await;
     }
+}
+
+/// Waits for the requests that front ends have sent to the target; returns those that are left.
+async fn await_requests(
+    config: &Config,
+    words: &dyn Words,
+    target: &Target,
+    limit: Duration,
+) -> Result<Vec<String>, String> {
+    let Some(registry) = front_ends::registry(config) else {
+        return Ok(Vec::new());
+    };
+    let values = words.below(&registry).await?;
+    let records = values
+        .into_values()
+        .filter_map(|value| Record::from_json(&value).ok());
+    let drained = records.filter(|record| is_of(record, target) && record.state != State::Down);
+    let instances: Vec<_> = drained
+        .map(|record| (record.address, record.port).into())
+        .collect();
+    Ok(front_ends::await_idle(words, &registry, &instances, limit).await)
 }
 
 /// What a person should know who says that: nobody has that name, or nobody else offers a service any more. Layouts without

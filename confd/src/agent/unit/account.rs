@@ -1,7 +1,7 @@
 //! What a resource says of itself.
 
 use super::Unit;
-use crate::agent::report::{Phase, Report};
+use crate::agent::report::{Phase, Report, Routing};
 use crate::plan::{Book, Trials};
 
 impl Unit {
@@ -33,6 +33,10 @@ impl Unit {
             (_, Some((_, revision))) => revision,
             _ => 0,
         };
+        let routes = self
+            .reads
+            .as_ref()
+            .and_then(|reads| reads.routes.as_deref().cloned());
         Report {
             phase,
             dest: Some(self.resource.dest.clone()),
@@ -52,6 +56,11 @@ impl Unit {
             generation: record.map_or(0, |record| record.generation),
             counts: self.counts,
             notes: self.notes.clone(),
+            routing: routes.map(|read| Routing {
+                read,
+                is_applied: !self.is_busy() && self.stale.is_none(),
+                driver: self.resource.reload.clone(),
+            }),
             would_change: self.would_change,
         }
     }

@@ -40,7 +40,8 @@ pub(super) async fn once<V: View>(
     mut screen: Screen,
 ) -> Result<(), Failure> {
     let connection = connect(globals).await?;
-    let (listed, _) = list(view, &connection, globals).await?;
+    let prefixes = readable(view, &connection, globals).await;
+    let (listed, _) = list(prefixes, &connection, globals).await?;
     let mut rows = Rows::new();
     replace(view, &mut rows, &listed);
     screen.all(view, &rows)
@@ -100,14 +101,15 @@ async fn follow<V: View>(
     seen: &mut bool,
 ) -> Result<Over, Over> {
     let connection = connect(globals).await?;
-    let (listed, revision) = list(view, &connection, globals).await?;
+    let prefixes = readable(view, &connection, globals).await;
+    let (listed, revision) = list(prefixes.clone(), &connection, globals).await?;
     let changes = replace(view, rows, &listed);
     drop(listed);
     *seen = true;
     screen
         .changes(view, rows, &changes)
         .map_err(Over::Printing)?;
-    let (_requests, mut answers) = watch(view, connection, revision + 1).await?;
+    let (_requests, mut answers) = watch(prefixes, connection, revision + 1).await?;
     let mut changes: Vec<Change<V::Row>> = Vec::new();
     let mut drawing = tokio::time::interval(REDRAWN);
     loop {
@@ -137,16 +139,34 @@ async fn follow<V: View>(
     }
 }
 
-/// All pairs below the view's prefixes at one revision, and that revision.
-async fn list<V: View>(
-    view: &V,
+/// The view's prefixes, without the optional ones that this user may not read.
+async fn readable<V: View>(view: &V, connection: &Connection, globals: &Globals) -> Vec<String> {
+    let mut prefixes = view.prefixes();
+    for prefix in view.optional_prefixes() {
+        let request = RangeRequest {
+            range_end: after_prefix(prefix.as_bytes()),
+            key: Bytes::from(prefix.clone()),
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        match in_time(globals, KvClient::new(connection.clone()).range(request)).await {
+            Ok(_) => prefixes.push(prefix),
+            Err(failure) => eprintln!("note: shown without {prefix}: {}", failure.whole()),
+        }
+    }
+    prefixes
+}
+
+/// All pairs below the prefixes at one revision, and that revision.
+async fn list(
+    prefixes: Vec<String>,
     connection: &Connection,
     globals: &Globals,
 ) -> Result<(Listed, i64), Failure> {
     let mut client = KvClient::new(connection.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
     let mut listed = Listed::new();
     let mut revision = 0;
-    for prefix in view.prefixes() {
+    for prefix in prefixes {
         let mut request = RangeRequest {
             range_end: after_prefix(prefix.as_bytes()),
             key: Bytes::from(prefix),
@@ -178,8 +198,8 @@ async fn list<V: View>(
 }
 
 /// One stream with a watch for each prefix; the stream of requests must stay open.
-async fn watch<V: View>(
-    view: &V,
+async fn watch(
+    prefixes: Vec<String>,
     connection: Connection,
     start_revision: i64,
 ) -> Result<
@@ -190,7 +210,7 @@ async fn watch<V: View>(
     Failure,
 > {
     let (requests, receiver) = mpsc::unbounded_channel();
-    for prefix in view.prefixes() {
+    for prefix in prefixes {
         let request = WatchCreateRequest {
             range_end: after_prefix(prefix.as_bytes()),
             key: Bytes::from(prefix),

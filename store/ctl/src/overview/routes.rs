@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use registrator_catalog::agent::{CONFD_PREFIX, FrontEnd};
 use registrator_catalog::record::{Record, State};
 use registrator_catalog::route::{Claim, Table};
 use serde_json::{Value, json};
@@ -17,11 +18,12 @@ pub(super) struct Routes {
     pub(super) texts: Vec<String>,
 }
 
-/// A record that claims routes.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Row {
-    record: Box<Record>,
-    created: i64,
+pub(super) enum Row {
+    /// A record that claims routes, and the revision at which its key was created.
+    Claim(Box<Record>, i64),
+    /// The front ends of one confd.
+    FrontEnds(Vec<FrontEnd>),
 }
 
 impl Routes {
@@ -32,10 +34,33 @@ impl Routes {
 }
 
 fn table(rows: &Rows<Row>) -> Table<'_> {
-    Table::new(rows.values().map(|row| Claim {
-        since: row.created,
-        record: &row.record,
+    Table::new(rows.values().filter_map(|row| match row {
+        Row::Claim(record, since) => Some(Claim {
+            since: *since,
+            record,
+        }),
+        Row::FrontEnds(_) => None,
     }))
+}
+
+fn front_ends(rows: &Rows<Row>) -> impl Iterator<Item = &FrontEnd> {
+    rows.values().flat_map(|row| match row {
+        Row::FrontEnds(all) => all.as_slice(),
+        Row::Claim(..) => &[],
+    })
+}
+
+/// `n1/proxy, n2/proxy (stale: check fails)`.
+fn named<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> String {
+    let names = front_ends.map(|one| match &one.failure {
+        Some(failure) => format!("{} (stale: {} fails)", one.name, failure.step),
+        None => one.name.clone(),
+    });
+    names.collect::<Vec<_>>().join(", ")
+}
+
+fn listed<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> Value {
+    front_ends.map(|one| json!({"name": one.name, "http": one.proxy.http, "https": one.proxy.https, "failure": one.failure})).collect()
 }
 
 /// `2 up, 1 draining`.
@@ -57,54 +82,76 @@ impl View for Routes {
         vec![format!("{}/", self.prefix.trim_end_matches('/'))]
     }
 
-    fn read(&self, _: &str, value: &[u8], created: i64) -> Option<Row> {
+    fn optional_prefixes(&self) -> Vec<String> {
+        vec![CONFD_PREFIX.to_owned()]
+    }
+
+    fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Row> {
+        if key.starts_with(CONFD_PREFIX) {
+            let mut all = FrontEnd::all_in(value, &self.prefixes().concat());
+            // Requests in flight are not shown, so their changes are not either.
+            all.iter_mut().for_each(|one| one.proxy.drained.clear());
+            return (!all.is_empty()).then_some(Row::FrontEnds(all));
+        }
         let record = Record::from_json(value).ok()?;
-        (!record.routes.is_empty()).then(|| Row {
-            record: Box::new(record),
-            created,
-        })
+        (!record.routes.is_empty()).then(|| Row::Claim(Box::new(record), created))
     }
 
     fn page(&self, rows: &Rows<Row>, _: i64, style: Style) -> String {
         let table = table(rows);
+        let (serving, serving_tone) = match named(front_ends(rows)) {
+            names if names.is_empty() => ("none known".to_owned(), Tone::Warn),
+            names if front_ends(rows).any(|one| one.failure.is_some()) => (names, Tone::Bad),
+            names => (names, Tone::Good),
+        };
         let served = table.routes.iter().map(|served| {
             let is_up = served.instances.iter().any(|one| one.state == State::Up);
-            let tone = if is_up { Tone::Good } else { Tone::Bad };
-            let route = served.route.to_string();
+            let instances = Cell::new(
+                &counted(&served.instances),
+                if is_up { Tone::Good } else { Tone::Bad },
+            );
             (
-                route,
+                served.route.to_string(),
                 served.service,
-                Cell::new(&counted(&served.instances), tone),
+                [instances, Cell::new(&serving, serving_tone)],
             )
         });
         let refused = table.refused.iter().map(|refused| {
-            let route = refused.route.to_string();
-            let why = format!("does not count: {}", refused.why);
+            let why = Cell::new(&format!("does not count: {}", refused.why), Tone::Warn);
             (
-                route,
+                refused.route.to_string(),
                 refused.record.name.as_str(),
-                Cell::new(&why, Tone::Warn),
+                [counted(&[refused.record]).into(), why],
             )
         });
         let asked = served
             .chain(refused)
             .filter(|(route, service, _)| self.asks_for(route, service));
         let cells: Vec<Vec<Cell>> = asked
-            .map(|(route, service, cell)| vec![route.into(), service.into(), cell])
+            .map(|(route, service, [instances, serving])| {
+                vec![route.into(), service.into(), instances, serving]
+            })
             .collect();
         match cells.is_empty() {
             true => format!(
                 "no routes below {}; the label muster.route=NAME gives a container one\n",
                 self.prefixes().join(", ")
             ),
-            false => drawn(&["ROUTE", "SERVICE", "INSTANCES"], &cells, style),
+            false => drawn(
+                &["ROUTE", "SERVICE", "INSTANCES", "FRONT ENDS"],
+                &cells,
+                style,
+            ),
         }
     }
 
     fn line(&self, row: &Row, _: i64) -> String {
-        let routes = row.record.routes.iter().map(ToString::to_string);
+        let record = match row {
+            Row::Claim(record, _) => record,
+            Row::FrontEnds(all) => return format!("front end {}", named(all.iter())),
+        };
+        let routes = record.routes.iter().map(ToString::to_string);
         let routes = routes.collect::<Vec<_>>().join(", ");
-        let record = &row.record;
         format!(
             "{routes} {} {} {}",
             record.name, record.state, record.instance
@@ -112,7 +159,10 @@ impl View for Routes {
     }
 
     fn json(&self, row: &Row, _: i64) -> Value {
-        let record = &row.record;
+        let record = match row {
+            Row::Claim(record, _) => record,
+            Row::FrontEnds(all) => return json!({"front_ends": listed(all.iter())}),
+        };
         json!({"routes": record.routes, "service": record.name, "instance": record.instance, "state": record.state})
     }
 
@@ -123,7 +173,7 @@ impl View for Routes {
             let instances = instances.map(|one| json!({"instance": one.instance, "state": one.state,
                 "address": std::net::SocketAddr::new(one.address, one.port)}));
             let mut value = json!({"host": served.route.host, "path": served.route.path, "exact": served.route.exact,
-                "service": served.service, "counts": true});
+                "service": served.service, "counts": true, "front_ends": listed(front_ends(rows))});
             value["instances"] = instances.collect();
             (served.route.to_string(), served.service, value)
         });
@@ -144,6 +194,12 @@ impl View for Routes {
 mod tests {
     use super::*;
     use crate::overview::view::{Listed, replace};
+
+    const CONFD: &str = r#"{"agent":"confd","version":1,"node":"n1","program":"","since":"","confdir":"","revision":9,"resources":[
+        {"name":"a","dest":"","state":"current","revision":9,"proxy":{"registry":"/services/"}},
+        {"name":"b","dest":"","state":"retrying","revision":2,"proxy":{"registry":"/services/"},"failure":{"step":"check","message":""}},
+        {"name":"c","dest":"","state":"current","revision":9,"proxy":{"registry":"/other/"}},
+        {"name":"d","dest":"","state":"current","revision":9}]}"#;
 
     fn view(texts: &[&str]) -> Routes {
         Routes {
@@ -168,6 +224,7 @@ mod tests {
             ("/services/api/d", record("api", "d", "down", api), 6),
             ("/services/db/e", record("db", "e", "up", ""), 7),
             ("/services/db/f", b"10.0.0.1:80".to_vec(), 8),
+            ("/muster/status/confd/n1/etc", CONFD.as_bytes().to_vec(), 9),
         ];
         let listed: Listed = listed
             .into_iter()
@@ -184,10 +241,10 @@ mod tests {
         assert_eq!(
             view(&[]).page(&rows, 0, Style::default()),
             "\
-ROUTE          SERVICE  INSTANCES
-shop.test/api  api      1 down
-shop.test      web      1 up, 1 draining
-shop.test      thief    does not count: service web had it before
+ROUTE          SERVICE  INSTANCES         FRONT ENDS
+shop.test/api  api      1 down            n1/a, n1/b (stale: check fails)
+shop.test      web      1 up, 1 draining  n1/a, n1/b (stale: check fails)
+shop.test      thief    1 up              does not count: service web had it before
 "
         );
         let one = view(&["thief"]).page(&rows, 0, Style::default());

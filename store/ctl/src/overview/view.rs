@@ -20,6 +20,10 @@ pub(super) trait View {
 
     /// What the keys begin with.
     fn prefixes(&self) -> Vec<String>;
+    /// Further prefixes, which are left out for a user who may not read them.
+    fn optional_prefixes(&self) -> Vec<String> {
+        Vec::new()
+    }
     /// What a key tells that was created at a revision; `None` for one that is not shown.
     fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Self::Row>;
     /// All of it, at `now` (nanoseconds since 1970).

@@ -1,0 +1,198 @@
+//! Why an address answers or does not: the steps from a label to the response, up to the first that fails. `verb/address.rs` collects
+//! the facts.
+
+use std::fmt::{Display, Write as _};
+use std::net::SocketAddr;
+
+use registrator_catalog::agent::FrontEnd;
+use registrator_catalog::record::{Record, State};
+use registrator_catalog::route::{Route, RouteError, Served, Table, lock};
+
+/// The host and the path of an address as people type it or copy it from a browser.
+pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
+    match Route::parse(&format!(
+        "http://{}",
+        text.split_once("://").map_or(text, |(_, rest)| rest).trim()
+    )) {
+        Err(RouteError::Url(plain)) if text.ends_with('/') => Route::parse(&format!("{plain}/")),
+        Err(RouteError::Url(plain)) => Route::parse(&plain),
+        other => other,
+    }
+}
+
+/// The steps so far. Methods return `None` when theirs has failed.
+#[derive(Debug, Default)]
+pub(crate) struct Trace {
+    pub(crate) text: String,
+    pub(crate) has_failed: bool,
+}
+
+impl Trace {
+    fn line(&mut self, verdict: &str, step: &str, text: impl Display) {
+        // Names come from records, which must not control the terminal.
+        let text = text.to_string().replace(char::is_control, "?");
+        // Writing to a string does not fail.
+        let _ = writeln!(self.text, "  {verdict:<6} {step:<11} {text}");
+    }
+
+    pub(crate) fn pass(&mut self, step: &str, text: impl Display) {
+        self.line("ok", step, text);
+    }
+
+    pub(crate) fn note(&mut self, step: &str, text: impl Display) {
+        self.line("note", step, text);
+    }
+
+    pub(crate) fn fail<T>(
+        &mut self,
+        step: &str,
+        text: impl Display,
+        hint: impl Display,
+    ) -> Option<T> {
+        self.line("FAILED", step, text);
+        self.line("hint", "", hint);
+        self.has_failed = true;
+        None
+    }
+
+    /// The route that takes a request. With `service`, the route must be that service's. `locks` is the prefix of the locks.
+    pub(crate) fn route<'a>(
+        &mut self,
+        table: &'a Table<'a>,
+        asked: &Route,
+        service: Option<&str>,
+        locks: &str,
+    ) -> Option<&'a Served<'a>> {
+        let takes = |route: &Route| route.matches(&asked.host, &asked.path);
+        let served = table.routes.iter().find(|served| takes(served.route));
+        let served = served.filter(|served| service.is_none_or(|name| name == served.service));
+        let mut refused = table.refused.iter().filter(|refused| takes(refused.route));
+        let Some(served) = served else {
+            let Some(refused) =
+                refused.find(|one| service.is_none_or(|name| name == one.record.name))
+            else {
+                let hint = format!(
+                    "a running container needs the label muster.route={asked}, and its host a registrator; `muster routes` lists all routes"
+                );
+                return self.fail("record", "no record claims this address", hint);
+            };
+            self.pass(
+                "record",
+                format!("service {} claims {}", refused.record.name, refused.route),
+            );
+            let hint = format!(
+                "choose another route; or stop the owner, then wait for --route-hold or run `muster ctl del '{locks}{}'`",
+                lock::name(refused.route)
+            );
+            return self.fail("owner", &refused.why, hint);
+        };
+        self.pass(
+            "record",
+            format!(
+                "{} instance(s) claim {}",
+                served.instances.len(),
+                served.route
+            ),
+        );
+        self.pass("owner", format!("service {}", served.service));
+        for one in refused {
+            self.note(
+                "owner",
+                format!(
+                    "the claim of service {} does not count: {}",
+                    one.record.name, one.why
+                ),
+            );
+        }
+        let shown = |one: &&Record| {
+            let weight = if one.weight == 0 {
+                " with weight 0"
+            } else {
+                ""
+            };
+            format!(
+                "{} on {} is {}{weight}",
+                SocketAddr::new(one.address, one.port),
+                one.node,
+                one.state
+            )
+        };
+        let instances = served
+            .instances
+            .iter()
+            .map(shown)
+            .collect::<Vec<_>>()
+            .join(", ");
+        if !served
+            .instances
+            .iter()
+            .any(|one| one.state == State::Up && one.weight > 0)
+        {
+            return self.fail(
+                "instances",
+                instances,
+                "`muster explain CONTAINER` on its host says why it takes no traffic",
+            );
+        }
+        self.pass("instances", instances);
+        Some(served)
+    }
+
+    /// Whether a front end runs on a current configuration.
+    pub(crate) fn configuration(&mut self, front_end: &FrontEnd) -> Option<()> {
+        let FrontEnd { name, dest, .. } = front_end;
+        if let Some(failure) = &front_end.failure {
+            let hint =
+                "the proxy runs on its last good file; the log of that confd has the whole message";
+            return self.fail(&failure.step, format!("{name}: {}", failure.message), hint);
+        }
+        self.pass(
+            "front end",
+            format!("{name} has rendered, checked and reloaded {dest}"),
+        );
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use registrator_catalog::agent::Failure;
+
+    use super::*;
+
+    #[test]
+    fn addresses_as_people_type_them() {
+        for (text, expected) in [
+            ("Shop.test.", "shop.test"),
+            ("shop.test:8080/api/", "shop.test/api/"),
+            ("https://shop.test:8443/api?x=1#y", "shop.test/api"),
+            ("/health", "*/health"),
+        ] {
+            assert_eq!(request(text).unwrap().to_string(), expected);
+        }
+        assert!(request("a b").is_err());
+    }
+
+    #[test]
+    fn a_front_end_fails_at_its_own_step() {
+        let failure = Failure {
+            step: "check".into(),
+            message: "exit 1\x1b".into(),
+            since: None,
+        };
+        let front_end = FrontEnd {
+            name: "n1/proxy".into(),
+            failure: Some(failure),
+            ..FrontEnd::default()
+        };
+        let mut trace = Trace::default();
+        assert_eq!(trace.configuration(&front_end), None);
+        assert!(
+            trace.has_failed
+                && trace
+                    .text
+                    .starts_with("  FAILED check       n1/proxy: exit 1?\n"),
+            "{trace:?}"
+        );
+    }
+}

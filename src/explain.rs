@@ -1,0 +1,63 @@
+//! `muster explain`: hands a name to the part that knows it. The registrator explains addresses and containers, the DNS server its
+//! names.
+
+use std::process::ExitCode;
+
+/// Flags of `muster explain`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  muster explain shop.example.com/api    an address: label, record, owner, front ends, certificate, response
+  muster explain shop-web-1              a container of this host, and each of its routes
+  muster explain shop.muster.internal    a DNS name; `shop` is enough if no container has that name
+
+An address is checked with one GET through each front end. Without --endpoints, the ETCDCTL_… variables apply.
+
+Exit statuses: 0 all steps hold, 1 a step fails or the store does not answer, 2 wrong usage.")]
+pub(crate) struct Args {
+    /// An address or URL, a container, or a DNS name
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Container engine whose labels are checked [default: unix:///var/run/docker.sock]
+    #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
+    docker_host: Option<String>,
+    #[command(flatten)]
+    registry: dns::RegistryArgs,
+}
+
+pub(crate) async fn run(args: Args) -> ExitCode {
+    let Args {
+        name,
+        docker_host,
+        registry,
+    } = args;
+    let is_dns_name = dns::is_own_name(&registry, &name);
+    let flags = registrator::with_client_variables(&registrator::Args {
+        docker_host,
+        prefix: registry.prefix,
+        endpoints: registry.endpoints,
+        // The environment may hold a password that is meant for something else.
+        password: registry.password.filter(|_| registry.user.is_some()),
+        user: registry.user,
+        cacert: registry.cacert,
+        cert: registry.cert,
+        key: registry.key,
+        ..registrator::Args::default()
+    });
+    if !is_dns_name
+        && let Some(status) = Box::pin(registrator::explain_address(&flags, &name)).await
+    {
+        return status;
+    }
+    let registry = dns::RegistryArgs {
+        domain: registry.domain,
+        prefix: flags.prefix,
+        endpoints: flags.endpoints,
+        user: flags.user,
+        password: flags.password,
+        cacert: flags.cacert,
+        cert: flags.cert,
+        key: flags.key,
+    };
+    dns::explain(&registry, &name).await
+}
