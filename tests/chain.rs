@@ -43,8 +43,7 @@ impl Chain {
         let prefix = tempfile::tempdir().expect("temporary folder");
         let confdir = Confdir::new();
         let port = port::free();
-        let template = source("deploy/demo/confd/templates/nginx.conf.tera")
-            .replace("\"web\"", "vars.service");
+        let template = source("tests/chain/nginx.conf.tera").replace("\"web\"", "vars.service");
         confdir.write("templates/nginx.tera", &template);
         let resource = format!(
             "src: nginx.tera\ndest: {}/nginx.conf\nkeys: [/services]\nvars: {{port: {port}, service: {}}}\n\
@@ -57,7 +56,7 @@ impl Chain {
         confdir.write("conf.d/nginx.yaml", &resource);
         let nginx = Nginx::start(
             prefix.path(),
-            &source("deploy/demo/nginx-initial.conf"),
+            &source("tests/chain/nginx-initial.conf"),
             port,
         );
         let endpoint = store.endpoint();

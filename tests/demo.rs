@@ -45,8 +45,12 @@ impl Demo {
     /// Where its nginx listens.
     fn proxy(&mut self) -> SocketAddr {
         let line = self.process.wait_line("  nginx  ", wait::LONG * 2);
-        let (_, address) = line.split_once("http://").expect("an address");
-        address.trim_end_matches('/').parse().expect("an address")
+        let (_, port) = line.split_once(".localhost:").expect("an address");
+        (
+            [127, 0, 0, 1],
+            port.trim_end_matches('/').parse().expect("a port"),
+        )
+            .into()
     }
 
     /// Ctrl-C; gives the exit status.
@@ -101,7 +105,8 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
     second.left_nothing();
 
     first.process.wait_line("stays up", wait::LONG * 4);
-    let answering = web::instances_behind(proxy, 16).expect("answers");
+    let answering =
+        web::instances_of(proxy, &format!("demo-{}.localhost", proxy.port()), 16).expect("answers");
     assert!(
         others
             .iter()

@@ -42,7 +42,7 @@ pub(crate) struct Client {
 
 impl Client {
     /// Starts sending to `proxy`, counting into step 0.
-    pub(crate) fn start(proxy: SocketAddr, journal: &Journal) -> Self {
+    pub(crate) fn start(proxy: SocketAddr, host: &str, journal: &Journal) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let steps = Arc::new(Mutex::new(vec![Count::default()]));
         let senders = (0..=QUICK_SENDERS)
@@ -54,7 +54,8 @@ impl Client {
                 } else {
                     "/"
                 };
-                std::thread::spawn(move || send(proxy, path, &stop, &steps, &journal))
+                let host = host.to_owned();
+                std::thread::spawn(move || send((proxy, &host), path, &stop, &steps, &journal))
             })
             .collect();
         Self {
@@ -102,7 +103,7 @@ impl Drop for Client {
 }
 
 fn send(
-    proxy: SocketAddr,
+    (proxy, host): (SocketAddr, &str),
     path: &str,
     stop: &AtomicBool,
     steps: &Mutex<Vec<Count>>,
@@ -112,7 +113,7 @@ fn send(
         // A request belongs to the step in which it began.
         let step = steps.lock().unwrap_or_else(PoisonError::into_inner).len() - 1;
         let began = Instant::now();
-        let outcome = http::get(proxy, path);
+        let outcome = http::get_from(proxy, host, path);
         let (took, now) = (began.elapsed(), SystemTime::now());
         let outcome = match outcome {
             Ok(response) if response.status == 200 => {

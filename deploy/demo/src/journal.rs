@@ -38,8 +38,8 @@ pub(crate) struct Journal {
 struct Inner {
     /// Instance, action, time.
     engine: Vec<(String, String, SystemTime)>,
-    /// Keys that came or changed.
-    puts: Vec<(String, SystemTime)>,
+    /// Keys that came or changed, each with the address in its record.
+    puts: Vec<(String, Option<String>, SystemTime)>,
     registry: BTreeMap<String, String>,
     /// Every version of the file, the last one being on disk now.
     files: Vec<(String, SystemTime)>,
@@ -65,7 +65,7 @@ impl Journal {
         let mut inner = self.inner();
         if let Some(value) = value {
             inner.registry.insert(key.to_owned(), value.to_owned());
-            push(&mut inner.puts, (key.to_owned(), when));
+            push(&mut inner.puts, (key.to_owned(), address_of(value), when));
         } else {
             inner.registry.remove(key);
         }
@@ -109,20 +109,14 @@ impl Journal {
                 .filter(|(who, what, _)| who == instance && what == action);
             said.next().map(|(_, _, when)| *when)
         };
-        let registered = inner
-            .puts
-            .iter()
-            .find(|(key, _)| key.contains(instance))
-            .map(|(_, when)| *when);
-        let rendered = inner
-            .files
-            .iter()
-            .position(|(text, _)| serves(text, instance));
+        let put = inner.puts.iter().find(|(key, ..)| key.contains(instance));
+        let registered = put.map(|(.., when)| *when);
+        let address = put.and_then(|(_, address, _)| address.as_deref());
+        let serves = |text: &str| addresses(text).any(|one| Some(one) == address);
+        let rendered = inner.files.iter().position(|(text, _)| serves(text));
         let unrendered = rendered.and_then(|from| {
             let mut later = inner.files[from..].iter();
-            later
-                .find(|(text, _)| !serves(text, instance))
-                .map(|(_, when)| *when)
+            later.find(|(text, _)| !serves(text)).map(|(_, when)| *when)
         });
         let answers = inner.answers.get(instance);
         Way {
@@ -144,16 +138,26 @@ fn push<T>(observations: &mut Vec<T>, observation: T) {
     observations.push(observation);
 }
 
-/// Does the rendered `text` send requests to `instance`? The template writes the key after each server line.
-pub(crate) fn serves(text: &str, instance: &str) -> bool {
-    server_lines(text).any(|line| line.contains(instance))
+/// The address and port in a record.
+pub(crate) fn address_of(record: &str) -> Option<String> {
+    let record: serde_json::Value = serde_json::from_str(record).ok()?;
+    Some(format!(
+        "{}:{}",
+        record["address"].as_str()?,
+        record["port"]
+    ))
+}
+
+/// The addresses that a rendered file sends requests to.
+pub(crate) fn addresses(text: &str) -> impl Iterator<Item = &str> {
+    server_lines(text).filter_map(|line| line.split(' ').nth(1))
 }
 
 /// The lines of a rendered file that name a server.
 pub(crate) fn server_lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines()
         .map(str::trim)
-        .filter(|line| line.starts_with("server ") && line.contains('#'))
+        .filter(|line| line.starts_with("server ") && line.contains(" weight="))
 }
 
 /// From one sighting to another, `None` while either is missing.
@@ -170,13 +174,14 @@ mod tests {
     fn the_way_of_an_instance_is_read_off_the_observations_in_any_order() {
         let at = |ms: u64| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);
         let journal = Journal::default();
-        journal.file_reads("server 10.0.0.1:80; # other\n".into(), at(1));
-        journal.store_said("/services/web/n-abc-80", Some("{}"), at(12));
-        journal.engine_said("abc", "start", at(10));
-        journal.file_reads(
-            "server 10.0.0.2:80; # /services/web/n-abc-80\n".into(),
-            at(15),
+        journal.file_reads("server 10.0.0.1:80 weight=100;\n".into(), at(1));
+        journal.store_said(
+            "/services/web/n-abc-80",
+            Some(r#"{"address":"10.0.0.2","port":80}"#),
+            at(12),
         );
+        journal.engine_said("abc", "start", at(10));
+        journal.file_reads("server 10.0.0.2:80 weight=100;\n".into(), at(15));
         journal.answered("abc", at(20));
         journal.answered("abc", at(30));
         journal.engine_said("abc", "kill", at(28));

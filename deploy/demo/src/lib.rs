@@ -68,7 +68,7 @@ fn show(args: &Args, ending: &Ending) -> Result<Vec<String>, String> {
     println!("starting muster and nginx, and building the containers' image from scratch …");
     let mut stage = Stage::set(&args.muster, &args.web, ending)?;
     println!("  store      {}", stage.endpoint());
-    println!("  nginx      http://{}/", stage.proxy());
+    println!("  nginx      {}", stage.url());
     println!("  files      {}", stage.work().display());
     let mut broken = Vec::new();
     stage.start_client();
@@ -141,7 +141,7 @@ fn kill_one(stage: &mut Stage, number: usize, broken: &mut Vec<String>) -> Resul
         "  (a killed container answers nothing any more; nginx is told to ask the next one on an error or after"
     );
     println!(
-        "  500 ms without a connection, which hides most of it from clients; what remains is counted above)"
+        "  1 s without a connection, which hides most of it from clients; what remains is counted above)"
     );
     Ok(())
 }
@@ -226,7 +226,7 @@ fn stay_up(stage: &Stage, ending: &Ending) {
     println!(
         "\nstays up; Ctrl-C ends it and takes its containers away. Things to try in another terminal:"
     );
-    println!("  curl http://{}/", stage.proxy());
+    println!("  curl {}", stage.url());
     println!("  {}", stage.command_to_add());
     println!(
         "  etcdctl --endpoints {} get --prefix /services/",

@@ -1,4 +1,4 @@
-//! Everything the demo puts on this machine: a work folder, `muster up`, nginx, the containers, the observers and the
+//! Everything the demo puts on this machine: a work folder, `muster up --proxy`, the containers, the observers and the
 //! client. Fields go away in order: first who asks, then who answers.
 
 use std::collections::BTreeSet;
@@ -9,13 +9,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use parts::docker::{Container, Engine, Image, Spec};
-use parts::nginx::Nginx;
 use parts::process::{Process, Signal};
-use parts::{programs, wait, web};
+use parts::{http, wait, web};
 
 use crate::client::Client;
 use crate::ending::Ending;
-use crate::journal::{Journal, serves};
+use crate::journal::{Journal, address_of, addresses};
 use crate::observers::Observers;
 use crate::place::{self, Turn};
 
@@ -33,7 +32,7 @@ pub(crate) struct Stage {
     /// Short ids of all containers that were started, also of those that are gone.
     started: BTreeSet<String>,
     image: Image,
-    nginx: Nginx,
+    proxy: SocketAddr,
     muster: Process,
     engine: Engine,
     journal: Journal,
@@ -45,28 +44,25 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Starts nginx, muster and the observers, and builds the image from the program `web`; no container and no client yet.
+    /// Starts muster and the observers, and builds the image from the program `web`; no container and no client yet.
     ///
     /// # Errors
     /// What could not be had, in a line, with a hint where there is one.
     pub(crate) fn set(muster: &Path, web: &Path, ending: &Ending) -> Result<Self, String> {
         let engine = Engine::try_of_machine()?;
         let work = place::work_folder()?;
-        let nginx_prefix = work.path().join("nginx");
         let turn = Turn::wait(ending)?;
         let port = place::free_port(PROXY_PORT, "nginx")?;
         let service = format!("demo-{port}");
-        let nginx = start_nginx(&nginx_prefix, port)?;
-        place_confd(&work.path().join("confd"), &nginx_prefix, port, &service)?;
+        let proxy = SocketAddr::from(([127, 0, 0, 1], port));
         let store_port = place::free_port(STORE_PORT, "the store")?;
         let endpoint = format!("http://127.0.0.1:{store_port}");
-        let muster = start_muster(muster, work.path(), &endpoint, ending)?;
+        let (muster, file) = start_muster(muster, work.path(), &endpoint, proxy, ending)?;
         drop(turn);
         ending.check()?;
         let image = engine.own_web_image(web, &format!("muster-demo-web:{port}"))?;
         let journal = Journal::default();
         let registry = format!("/services/{service}/");
-        let file = nginx_prefix.join("nginx.conf");
         let observers = Observers::start(&journal, &endpoint, registry, file)?;
         Ok(Self {
             client: None,
@@ -74,7 +70,7 @@ impl Stage {
             containers: Vec::new(),
             started: BTreeSet::new(),
             image,
-            nginx,
+            proxy,
             muster,
             engine,
             journal,
@@ -88,7 +84,8 @@ impl Stage {
     /// The command with which people add a container.
     pub(crate) fn command_to_add(&self) -> String {
         let (service, image) = (&self.service, self.image.tag());
-        format!("docker run -d --label SERVICE_NAME={service} {image}")
+        let host = host_name(self.proxy);
+        format!("docker run -d --label muster.route={host} --label SERVICE_NAME={service} {image}")
     }
 
     /// What has been seen so far.
@@ -106,14 +103,14 @@ impl Stage {
         &self.endpoint
     }
 
-    /// The folder with the data, the templates and what is rendered.
+    /// The folder with the data.
     pub(crate) fn work(&self) -> &Path {
         self.work.path()
     }
 
-    /// The proxy's address.
-    pub(crate) fn proxy(&self) -> SocketAddr {
-        self.nginx.address()
+    /// The address that people open.
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}:{}/", host_name(self.proxy), self.proxy.port())
     }
 
     /// The client, once started.
@@ -123,7 +120,11 @@ impl Stage {
 
     /// Lets the client send from now on.
     pub(crate) fn start_client(&mut self) {
-        self.client = Some(Client::start(self.nginx.address(), &self.journal));
+        self.client = Some(Client::start(
+            self.proxy,
+            &host_name(self.proxy),
+            &self.journal,
+        ));
     }
 
     /// Starts containers until there are `count`.
@@ -131,7 +132,9 @@ impl Stage {
     /// # Errors
     /// What `docker run` says.
     pub(crate) fn scale_to(&mut self, count: usize) -> Result<(), String> {
-        let spec = Spec::of(self.image.tag()).label("SERVICE_NAME", &self.service);
+        let spec = Spec::of(self.image.tag())
+            .label("SERVICE_NAME", &self.service)
+            .label("muster.route", &host_name(self.proxy));
         while self.containers.len() < count {
             self.ending.check()?;
             let container = self.engine.try_start(&spec)?;
@@ -161,7 +164,7 @@ impl Stage {
     /// Who still says otherwise when the time is over.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         let expected = self.expected();
-        let (journal, proxy, muster) = (self.journal.clone(), self.proxy(), &mut self.muster);
+        let (journal, proxy, muster) = (self.journal.clone(), self.proxy, &mut self.muster);
         let ours = |named: &dyn Fn(&str) -> bool| -> BTreeSet<String> {
             let started = self.started.iter();
             started.filter(|id| named(id)).cloned().collect()
@@ -179,14 +182,17 @@ impl Stage {
                 ));
             }
             let file = journal.file();
-            let served = ours(&|id| serves(&file, id));
-            if served != expected {
-                return Err(format!(
-                    "the file has {served:?}, expected {expected:?}\n{file}"
-                ));
+            let served: BTreeSet<_> = addresses(&file).map(str::to_owned).collect();
+            if served
+                != registry
+                    .values()
+                    .filter_map(|record| address_of(record))
+                    .collect()
+            {
+                return Err(format!("the file has {served:?}, the store {registry:?}"));
             }
             // Each of nginx's workers keeps its own turn, so that all instances are seen only after a few rounds.
-            let answering = web::instances_behind(proxy, 4 * registry.len())?;
+            let answering = web::instances_of(proxy, &host_name(proxy), 4 * registry.len())?;
             let answering = ours(&|id| answering.contains(id));
             if answering != expected {
                 return Err(format!(
@@ -227,79 +233,57 @@ impl Stage {
     }
 }
 
-/// nginx on its own prefix; until muster has rendered its configuration it answers 503.
-fn start_nginx(prefix: &Path, port: u16) -> Result<Nginx, String> {
-    std::fs::create_dir_all(prefix)
-        .map_err(|cause| format!("make {}: {cause}", prefix.display()))?;
-    let initial = read(&programs::source().join("deploy/demo/nginx-initial.conf"))?;
-    let mut command = place::ends_with_us(&Nginx::command(prefix));
-    // A process group of its own: Ctrl-C is for the demo, which first ends the client and then what it asks.
-    command.process_group(0);
-    Nginx::try_start(prefix, &initial, port, command)
+/// The host name of the demo's containers. The port tells two demos apart.
+fn host_name(proxy: SocketAddr) -> String {
+    format!("demo-{}.localhost", proxy.port())
 }
 
-/// Copies the resource and the template, with the folder's path put in.
-fn place_confd(folder: &Path, nginx_prefix: &Path, port: u16, service: &str) -> Result<(), String> {
-    let source = programs::source().join("deploy/demo/confd");
-    for name in ["conf.d/nginx.yaml", "templates/nginx.conf.tera"] {
-        let text = read(&source.join(name))?
-            .replace("@PREFIX@", &nginx_prefix.display().to_string())
-            .replace("@NGINX@", &programs::system("nginx").display().to_string())
-            .replace("@PORT@", &port.to_string())
-            .replace("@SERVICE@", service);
-        let to = folder.join(name);
-        let write = || {
-            std::fs::create_dir_all(to.parent().unwrap_or(folder))?;
-            std::fs::write(&to, text)
-        };
-        write().map_err(|cause| format!("write {}: {cause}", to.display()))?;
-    }
-    Ok(())
-}
-
-fn read(path: &PathBuf) -> Result<String, String> {
-    std::fs::read_to_string(path).map_err(|cause| format!("read {}: {cause}", path.display()))
-}
-
-/// `muster up`, as a person would start it, with its folders in the work folder; returns when it says it is ready.
+/// Starts `muster up --proxy` with its folders in the work folder. Returns when nginx answers, with the path of its configuration.
 fn start_muster(
     binary: &Path,
     work: &Path,
     endpoint: &str,
+    proxy: SocketAddr,
     ending: &Ending,
-) -> Result<Process, String> {
+) -> Result<(Process, PathBuf), String> {
+    // Empty: the resources in this machine's /etc/confd are not the demo's.
+    std::fs::create_dir_all(work.join("confd/conf.d"))
+        .map_err(|cause| format!("make a folder: {cause}"))?;
     let mut command = Command::new(binary);
     command
         .arg("up")
         .arg("--data-dir")
         .arg(work.join("data"))
         .args(["--listen-client-urls", endpoint])
-        // Containers at their own addresses: no published port stands between nginx and them.
-        .arg("--internal")
+        .args(["--proxy", "nginx", "--proxy-listen", &proxy.to_string()])
+        // Other containers on this machine may have labels for a front end.
+        .args(["--routes", &host_name(proxy)])
         .arg("--confdir")
         .arg(work.join("confd"));
     if let Some(address) = place::engine_address() {
         command.arg("--docker-host").arg(address);
     }
     let mut command = place::ends_with_us(&command);
-    // As nginx, see there.
+    // A process group of its own: Ctrl-C is for the demo, which ends the client first.
     let mut process = Process::spawn("muster up", command.process_group(0));
-    ending.or_until("muster up to be ready", SETTLE, || {
+    let file = ending.or_until("muster up to be ready", SETTLE, || {
         if let Some(status) = process.exited() {
             return Ok(Err(format!(
                 "muster up ended: {status}\n{}",
                 process.tail()
             )));
         }
-        let ready = process
+        http::get(proxy, "/").map_err(|_| process.tail())?;
+        // Its status block has the line `proxy FILE STATE`.
+        let file = |line: &String| {
+            let (file, _) = line.strip_prefix("  proxy ")?.rsplit_once("  ")?;
+            Some(Ok(PathBuf::from(file.trim())))
+        };
+        process
             .lines()
             .iter()
-            .any(|line| line.starts_with("muster is up"));
-        if ready {
-            Ok(Ok(()))
-        } else {
-            Err(process.tail())
-        }
+            .find_map(file)
+            .ok_or_else(|| process.tail())
     })?;
-    Ok(process)
+    Ok((process, file))
 }

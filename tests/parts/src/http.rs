@@ -34,9 +34,17 @@ impl Response {
 /// # Errors
 /// What failed: connect, send, read, or an answer cut short.
 pub fn get(address: SocketAddr, path: &str) -> Result<Response, String> {
+    get_from(address, &address.to_string(), path)
+}
+
+/// The same from one of the hosts that a proxy serves.
+///
+/// # Errors
+/// As [`get`].
+pub fn get_from(proxy: SocketAddr, host: &str, path: &str) -> Result<Response, String> {
     request(
-        address,
-        &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"),
+        proxy,
+        &format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"),
     )
 }
 

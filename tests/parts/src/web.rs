@@ -36,9 +36,21 @@ pub fn start_with(engine: &Engine, spec: &Spec) -> Container {
 /// # Errors
 /// The first failed request.
 pub fn instances_behind(proxy: SocketAddr, tries: usize) -> Result<BTreeSet<String>, String> {
+    instances_of(proxy, &proxy.to_string(), tries)
+}
+
+/// The same for one of the proxy's hosts.
+///
+/// # Errors
+/// The first failed request.
+pub fn instances_of(
+    proxy: SocketAddr,
+    host: &str,
+    tries: usize,
+) -> Result<BTreeSet<String>, String> {
     let mut seen = BTreeSet::new();
     for _ in 0..tries {
-        let response = http::get(proxy, "/")?;
+        let response = http::get_from(proxy, host, "/")?;
         match (response.status, response.header("x-instance")) {
             (200, Some(instance)) => drop(seen.insert(instance.to_owned())),
             (status, _) => return Err(format!("status {status}")),
