@@ -14,9 +14,6 @@ use crate::failure::Failure;
 const LISTEN_DEFAULT: &str = "http://127.0.0.1:2379";
 /// Where existing confd set-ups stand.
 const CONFDIR_DEFAULT: &str = "/etc/confd";
-/// Old versions are kept for an hour: a watcher that comes back within it misses nothing, and a machine that runs for
-/// years does not fill its memory with the past.
-const HISTORY: &str = "1h";
 
 /// Flags of `muster up`.
 #[derive(clap::Args, Clone, Debug)]
@@ -228,7 +225,6 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     flags
         .listen_client_urls
         .clone_from(&args.listen_client_urls);
-    flags.auto_compaction_retention = Some(HISTORY.to_owned());
     // For one machine: whoever wants more members starts the store by itself.
     flags.listen_peer_urls = Some(String::new());
     StoreConfig::checked(flags)
@@ -350,4 +346,22 @@ fn default_data_dir() -> Result<PathBuf, Failure> {
 )]
 fn help() -> Option<String> {
     Some("`muster up --help` explains every flag".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use store_server::config::AutoCompaction;
+
+    use super::*;
+
+    #[test]
+    fn history_is_not_compacted_by_age() {
+        let matches = Args::augment_args(clap::Command::new("up")).get_matches_from(["up"]);
+        let config = store(
+            &Args::from_arg_matches(&matches).unwrap(),
+            Path::new("data"),
+        )
+        .unwrap();
+        assert_eq!(config.auto_compaction, AutoCompaction::Bounded);
+    }
 }
