@@ -1,13 +1,18 @@
 //! From a label to an answer: containers claim host names as people have it today, and a proxy that nobody configured
 //! serves them.
 
+mod hosts;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
+use end_to_end::agents::Agent;
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::docker::{Container, Engine, Spec};
 use end_to_end::process::{Process, Signal};
+use end_to_end::store::{Maker, Store};
 use end_to_end::{http, port, wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -47,8 +52,25 @@ impl Scene {
     }
 
     fn get(&self, host: &str, path: &str) -> Result<http::Response, String> {
-        let text = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        http::request(self.proxy, &text)
+        http::get_from(self.proxy, host, path)
+    }
+
+    /// Waits until a command ends with this status and prints all these texts.
+    #[track_caller]
+    fn prints(&self, words: &[&str], status: i32, texts: &[&str]) {
+        wait::until(&format!("{words:?} to print {texts:?}"), wait::LONG, || {
+            let mut command = Command::new(MUSTER);
+            let output = command
+                .args(words)
+                .env("ETCDCTL_ENDPOINTS", &self.store)
+                .output()
+                .expect("it runs");
+            let printed = String::from_utf8_lossy(&output.stdout);
+            let printed = printed.split_whitespace().collect::<Vec<_>>().join(" ");
+            let is_it = output.status.code() == Some(status)
+                && texts.iter().all(|text| printed.contains(text));
+            is_it.then_some(()).ok_or(format!("{output:?}"))
+        });
     }
 
     /// Waits until this container answers, which is asked for that path.
@@ -121,18 +143,6 @@ fn labels_are_served_by(proxy: &str) {
     scene.answers(&host("OWN"), "/apix", &own, "/apix");
     let unknown = scene.get(&host("unknown"), "/").expect("an answer");
     assert_eq!(unknown.status, 404, "{unknown:?}");
-
-    // A second claim changes nothing, until the first one has left.
-    let thief = start(
-        Spec::web(&format!("thief-{number}"))
-            .label("muster.route", &format!("{},{}", host("np"), host("thief"))),
-    );
-    scene.answers(&host("thief"), "/", &thief, "/");
-    for _ in 0..8 {
-        scene.answers(&host("np"), "/", &of_nginx_proxy, "/");
-    }
-    of_nginx_proxy.does(&["stop"]);
-    scene.answers(&host("np"), "/", &thief, "/");
     scene.stop();
 }
 
@@ -144,6 +154,135 @@ fn nginx_serves_labels_of_four_kinds() {
 #[test]
 fn haproxy_serves_labels_of_four_kinds() {
     labels_are_served_by("haproxy");
+}
+
+#[test]
+fn a_route_stays_with_its_owner_through_a_restart() {
+    let scene = Scene::start("haproxy");
+    let number = scene.proxy.port();
+    let (host, other) = (
+        format!("owned-{number}.localhost"),
+        format!("other-{number}.localhost"),
+    );
+    let start = |service: &str, routes: &str| {
+        let spec = Spec::web(&format!("{service}-{number}")).label("muster.route", routes);
+        web::start_with(&Engine::of_machine(), &spec)
+    };
+    let is_unserved = || {
+        wait::until("the route to be gone", wait::LONG, || {
+            match scene.get(&host, "/")? {
+                response if response.status == 404 => Ok(()),
+                response => Err(response.body),
+            }
+        });
+    };
+    let owner = start("owner", &host);
+    scene.answers(&host, "/", &owner, "/");
+    let second = start("second", &format!("{host},{other}"));
+    scene.answers(&other, "/", &second, "/");
+    let why = format!("service owner-{number} had it before");
+    scene.prints(&["routes", &host], 0, &[&why, "/proxy"]);
+    scene.prints(&["registrator", "lint", second.id()], 1, &[&why]);
+    scene.prints(
+        &["explain", second.id()],
+        1,
+        &[&format!("FAILED owner {why}"), "ok response 200 OK"],
+    );
+
+    owner.does(&["kill"]);
+    is_unserved();
+    owner.does(&["start"]);
+    scene.answers(&host, "/", &owner, "/");
+
+    // The hint of `explain` ends the hold.
+    owner.does(&["kill"]);
+    let lock = format!("/muster/routes/services/{host}/");
+    scene.prints(
+        &["explain", &host],
+        1,
+        &[&format!("muster ctl del '{lock}'")],
+    );
+    scene.prints(&["ctl", "del", &lock], 0, &["1"]);
+    scene.answers(&host, "/", &second, "/");
+
+    // A service that comes after the owner has left replaces it at once.
+    second.does(&["kill"]);
+    is_unserved();
+    scene.answers(&host, "/", &start("third", &host), "/");
+    scene.stop();
+}
+
+/// On a real etcd, with registrators on three hosts.
+#[test]
+fn a_lock_lasts_while_any_host_has_the_owner_and_then_passes_on() {
+    let store = Store::start(Maker::Etcd);
+    let folders = [(); 3].map(|()| tempfile::tempdir().expect("a folder"));
+    let start = |node: usize, service: &str| {
+        let text = format!(
+            "services: [{{name: {service}, id: i{node}, address: 127.0.0.1, port: 1{node}, route: a.test}}]"
+        );
+        let agent =
+            Agent::registrator_of_file(MUSTER, folders[node].path(), &store.endpoint(), &text);
+        agent
+            .with(&["--node-id", &format!("n{node}"), "--route-hold", "6s"])
+            .started()
+    };
+    let has = |prefix: &str, text: &str| {
+        let found = store.client().run(&["get", "--prefix", prefix]);
+        found.contains(text).then_some(()).ok_or(found)
+    };
+    let becomes = |prefix: &str, text: &str| wait::until(text, wait::LONG, || has(prefix, text));
+    let contested = r#"{"service":"shop","waiting":["late"]}"#;
+    let mut first = start(0, "shop");
+    becomes("/muster/routes/", r#"{"service":"shop"}"#);
+    let _late = start(1, "late");
+    becomes("/muster/routes/", contested);
+    becomes("/services/late/", r#""owned_by":"shop""#);
+    let mut newer = start(2, "shop");
+    becomes("/services/shop/", r#""port":12"#);
+    first.stop();
+    // Longer than the hold, which the first host no longer renews.
+    std::thread::sleep(Duration::from_secs(8));
+    has("/muster/routes/", contested).expect("the same lock");
+    newer.stop();
+    becomes("/muster/routes/", r#"{"service":"late"}"#);
+    becomes(
+        "/services/late/",
+        r#""routes":[{"host":"a.test","path":"/"}]"#,
+    );
+}
+
+#[test]
+fn explain_stops_at_the_step_that_fails() {
+    let scene = Scene::start("nginx");
+    let host = |name: &str| format!("{name}-{}.localhost", scene.proxy.port());
+    let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
+    let routed = |route: &str| Spec::of("muster-demo-web").label("muster.route", route);
+    let explains =
+        |name: &str, text: &str| scene.prints(&["explain", &host(name)], 1, &[text, "hint"]);
+    let good = start(routed(&format!("{},http://{}", host("good"), host("url"))));
+    let steps = [
+        "ok label",
+        "ok record",
+        "ok owner",
+        "ok instances",
+        "ok front end",
+        "ok response 200 OK",
+    ];
+    scene.prints(
+        &["explain", &format!("http://{}:80/x?y", host("GOOD"))],
+        0,
+        &steps,
+    );
+    explains("url", &format!("is a URL; write {}", host("url")));
+    explains("unknown", "FAILED record");
+    let _deaf = start(routed(&host("deaf")).env("PORT", "9"));
+    explains("deaf", "FAILED response 502");
+    let _secure = start(routed(&host("secure")).label("muster.route.tls", "required"));
+    explains("secure", "FAILED certificate");
+    scene.prints(&["drain", good.id()], 0, &[]);
+    explains("good", "FAILED instances");
+    scene.stop();
 }
 
 /// An ordinary user has a proxy as well, in front of what was registered by hand.
@@ -271,6 +410,25 @@ fn certificates_are_served_by(proxy: &str) {
     issue("two", &host("two"));
     gets("https", "two", tls, &format!("{answer} 200"));
     gets("https", "one", tls, &format!("{answer} 200"));
+    scene.prints(
+        &["explain", &host("two")],
+        0,
+        &["ok certificate", "200 OK through https://"],
+    );
+
+    // One path of a host may stay open to HTTP.
+    let spec = Spec::of("muster-demo-web").label("muster.route", &format!("{}/x", host("one")));
+    let open = web::start_with(
+        &Engine::of_machine(),
+        &spec.label("muster.route.tls", "optional"),
+    );
+    let answer = format!("{} answers /x 200", open.short_id());
+    gets("http", "one", scene.proxy, &answer);
+    gets("https", "one", tls, &answer);
+    assert_eq!(
+        scene.get(&host("one"), "/y").expect("an answer").status,
+        301
+    );
     scene.stop();
 }
 

@@ -5,7 +5,7 @@
 //! and a token bucket (tbf), which delays as a full cable does. Needs root, as itself or through sudo.
 
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -72,8 +72,7 @@ impl Net {
         // Names of links have at most 15 characters.
         let outside = format!("{PREFIX}{number}.{}", net.third);
         net.cable("outside", &["name", &outside, "netns", &owner.to_string()]);
-        let [first, second] = NETWORK;
-        let address = format!("{first}.{second}.{}.{OUTSIDE}/24", net.third);
+        let address = format!("{}/24", net.outside());
         ip(&["address", "add", &address, "dev", &outside]);
         ip(&["link", "set", &outside, "up"]);
         drop(making);
@@ -104,6 +103,18 @@ impl Net {
     pub fn address(&self, member: usize) -> Ipv4Addr {
         let last = u8::try_from(member + 1).expect("few members");
         Ipv4Addr::new(NETWORK[0], NETWORK[1], self.third, last)
+    }
+
+    /// Where the members reach the test itself.
+    #[must_use]
+    pub fn outside(&self) -> Ipv4Addr {
+        Ipv4Addr::new(NETWORK[0], NETWORK[1], self.third, OUTSIDE)
+    }
+
+    /// The file of a member's network namespace (ip-netns(8)).
+    #[must_use]
+    pub fn namespace(&self, member: usize) -> PathBuf {
+        Path::new("/run/netns").join(self.space(member))
     }
 
     /// Gives a member's machine another address in front of its own: what it sends leaves from there, unless a program

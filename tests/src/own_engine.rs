@@ -30,6 +30,39 @@ impl OwnEngine {
     #[track_caller]
     #[must_use]
     pub fn start(options: &[&str]) -> Self {
+        Self::start_with(options, make_namespace)
+    }
+
+    /// Starts one in an existing network namespace, where its published ports can be reached.
+    ///
+    /// # Panics
+    /// When it does not answer.
+    #[must_use]
+    pub fn start_in(namespace: &Path) -> Self {
+        Self::start_with(&[], |file| {
+            std::fs::write(file, "").expect("a file to mount on");
+            let words = ["--bind".as_ref(), namespace.as_os_str(), file.as_os_str()];
+            assert!(quietly("mount", &words), "bind {}", namespace.display());
+        })
+    }
+
+    /// Runs `docker-compose` on it for one file; returns what it printed.
+    ///
+    /// # Panics
+    /// When it fails.
+    pub fn compose(&self, file: &Path, words: &[&str]) -> String {
+        let mut command = Command::new(programs::system("docker-compose"));
+        command
+            .env("DOCKER_HOST", self.engine().address())
+            .args(["-p", "own", "-f"])
+            .arg(file);
+        let output = command.args(words).output().expect("docker-compose runs");
+        assert!(output.status.success(), "{words:?}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    #[track_caller]
+    fn start_with(options: &[&str], make_namespace: impl FnOnce(&Path)) -> Self {
         let folder = tempfile::Builder::new()
             .prefix("engine")
             .tempdir()
