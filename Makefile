@@ -106,6 +106,11 @@ torture: deps ## 600 simulated worlds; then three real members killed, paused, c
 	cargo build --release --quiet -p muster
 	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all faults:: -- --nocapture
 
+.PHONY: peers
+peers: deps ## tests with Traefik, nginx 1.31, CoreDNS, systemd-resolved and Go's resolver; needs micromamba and Go
+	scripts/peers.sh
+	cargo test --test all -- --ignored dns:: routes::
+
 .PHONY: upgrade
 upgrade: deps ## three members go from an earlier commit or release to this one and back, under load (FROM=42a8863)
 	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all faults::versions -- --nocapture

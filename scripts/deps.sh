@@ -135,6 +135,7 @@ find_missing_for_tests() {
     [ -e /usr/lib/nginx/modules/ngx_stream_module.so ] || need "nginx's stream module" libnginx-mod-stream
     have haproxy || need "haproxy" haproxy
     have dnsmasq || need "dnsmasq" dnsmasq-base
+    have musl-gcc || need "musl" musl-tools
     have dig || need "dig" bind9-dnsutils
     have pgbouncer || need "PgBouncer" pgbouncer
     have promtool || need "promtool" prometheus

@@ -1,6 +1,8 @@
 //! Services answer to their names: `muster dns` on a real store, asked by `dig`, by glibc's resolver, and by whoever else
 //! sends messages to its port.
 
+mod resolvers;
+
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
@@ -296,6 +298,79 @@ fn haproxy_follows_instances_by_itself() {
     containers.remove(0);
     serves_exactly(&containers);
     assert_eq!(haproxy.worker(), worker, "nobody reloaded it");
+}
+
+#[test]
+#[ignore = "run by `make peers`"]
+fn nginx_follows_instances_by_itself() {
+    let scene = Scene::new(&[]);
+    let endpoint = scene.store.endpoint();
+    let start = |instance: &str| {
+        let (server, port) = web::process(instance);
+        let mut register = Command::new(MUSTER);
+        register.args([
+            "ctl",
+            "--endpoints",
+            &endpoint,
+            "service",
+            "register",
+            "shop",
+        ]);
+        register.args(["--address", "127.0.0.1", "--port", &port.to_string()]);
+        (Process::spawn("service register", &mut register), server)
+    };
+    let (mut registration, _first) = start("first");
+    scene.becomes(
+        "shop.muster.internal",
+        &["shop.muster.internal. IN A 127.0.0.1"],
+    );
+    let (confdir, port) = (Confdir::new(), port::free());
+    let vars = format!(
+        "vars: {{listen: '127.0.0.1:{port}', dns: '127.0.0.1:{}', domain: muster.internal, suffix: localhost, timeout: 60s, \
+         body_max: 1m, pid: nginx.pid, error_log: stderr, access_log: 'off', temp_dir: .}}",
+        scene.port
+    );
+    confdir.add(
+        "nginx",
+        "/services",
+        include_str!("../templates/nginx-dns/nginx-dns.conf.tera"),
+        &vars,
+    );
+    let confd = Agent::confd_flags(MUSTER, confdir.path(), &endpoint, &["--onetime"]);
+    assert!(
+        confd
+            .command()
+            .output()
+            .expect("confd runs")
+            .status
+            .success()
+    );
+    let mut nginx = Command::new(programs::peer("nginx/sbin/nginx"));
+    nginx
+        .args([
+            "-e",
+            "stderr",
+            "-g",
+            "daemon off; master_process off; user nobody nogroup;",
+            "-p",
+        ])
+        .arg(confdir.path());
+    let _nginx = Process::spawn("nginx", nginx.arg("-c").arg(confdir.output("nginx")));
+    let serves = |expected: &[&str]| {
+        wait::until(&format!("nginx to serve {expected:?}"), wait::LONG, || {
+            let found = web::instances_of(([127, 0, 0, 1], port).into(), "shop.localhost", 8)?;
+            found
+                .iter()
+                .eq(expected)
+                .then_some(())
+                .ok_or(format!("{found:?}"))
+        });
+    };
+    serves(&["first"]);
+    let _second = start("second");
+    serves(&["first", "second"]);
+    registration.signal(Signal::TERM);
+    serves(&["second"]);
 }
 
 /// Asks for addresses without a pause, and gives the moment of the last answer that had this one.
@@ -594,6 +669,11 @@ fn containers_find_services_untouched() {
             }
         });
     }
+    let file = folder.path().join("compose.yaml");
+    let app = "{image: box, dns: 172.17.0.1, command: /bin/busybox nslookup -type=a shop.muster.internal}";
+    std::fs::write(&file, format!("version: '3.8'\nservices:\n  app: {app}\n")).expect("written");
+    let found = own.compose(&file, &["run", "--rm", "-T", "app"]);
+    assert!(found.contains("10.0.0.1"), "{found}");
 }
 
 #[test]

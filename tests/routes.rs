@@ -2,6 +2,7 @@
 //! serves them.
 
 mod hosts;
+mod traefik;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -34,6 +34,21 @@ pub fn given_etcd(program: &str) -> Option<PathBuf> {
     Some(present(PathBuf::from(folder).join(program)))
 }
 
+/// A program that `scripts/peers.sh` has fetched.
+///
+/// # Panics
+/// When it is not there.
+#[must_use]
+pub fn peer(path: &str) -> PathBuf {
+    let program = cache().join("peers").join(path);
+    assert!(
+        program.is_file(),
+        "{} is missing\nhint: `make peers` installs it",
+        program.display()
+    );
+    program
+}
+
 /// Packages that `scripts/deps.sh` has fetched for a client of another language.
 ///
 /// # Panics

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::process::Command;
 use std::sync::OnceLock;
 
 use crate::docker::{Container, Engine, Spec};
-use crate::http;
+use crate::process::Process;
+use crate::{http, port, programs};
 
 /// Starts one web server container under `service`; the image is built once per process.
 ///
@@ -29,6 +31,17 @@ pub fn start_with(engine: &Engine, spec: &Spec) -> Container {
         panic!("{reason}");
     }
     engine.start(spec)
+}
+
+/// Starts the same server as a process, which answers as `instance`; returns it with its port.
+#[must_use]
+pub fn process(instance: &str) -> (Process, u16) {
+    let port = port::free();
+    let mut command = Command::new(programs::demo_web());
+    command
+        .env("INSTANCE", instance)
+        .env("PORT", port.to_string());
+    (Process::spawn(instance, &mut command), port)
 }
 
 /// The instances that answer behind `proxy`, asked `tries` times in a row.

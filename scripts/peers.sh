@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# Fetches the programs for `make peers` into the cache: those that Debian 12 lacks or has too old, and systemd-resolved, whose
+# package would take over this machine's resolver.
+set -euo pipefail
+peers=${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/peers
+
+for tool in micromamba go; do
+    command -v $tool >/dev/null || { echo "error: $tool is not installed; make peers needs micromamba and Go" >&2; exit 1; }
+done
+for package in nginx=1.31.1 traefik=3.7.1 coredns=1.8.4; do
+    name=${package%=*}
+    [ -x "$peers/$name/bin/$name" ] || micromamba create --quiet --yes --prefix "$peers/$name" --channel conda-forge $package
+done
+if [ ! -x "$peers/systemd/lib/systemd/systemd-resolved" ]; then
+    mkdir -p "$peers/systemd"
+    cd "$peers/systemd"
+    apt-get -q download systemd-resolved libsystemd-shared
+    for package in *.deb; do dpkg-deb --extract "$package" . && rm "$package"; done
+    # Beside the program, whatever the architecture.
+    cp usr/lib/*/systemd/libsystemd-shared-*.so lib/systemd/
+fi

@@ -1,0 +1,6 @@
+# Names that differ in case are one upstream. UDP and names that are not DNS labels are left out.
+services:
+  - {name: web, instance: a, address: 10.0.0.1, port: 80}
+  - {name: Web, instance: b, address: 10.0.0.2, port: 80}
+  - {name: dns, instance: a, address: 10.0.0.4, port: 53, proto: udp}
+  - {name: "odd; } name", instance: a, address: 10.0.0.5, port: 80}
