@@ -1,16 +1,18 @@
 //! The whole chain: a container starts, and nginx answers from it.
 //!
-//! Between the two are a registrator, a store and a confd. Ours are called as the originals are, with the same resource
-//! and the same template, so that the originals can take their place: on etcd they do, where they are given.
+//! Between the two are a registrator, a store and a confd. On muster they run with `--proxy nginx` and no further settings. On etcd the
+//! originals run, where they are given, with a template and the commands of their documentation.
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use end_to_end::confdir::Confdir;
-use end_to_end::docker::Engine;
+use end_to_end::docker::{Engine, Spec};
 use end_to_end::nginx::Nginx;
-use end_to_end::{http, port, web};
+use end_to_end::{http, port, wait, web};
+use rustix::process::Signal;
 
 use super::registration::Starts;
 use super::{Bout, Case, CaseError, Figures};
@@ -27,12 +29,14 @@ const FOLLOW_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Time between two requests, and so the error of the figures.
 const ASK_EVERY: Duration = Duration::from_millis(1);
 
+/// Pause before each start: longer than confd takes changes for a burst, and than nginx takes to retire old workers.
+const PAUSE: Duration = Duration::from_millis(1_200);
+
 /// One container after the other.
 pub(crate) const START_TO_ANSWER: Case = Case {
     name: "start-to-answer",
-    about: "container's start event to the first request that nginx answers from it, after registrator, store and confd \
-            (quiet period 0); all three are muster's in its row, where confd reloads nginx by its own means, and on etcd the \
-            originals where --registrator and --confd name them, with the commands of their documentation",
+    about: "container's start event to the first request that nginx answers from it, after registrator, store and confd; \
+            in muster's row with `--proxy nginx`, on etcd the originals where --registrator and --confd name them",
     modes: &[Mode::Free],
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
@@ -43,6 +47,7 @@ pub(crate) const START_TO_ANSWER: Case = Case {
 /// One container's server, or nobody's.
 const TEMPLATE: &str = r#"error_log stderr;
 pid nginx.pid;
+worker_processes auto;
 events {}
 http {
     access_log off;
@@ -54,14 +59,14 @@ http {
     server {
         listen 127.0.0.1:PORT;
 {{range gets "/services/SERVICE/*"}}        location / { proxy_pass http://{{.Value}}; }
-{{else}}        return 503;
+{{else}}        return 404;
 {{end}}    }
 }
 "#;
 
 /// The configuration nginx begins with: nobody's.
 const NOBODY: &str = "error_log stderr;\npid nginx.pid;\nevents {}\nhttp {\n    access_log off;\n    server {\n        \
-                      listen 127.0.0.1:PORT;\n        return 503;\n    }\n}\n";
+                      listen 127.0.0.1:PORT;\n        return 404;\n    }\n}\n";
 
 fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
     let engine = Engine::of_machine();
@@ -76,16 +81,24 @@ fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
             source,
         })?;
     let port = port::free();
-    let confdir = confdir(bout.server.contender(), &prefix, &service, port);
-    let nginx = Nginx::start(&prefix, NOBODY, port);
+    let confdir = confdir(&prefix, &service, port);
+    let proxy = SocketAddr::from(([127, 0, 0, 1], port));
     let starts = Starts::watch()?;
-    let agents = Agents::start(bout, &engine, &confdir)?;
+    let (agents, _nginx) = match bout.server.contender() {
+        Contender::Muster => (Agents::with_proxy(bout, &engine, proxy)?, None),
+        _ => {
+            let nginx = Nginx::start(&prefix, NOBODY, port);
+            (Agents::start(bout, &engine, &confdir)?, Some(nginx))
+        }
+    };
+    let spec = Spec::web(&service).label("muster.route", &proxy.ip().to_string());
     let mut meter = Meter::of_times(bout.server);
     for number in 0..CONTAINERS + 1 {
+        std::thread::sleep(PAUSE);
         let (container, answered) = std::thread::scope(|scope| {
             // Asks from before the start on: `docker run` ends after the container is up.
-            let answered = scope.spawn(|| answer(nginx.address(), 200));
-            let container = web::start(&engine, &service);
+            let answered = scope.spawn(|| answer(proxy, 200));
+            let container = web::start_with(&engine, &spec);
             (container, answered.join().ok().flatten())
         });
         let (instance, answered) = answered.ok_or_else(|| agents.idle("answer"))?;
@@ -102,34 +115,26 @@ fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
             meter.count(answered.saturating_sub(started));
         }
         drop(container);
-        answer(nginx.address(), 503).ok_or_else(|| agents.idle("forget a container"))?;
+        answer(proxy, 404).ok_or_else(|| agents.idle("forget a container"))?;
     }
     Ok(meter.finish()?)
 }
 
-/// A resource and a template for a configuration of nginx, as users of either confd write them: both check it, reload nginx
-/// and are content then.
-fn confdir(whose: Contender, prefix: &Path, service: &str, port: u16) -> Confdir {
+/// A resource and a template for a configuration of nginx, as users of the original confd write them.
+fn confdir(prefix: &Path, service: &str, port: u16) -> Confdir {
     let confdir = Confdir::new();
     let template = TEMPLATE
         .replace("SERVICE", service)
         .replace("PORT", &port.to_string());
     confdir.write("templates/nginx.tmpl", &template);
     let here = prefix.display();
-    let reload = match whose {
-        Contender::Muster => format!(
-            "[template.reload]\ndriver = \"nginx\"\npid_file = \"{here}/nginx.pid\"\ncommand = \"{}\"\n",
-            Nginx::call(prefix),
-        ),
-        _ => format!(
-            "check_cmd = \"{} -c {{{{.src}}}}\"\nreload_cmd = \"{}\"\n",
-            Nginx::check_command(prefix),
-            Nginx::reload_command(prefix),
-        ),
-    };
-    // The original does not know quiet periods: it passes over the line.
+    let reload = format!(
+        "check_cmd = \"{} -c {{{{.src}}}}\"\nreload_cmd = \"{}\"\n",
+        Nginx::check_command(prefix),
+        Nginx::reload_command(prefix),
+    );
     let resource = format!(
-        "[template]\nsrc = \"nginx.tmpl\"\ndest = \"{here}/nginx.conf\"\nkeys = [\"/services\"]\nquiet_min = \"0s\"\n{reload}"
+        "[template]\nsrc = \"nginx.tmpl\"\ndest = \"{here}/nginx.conf\"\nkeys = [\"/services\"]\n{reload}"
     );
     confdir.write("conf.d/nginx.toml", &resource);
     confdir
@@ -171,7 +176,37 @@ impl Agents {
             .arg("-watch")
             .arg("-confdir")
             .arg(confdir.path());
-        let start = |command, name| Running::start(command, &server.folder().join(name));
+        Self::running(bout, registrator, confd)
+    }
+
+    fn with_proxy(
+        bout: &Bout<'_>,
+        engine: &Engine,
+        proxy: SocketAddr,
+    ) -> Result<Agents, CaseError> {
+        let [mut registrator, mut confd] = ["registrator", "confd"].map(|part| {
+            let mut command = Command::new(&bout.programs.muster);
+            command.args([
+                part,
+                "--endpoints",
+                &format!("http://{}", bout.server.address()),
+            ]);
+            command
+        });
+        registrator.args(["--internal", "--docker-host", &engine.address()]);
+        confd.args([
+            "--proxy",
+            "nginx",
+            "--proxy-listen",
+            &proxy.to_string(),
+            "--state-dir",
+        ]);
+        confd.arg(bout.server.folder().join("confd"));
+        Self::running(bout, registrator, confd)
+    }
+
+    fn running(bout: &Bout<'_>, registrator: Command, confd: Command) -> Result<Agents, CaseError> {
+        let start = |command, name| Running::start(command, &bout.server.folder().join(name));
         Ok(Agents {
             registrator: start(registrator, "registrator.log")?,
             confd: start(confd, "confd.log")?,
@@ -184,5 +219,15 @@ impl Agents {
             what,
             log: format!("{registrator}\n{confd}"),
         }
+    }
+}
+
+impl Drop for Agents {
+    /// A confd that is killed leaves its proxy running.
+    fn drop(&mut self) {
+        self.confd.signal(Signal::TERM);
+        let _ = wait::try_until("confd to end", FOLLOW_WAIT_MAX, || {
+            self.confd.ended().ok_or_else(String::new)
+        });
     }
 }
