@@ -64,17 +64,22 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, NotText> {
 }
 
 /// JSON as YAML. The only JSON that YAML refuses is a character beyond U+FFFF in ASCII, as Python writes it: two escapes
-/// (`\ud83d\ude00`), which become the character itself.
+/// (`\ud83d\ude00`), which become the character itself. Other YAML stays as it is: outside of double quotes they are plain text.
 #[must_use]
 pub fn json_as_yaml(text: &str) -> Cow<'_, str> {
+    if !text.trim_start().starts_with(['{', '[', '"']) {
+        return Cow::Borrowed(text);
+    }
+    let mut is_quoted = false;
     let (mut joined, mut rest) = (String::new(), text);
     while let Some(at) = rest.find('\\') {
         let (before, escape) = rest.split_at(at);
         joined.push_str(before);
-        let (taken, character) = match surrogates(escape) {
+        is_quoted ^= before.matches('"').count() % 2 == 1;
+        let (taken, character) = match surrogates(escape).filter(|_| is_quoted) {
             Some(character) => (ESCAPE_BYTES * 2, Some(character)),
-            // A backslash behind a backslash begins nothing.
-            None if escape[1..].starts_with('\\') => (2, None),
+            // An escaped backslash or quote neither begins nor ends anything.
+            None if escape[1..].starts_with(['\\', '"']) => (2, None),
             None => (1, None),
         };
         match character {
@@ -193,6 +198,9 @@ mod tests {
             (r#""\\ud83d\ude00""#, r#""\\ud83d\ude00""#),
             (r#""\ud83d\u0041 \ud83d""#, r#""\ud83d\u0041 \ud83d""#),
             (r#""\u0041\u0042 \"#, r#""\u0041\u0042 \"#),
+            (r#"["\"", "\ud83d\ude00"]"#, "[\"\\\"\", \"\u{1f600}\"]"),
+            (r"{a: '\ud83d\ude00'}", r"{a: '\ud83d\ude00'}"),
+            (r#"a: '["\ud83d\ude00"]'"#, r#"a: '["\ud83d\ude00"]'"#),
             ("a: 'ö'", "a: 'ö'"),
         ] {
             assert_eq!(json_as_yaml(json), yaml);
