@@ -101,8 +101,9 @@ fuzz-keep: ## merge what the fuzzer has learnt into fuzz/corpus
 	scripts/fuzz.sh keep
 
 .PHONY: torture
-torture: deps ## 600 simulated worlds; then three real members killed, paused, cut off and filled up for MINUTES=10 per scenario, two at a time
+torture: deps ## 600 simulated worlds, 200 sequences beside etcd, lintian; then three real members killed, paused, cut off and filled up for MINUTES=10 per scenario, two at a time
 	$(MAKE) --no-print-directory simulate SEEDS=600
+	DIFFERENTIAL_SEEDS=0..200 cargo test --test all -- --include-ignored differential:: lintian
 	cargo build --release --quiet -p muster
 	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all faults:: -- --nocapture
 

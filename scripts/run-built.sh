@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Starts a program for `cargo test` and `cargo run` (.cargo/config.toml). The end-to-end tests mostly wait, for leases, engines
-# and reloads, so that they get three threads for each core. All others keep cargo's one.
+# Starts a program for `cargo test` and `cargo run` (.cargo/config.toml). The tests named here mostly wait, for leases, engines
+# and reloads, so they get three threads for each core. All others keep cargo's one.
 set -euo pipefail
 case ${1##*/} in
-    all-*) export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) * 3))}" ;;
+    all-* | confd-* | serve-* | store_server-*) export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) * 3))}" ;;
 esac
 exec "$@"

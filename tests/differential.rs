@@ -23,8 +23,8 @@ use end_to_end::store::Maker;
 use crate::differential::excuse::Series;
 use crate::differential::pair::Pair;
 
-/// 40: about twenty seconds on two idle cores, a minute on busy ones; the two series run side by side.
-const SEEDS: Range<u64> = 0..40;
+/// 12: some ten seconds on two idle cores; `make torture` runs 200.
+const SEEDS: Range<u64> = 0..12;
 const SEEDS_VARIABLE: &str = "DIFFERENTIAL_SEEDS";
 
 fn muster() -> Maker {

@@ -144,15 +144,10 @@ fn lintian(package: &Path) -> (bool, String) {
 }
 
 #[test]
-fn the_package_comes_is_replaced_and_goes() {
+#[ignore = "builds a static program and renders every manual page; run by `make torture`"]
+fn lintian_accepts_the_package() {
     let work = tempfile::tempdir().unwrap();
     let first = package(work.path());
-    let again = work.path().join("again");
-    let bytes = |file: &Path| std::fs::read(file).unwrap();
-    assert!(
-        bytes(&first) == bytes(&package(&again)),
-        "a second package of the same program has other bytes"
-    );
     // Judged with a program as it is given away: static, and without what is for debugging.
     let small = |tree: &Path| {
         let status = Command::new("strip")
@@ -169,6 +164,18 @@ fn the_package_comes_is_replaced_and_goes() {
         std::fs::remove_file(tree.join("usr/share/doc/muster/copyright")).unwrap();
     }));
     assert!(!well && said.contains("no-copyright-file"), "{said}");
+}
+
+#[test]
+fn the_package_comes_is_replaced_and_goes() {
+    let work = tempfile::tempdir().unwrap();
+    let first = package(work.path());
+    let again = work.path().join("again");
+    let bytes = |file: &Path| std::fs::read(file).unwrap();
+    assert!(
+        bytes(&first) == bytes(&package(&again)),
+        "a second package of the same program has other bytes"
+    );
     let root = Root::new();
 
     root.dpkg(&["--install", &first.display().to_string()]);

@@ -4,6 +4,10 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+
 use crate::process::Process;
 use crate::programs;
 
@@ -147,6 +151,23 @@ impl Etcdctl {
             .lines()
             .filter(|line| !line.is_empty())
             .map(str::to_owned)
+            .collect())
+    }
+
+    /// The keys under a prefix with their values, in order, at one revision.
+    ///
+    /// # Errors
+    /// What the client says when it fails.
+    pub fn pairs(&self, prefix: &str) -> Result<Vec<(String, String)>, String> {
+        let json = self.try_run(&["get", "--prefix", "--write-out", "json", prefix])?;
+        let answer: Value = serde_json::from_str(&json).map_err(|error| error.to_string())?;
+        let text = |field: &Value| {
+            let bytes = STANDARD.decode(field.as_str().unwrap_or_default());
+            String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+        };
+        let pairs = answer["kvs"].as_array().into_iter().flatten();
+        Ok(pairs
+            .map(|pair| (text(&pair["key"]), text(&pair["value"])))
             .collect())
     }
 

@@ -45,15 +45,7 @@ impl Service {
     /// # Errors
     /// When the store does not answer.
     pub fn records(&self) -> Result<Vec<(String, String)>, String> {
-        let keys = self.client.keys(&self.prefix())?;
-        let record = |key: String| {
-            self.client
-                .value(&key)
-                .map(|value| value.map(|value| (key, value)))
-        };
-        keys.into_iter()
-            .filter_map(|key| record(key).transpose())
-            .collect()
+        self.client.pairs(&self.prefix())
     }
 
     /// Waits until exactly these containers are registered, one key each.

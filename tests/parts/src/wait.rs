@@ -3,8 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-/// 10 ms: short against everything waited for, long against a probe's cost.
+/// 10 ms between two probes at least: short against everything waited for.
 const POLL: Duration = Duration::from_millis(10);
+/// 400 ms at most: shorter than any state that a test must not miss.
+const POLL_MAX: Duration = Duration::from_millis(400);
 
 /// 120 s: many times what anything here takes, also beside other tests on a virtual machine whose host leaves it a fifth of its
 /// speed for a while, so that only a fault or a hang reaches it.
@@ -21,6 +23,7 @@ pub fn try_until<T>(
 ) -> Result<T, String> {
     let start = Instant::now();
     loop {
+        let probed = Instant::now();
         match probe() {
             Ok(value) => return Ok(value),
             Err(seen) if start.elapsed() >= deadline => {
@@ -29,9 +32,14 @@ pub fn try_until<T>(
                     start.elapsed().as_secs_f64()
                 ));
             }
-            Err(_) => std::thread::sleep(POLL),
+            Err(_) => pause(probed),
         }
     }
+}
+
+/// Sleeps four times as long as the probe took. Many probes start a program, and would keep a core from what they wait for.
+fn pause(probed: Instant) {
+    std::thread::sleep((probed.elapsed() * 4).clamp(POLL, POLL_MAX));
 }
 
 /// [`try_until`] for tests.
@@ -54,12 +62,13 @@ pub fn until<T>(what: &str, deadline: Duration, probe: impl FnMut() -> Result<T,
 pub fn stays(what: &str, span: Duration, mut probe: impl FnMut() -> Result<(), String>) {
     let start = Instant::now();
     while start.elapsed() < span {
+        let probed = Instant::now();
         if let Err(seen) = probe() {
             panic!(
                 "for {:.1} s it held, then no longer: {what}\nseen: {seen}",
                 start.elapsed().as_secs_f64()
             );
         }
-        std::thread::sleep(POLL);
+        pause(probed);
     }
 }
