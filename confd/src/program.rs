@@ -283,13 +283,12 @@ async fn finish(agent: &Agent, patience: Duration, connect_timeout: Duration) ->
         // Without an agent there is nothing to wait for either.
         let _ = status.wait_for(is_so).await;
     };
-    let is_listed = tokio::select! {
+    let waited_in_vain = tokio::select! {
         // Both arms only observe.
-        listed = tokio::time::timeout(patience, listed) => listed.is_ok(),
-        () = is_out_of_reach => false,
+        listed = tokio::time::timeout(patience, listed) => listed.err().map(|_| patience),
+        () = is_out_of_reach => Some(connect_timeout),
     };
-    if !is_listed {
-        let patience = patience.min(connect_timeout);
+    if let Some(patience) = waited_in_vain {
         let status = status.borrow();
         let reason = status.source.error.as_deref().unwrap_or("no answer");
         tracing::error!(

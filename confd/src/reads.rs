@@ -107,8 +107,21 @@ impl ReadSet {
         self.globs.extend(other.globs);
         self.names.extend(other.names);
         self.trees.extend(other.trees);
+        self.routes = self.routes.take().or(other.routes);
         self.time |= other.time;
         self.machine |= other.machine;
+    }
+
+    /// Whether a key below `folder` could change what was read.
+    pub fn looks_below(&self, folder: &str) -> bool {
+        let folder = format!("{}/", trimmed(folder));
+        let meets =
+            |beginning: &str| beginning.starts_with(&folder) || folder.starts_with(beginning);
+        self.entries().any(|read| match read {
+            Read::Key(path) => path.starts_with(&folder),
+            Read::Pattern(glob) => meets(&glob.literal_prefix()),
+            Read::Names(path) | Read::Tree(path) => meets(&format!("{path}/")),
+        })
     }
 
     /// True if a change of `path` can change what was read.

@@ -57,13 +57,28 @@ pub fn render(
     globals: &Globals,
 ) -> Output {
     let scope = resource.scope();
+    let unlisted = scope.unlisted(&snapshot);
     let reader = Reader::new(snapshot, scope).with_default(resource.missing_keys.value());
     let globals = Globals {
         vars: resource.vars.clone(),
         ..globals.clone()
     };
-    let rendered = template.render(reader, &globals);
-    let result = rendered.result.map(hashed).map_err(Fault::from);
+    let mut rendered = template.render(reader, &globals);
+    let mut result = rendered.result.map(hashed).map_err(Fault::from);
+    if let Some(path) = unlisted
+        .iter()
+        .find(|path| rendered.reads.looks_below(path))
+    {
+        // Tried again like a render that asked the machine: the right may arrive without any key.
+        rendered.reads.machine();
+        result = Err(Fault {
+            message: format!(
+                "template {} reads below {path}, which may not be listed",
+                resource.src
+            ),
+            hint: Some("give the token the right to list it, or use --accept-partial".to_owned()),
+        });
+    }
     let result = result.and_then(|text| {
         match resource
             .output_format

@@ -19,6 +19,9 @@ pub fn unread(beginning: &str) -> String {
     format!("{UNREAD}{beginning}")
 }
 
+/// Value of such a key if the source has shown that the path itself holds no key, and only what is below it is unknown.
+pub const UNLISTED: &str = "unlisted";
+
 /// Which keys a resource may see and how they are named for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scope {
@@ -84,16 +87,43 @@ impl Scope {
 
     /// Whether its backends have been read, so that a key that is missing does not exist.
     pub fn is_read(&self, snapshot: &Snapshot) -> bool {
+        self.may_render(snapshot) && self.missing(snapshot).next().is_none()
+    }
+
+    /// The same, except for paths that could not be listed: see [`Scope::unlisted`].
+    pub fn may_render(&self, snapshot: &Snapshot) -> bool {
         let is_there = match self.space.is_empty() {
             true => snapshot.get(UNREAD.as_bytes()).is_none(),
             false => snapshot.get(self.space.as_bytes()).is_some(),
         };
+        is_there && self.missing(snapshot).all(|(_, is_unlisted)| is_unlisted)
+    }
+
+    /// Paths of the view below which nothing is known. A render that looks below one of them must not be used.
+    pub fn unlisted(&self, snapshot: &Snapshot) -> Vec<String> {
+        // A path above the prefix hides the whole view.
+        let path = |(key, _): (String, bool)| {
+            key.strip_prefix(&self.prefix)
+                .unwrap_or_default()
+                .to_owned()
+        };
+        self.missing(snapshot).map(path).collect()
+    }
+
+    /// Beginnings of keys in the view that were not read, each with whether only its listing is missing.
+    fn missing(&self, snapshot: &Snapshot) -> impl Iterator<Item = (String, bool)> {
         let marks = format!("{}{UNREAD}", self.space);
-        let mut missing = snapshot
-            .prefix(marks.as_bytes())
-            .map(|(mark, _)| [self.space.as_bytes(), &mark[marks.len()..]].concat())
-            .map(|beginning| KeyRange::prefix(&beginning));
-        is_there && !missing.any(|missing| self.ranges.iter().any(|range| meet(range, &missing)))
+        let all = snapshot.prefix(marks.as_bytes()).map(|(mark, entry)| {
+            let beginning = String::from_utf8_lossy(&mark[marks.len()..]);
+            (
+                format!("{}{beginning}", self.space),
+                entry.value == UNLISTED,
+            )
+        });
+        Vec::from_iter(all).into_iter().filter(|(beginning, _)| {
+            let missing = KeyRange::prefix(beginning.as_bytes());
+            self.ranges.iter().any(|range| meet(range, &missing))
+        })
     }
 
     /// The path of a store key in the view; `None` if the view does not show it (outside, or not text).

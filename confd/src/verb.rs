@@ -172,7 +172,7 @@ pub(crate) async fn snapshot(config: &Config, units: &Units) -> Result<Snapshot,
     let mut source = backends::open(&rest, config, resources, ranges, chance);
     let is_whole = |keys: &Snapshot| {
         let mut good = units.values().flatten();
-        good.all(|unit| scope(unit).is_read(keys))
+        good.all(|unit| scope(unit).may_render(keys))
     };
     let mut part = None;
     let whole = async {
@@ -222,7 +222,7 @@ fn scope(unit: &Unit) -> Scope {
 
 /// A fault says no secrets.
 fn rendered(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
-    if !scope(unit).is_read(snapshot) {
+    if !scope(unit).may_render(snapshot) {
         let fault = Fault {
             message: format!(
                 "resource {}: its backends were not read",

@@ -4,7 +4,7 @@
 //! A source is read in parts (a prefix, a folder), so that one that may not be read does not hold up the others. What each
 //! source takes for proof stands in the module of the source, and in the table of `docs/confd.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -30,6 +30,8 @@ pub(super) enum Answer {
         /// [`Reason::Hidden`] or [`Reason::Unconfirmed`].
         why: Trouble,
     },
+    /// The path itself holds no key, and the client may not list what is below it.
+    Unlisted(Trouble),
     /// Nothing at all was shown.
     Refused(Trouble),
 }
@@ -74,21 +76,23 @@ impl Known {
     /// has a mark in place of its keys ([`tree::unread`]).
     ///
     /// # Errors
-    /// No part was ever whole.
+    /// Nothing is known of any part.
     pub(super) fn take(
         &mut self,
         reading: Vec<Part>,
     ) -> Result<(Complete, Option<Trouble>), Trouble> {
         let mut troubles = Vec::new();
-        let mut doubted = BTreeSet::new();
+        // Each with whether only its listing is missing.
+        let mut doubted = BTreeMap::new();
         for Part { asked, answer } in reading {
+            let is_unlisted = matches!(answer, Answer::Unlisted(_));
             match self.judge(&asked, answer) {
                 Ok(keys) => {
                     self.parts.insert(asked, keys);
                 }
                 Err(trouble) => {
                     troubles.push(trouble);
-                    doubted.insert(asked);
+                    doubted.insert(asked, is_unlisted);
                 }
             }
         }
@@ -100,7 +104,11 @@ impl Known {
             first
         });
         match trouble {
-            Some(trouble) if self.parts.is_empty() => Err(trouble),
+            Some(trouble)
+                if self.parts.is_empty() && !doubted.values().any(|is_unlisted| *is_unlisted) =>
+            {
+                Err(trouble)
+            }
             trouble => Ok((Complete(self.union(&doubted)), trouble)),
         }
     }
@@ -108,7 +116,8 @@ impl Known {
     fn judge(&self, asked: &str, answer: Answer) -> Result<Keys, Trouble> {
         match answer {
             Answer::Whole(keys) => Ok(keys),
-            Answer::Refused(why) => Err(why),
+            Answer::Unlisted(_) if self.accepts_partial => Ok(Keys::new()),
+            Answer::Refused(why) | Answer::Unlisted(why) => Err(why),
             Answer::Partial { shown, .. } if self.accepts_partial => Ok(shown),
             Answer::Partial { shown, why } => {
                 // A resource may name one key, and the client's rights may end there.
@@ -125,8 +134,8 @@ impl Known {
         }
     }
 
-    fn union(&self, doubted: &BTreeSet<String>) -> Keys {
-        let is_old = |asked: &String| doubted.contains(asked);
+    fn union(&self, doubted: &BTreeMap<String, bool>) -> Keys {
+        let is_old = |asked: &String| doubted.contains_key(asked);
         let mut keys = Keys::new();
         for (asked, held) in &self.parts {
             // Beginnings may overlap: what a newer part says of a key counts.
@@ -141,8 +150,11 @@ impl Known {
         }
         let never = doubted
             .iter()
-            .filter(|asked| !self.parts.contains_key(*asked));
-        keys.extend(never.map(|asked| (Bytes::from(tree::unread(asked)), Bytes::new())));
+            .filter(|(asked, _)| !self.parts.contains_key(*asked));
+        keys.extend(never.map(|(asked, is_unlisted)| {
+            let value = if *is_unlisted { tree::UNLISTED } else { "" };
+            (Bytes::from(tree::unread(asked)), Bytes::from(value))
+        }));
         keys
     }
 }

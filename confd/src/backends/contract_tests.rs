@@ -379,6 +379,32 @@ fn vault_s_answers_and_a_good_file() {
     let node = server.address();
     let flags = format!("--backend vault --node http://{node} --auth-token t --poll-interval 50ms");
     play(&shared, Well, &rows, (&flags, "/kv/app"));
+
+    // A token that may read and not list still learns that a secret is absent, and nothing about what is below it.
+    set(&shared, NoList, 9);
+    let scene = Scene::prepared(|confdir| {
+        confdir.add("absent", "/kv/app", "{{ exists(key='/kv/app') }}", "");
+        confdir.add("below", "/kv/app", "{{ exists(key='/kv/app/a') }}", "");
+    });
+    let scene = scene.started(&flags, "/kv/app", "old");
+    scene.confdir.becomes("absent", "false");
+    let status = scene.agent.as_ref().unwrap().status();
+    wait::until("the other two to be refused", wait::LONG, || {
+        let stale = status
+            .borrow()
+            .resources
+            .iter()
+            .filter(|one| one.stale.is_some())
+            .count();
+        (stale == 2).then_some(()).ok_or(stale.to_string())
+    });
+    assert_eq!(
+        (scene.file().as_str(), scene.confdir.rendered("below")),
+        ("old", None)
+    );
+    set(&shared, Well, 9);
+    scene.confdir.becomes("below", "true");
+    scene.confdir.becomes("out", "9 9 ");
 }
 
 fn backend(server: &Played, token: usize) -> Consul {

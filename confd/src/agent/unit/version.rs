@@ -24,7 +24,7 @@ impl Unit {
     pub(in crate::agent) fn look_for_keys(&mut self, snapshot: Option<&Snapshot>) {
         let newest = self.next.as_ref().map(|next| next.resource.scope());
         let scope = newest.as_ref().unwrap_or(&self.scope);
-        self.waits_for_keys = snapshot.is_some_and(|snapshot| !scope.is_read(snapshot));
+        self.waits_for_keys = snapshot.is_some_and(|snapshot| !scope.may_render(snapshot));
     }
 
     /// The version that was tried is in force.

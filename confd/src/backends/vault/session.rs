@@ -223,6 +223,11 @@ impl Open {
             if !keys.is_empty() {
                 return Ok(Answer::Whole(keys));
             }
+            // Vault checks the policy before it looks for a secret, so its 404 proves that the path itself holds none.
+            if let Some(why) = hidden.take_if(|why| why.reason == Reason::Unconfirmed) {
+                let hint = Some(HINT.to_owned());
+                return Ok(Answer::Unlisted(Trouble { hint, ..why }));
+            }
         }
         if hidden.is_none() && keys.is_empty() && !self.may_list(&mount, path).await? {
             let message = format!(
