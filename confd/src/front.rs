@@ -75,6 +75,8 @@ pub struct Front {
     pub(crate) tls: Option<(SocketAddr, PathBuf)>,
     /// Whether nginx can be told to log to standard error from its first moment on (`-e`, since 1.19.5).
     pub(crate) has_error_flag: bool,
+    /// Whether haproxy has an HTTP client of its own (since 2.6).
+    pub(crate) has_http_client: bool,
     /// User and group of that name, whose rights haproxy takes; `None` keeps those that it was started with.
     pub(crate) user: Option<&'static str>,
     /// Why it does not listen on port 80.
@@ -196,8 +198,7 @@ impl Front {
                 vars["access_log"] = json!("off");
                 resource["check_cmd"] = json!(format!("{} -t -q -c {{{{src}}}}", self.program()));
                 // What was checked need not be checked again.
-                resource["reload"] =
-                    json!({"driver": "nginx", "pid_file": pid_file, "command": ""});
+                resource["reload"] = json!({"driver": "nginx", "pid_file": pid_file, "command": "", "handover": "fast"});
                 if let Some(fields) = resource.as_object_mut() {
                     fields.remove("reload_cmd");
                 }
@@ -208,6 +209,7 @@ impl Front {
                 vars["hard_stop_after"] = json!(OLD_WORKERS_MAX);
                 vars["user"] = json!(self.user.unwrap_or_default());
                 vars["group"] = json!(self.user.unwrap_or_default());
+                vars["skip_system_ca"] = json!(self.has_http_client);
                 vars["stats_socket"] = json!(socket);
                 resource["check_cmd"] = json!(format!("{} -c -q -f {{{{src}}}}", self.program()));
                 resource["reload"] =
@@ -234,6 +236,7 @@ mod tests {
                 folder: "/run/a b".into(),
                 listen: "127.0.0.1:8080".parse().unwrap(),
                 has_error_flag: true,
+                has_http_client: true,
                 user: None,
                 tls: None,
                 why: Some("port 80 is taken".to_owned()),

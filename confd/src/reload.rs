@@ -69,6 +69,8 @@ pub struct NginxSettings {
     pub command: String,
     /// Longest until workers of the new generation are there. nginx tells nobody that it refused: this wait does.
     pub proof_timeout: Duration,
+    /// Whether confd retires the old workers as soon as the new ones run. The master does so 100 ms later.
+    pub retires_workers: bool,
 }
 
 /// What becomes of containers.

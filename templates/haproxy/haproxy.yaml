@@ -23,6 +23,8 @@ vars:
   hard_stop_after: 60s
   # Admin socket, through which servers come and go without a reload; empty for none.
   stats_socket: /run/haproxy/admin.sock
+  # With haproxy 2.6 or later, true makes each check and reload some 40 ms faster.
+  skip_system_ca: false
 check_cmd: haproxy -c -f {{src}}
 reload:
   driver: haproxy_runtime

@@ -1,6 +1,8 @@
 //! Services as processes: signals by number, units of systemd, and nginx with the proof that it took its configuration.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::Instant;
@@ -10,8 +12,13 @@ use crate::agent::Fault;
 use crate::command;
 use crate::engine::shell_quote;
 use crate::reload::NginxSettings;
-use crate::reload::nginx::{Child, took_over};
+use crate::reload::nginx::{Child, superseded, took_over};
 use crate::resource::Resource;
+
+/// The time for which nginx's master lets old workers accept connections beside the new ones.
+const OVERLAP: Duration = Duration::from_millis(100);
+/// 1 ms between two looks during that time: new workers need about five.
+const OVERLAP_LOOK: Duration = Duration::from_millis(1);
 
 /// The signal of a name without `SIG`.
 pub(crate) fn signal_number(name: &str) -> Option<Signal> {
@@ -83,17 +90,27 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
         command::run("nginx -t", &check, limit).await?;
     }
     let master = read_pid(&settings.pid_file)?;
-    let before = children(master).await;
+    let mut others = BTreeSet::new();
+    let before = children(master, &mut others).await;
     signal(&settings.pid_file, "HUP")?;
-    let end = Instant::now() + settings.proof_timeout;
+    let began = Instant::now();
     loop {
-        if took_over(&before, &children(master).await) {
+        let now = children(master, &mut others).await;
+        if took_over(&before, &now) {
             return Ok(());
         }
-        if Instant::now() >= end {
+        if began.elapsed() >= settings.proof_timeout {
             break;
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        let hurries = settings.retires_workers && began.elapsed() < OVERLAP;
+        if hurries {
+            let old = superseded(&before, &now).into_iter();
+            for worker in old.filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
+                // A graceful end ("Controlling nginx"). If it fails, the master asks for the same shortly.
+                let _ = kill_process(worker, Signal::QUIT);
+            }
+        }
+        tokio::time::sleep(if hurries { OVERLAP_LOOK } else { LOOK_AGAIN }).await;
     }
     Err(hinted(
         format!(
@@ -104,16 +121,27 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
     ))
 }
 
-/// The children of a process.
-async fn children(parent: Pid) -> Vec<Child> {
-    let parent = parent.as_raw_nonzero().get();
+/// The children of a process. `others` keeps the processes that are known not to be, so that the next look is quick.
+async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
+    let (parent, known) = (parent.as_raw_nonzero().get(), std::mem::take(others));
     let look = move || {
+        let (mut found, mut others) = (Vec::new(), BTreeSet::new());
         let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        let names = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-        names.filter_map(|pid| child(pid, parent)).collect()
+        for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
+            match (!known.contains(&pid))
+                .then(|| child(pid, parent))
+                .flatten()
+            {
+                Some(child) => found.push(child),
+                None => _ = others.insert(pid),
+            }
+        }
+        (found, others)
     };
     // Fails only when the agent ends.
-    tokio::task::spawn_blocking(look).await.unwrap_or_default()
+    let (found, rest) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
+    *others = rest;
+    found
 }
 
 /// The process if it is a child of that one.
@@ -181,7 +209,7 @@ mod tests {
             .unwrap();
         std::fs::write(&file, format!("{}\n", child.id())).unwrap();
         let me = Pid::from_raw(i32::try_from(std::process::id()).unwrap()).unwrap();
-        let known = children(me).await;
+        let known = children(me, &mut BTreeSet::new()).await;
         assert!(known.iter().any(|one| one.pid == child.id()), "{known:?}");
         signal(&file, "TERM").unwrap();
         use std::os::unix::process::ExitStatusExt as _;

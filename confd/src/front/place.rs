@@ -120,7 +120,12 @@ fn found(wish: &Wish, state_dir: Option<&Path>) -> Result<Front, FrontError> {
         proxy,
         folder: folder(state_dir)?,
         listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)),
-        has_error_flag: proxy == Proxy::Nginx && has_error_flag(&program),
+        has_error_flag: proxy == Proxy::Nginx && succeeds(&program, &["-e", "stderr", "-v"]),
+        has_http_client: proxy == Proxy::Haproxy
+            && succeeds(
+                &program,
+                &["-cc", "version_atleast(2.6) && feature(OPENSSL)"],
+            ),
         tls: None,
         user: user(proxy),
         why: None,
@@ -151,9 +156,9 @@ fn program(name: &str) -> Option<PathBuf> {
     })
 }
 
-fn has_error_flag(program: &Path) -> bool {
+fn succeeds(program: &Path, words: &[&str]) -> bool {
     let mut command = Command::new(program);
-    command.args(["-e", "stderr", "-v"]);
+    command.args(words);
     command.stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }

@@ -38,6 +38,20 @@ pub fn took_over(before: &[Child], now: &[Child]) -> bool {
     fresh && workers.all(|child| child.is_leaving() || !old(child))
 }
 
+/// The old workers that still accept connections, once each has a successor. A worker that replaces a crashed one is no successor,
+/// so all old ones must still be there.
+pub fn superseded(before: &[Child], now: &[Child]) -> Vec<u32> {
+    let accepts = |child: &&Child| child.is_worker() && !child.is_leaving();
+    let (old, new): (Vec<_>, Vec<_>) = now
+        .iter()
+        .filter(accepts)
+        .partition(|child| before.iter().any(|one| one.is(child)));
+    match old.len() == before.iter().filter(accepts).count() && new.len() >= old.len() {
+        true => old.iter().map(|child| child.pid).collect(),
+        false => Vec::new(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -58,6 +72,22 @@ mod tests {
                 }
             })
             .collect()
+    }
+
+    #[test]
+    fn old_workers_are_retired_only_beside_a_whole_new_generation() {
+        for (before, now, expected) in [
+            ("1w 2w", "1w 2w 3w", &[][..]),
+            ("1w 2w", "1w 3w", &[]),
+            ("1w 2w", "1x 2x 3w 4w", &[]),
+            ("9x 1w 2w 5m", "9x 1w 2w 5m 3w 4w", &[1, 2]),
+        ] {
+            assert_eq!(
+                superseded(&children(before), &children(now)),
+                expected,
+                "{now}"
+            );
+        }
     }
 
     #[test]

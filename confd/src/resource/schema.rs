@@ -225,6 +225,13 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
                 ("pid_file", path("nginx's pid file", "/run/nginx.pid")),
                 ("command", text("How nginx is called", "nginx")),
                 ("proof_timeout", time("Longest for new workers [10s]", "5s")),
+                (
+                    "handover",
+                    one_of(
+                        "fast retires old workers as soon as the new ones run [nginx]",
+                        &["nginx", "fast"],
+                    ),
+                ),
             ],
         ),
         "haproxy_master" => (1, vec![("socket", socket())]),
