@@ -79,17 +79,7 @@ impl Failure {
 
     /// An error with its causes, in one line.
     pub(crate) fn of(error: &dyn Error) -> Self {
-        let mut line = error.to_string();
-        let mut cause = error.source();
-        while let Some(inner) = cause {
-            let text = inner.to_string();
-            // Some libraries repeat their cause in their own text.
-            if !line.contains(&text) {
-                line = format!("{line}: {text}");
-            }
-            cause = inner.source();
-        }
-        Self::new(line.replace('\n', " "))
+        Self::new(diagnostics::chain(error).replace('\n', " "))
     }
 
     /// What was asked cannot be, as this error has it.

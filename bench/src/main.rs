@@ -26,6 +26,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
+use diagnostics::chain;
 
 use crate::args::{Args, Command};
 use crate::contender::serve_nothing;
@@ -78,7 +79,7 @@ fn scale(json: &Path, document: Option<&Path>) -> Result<(), Box<dyn Error>> {
 
 /// Prints an error with all its causes, and what to do about it.
 fn complain(hint: Option<String>, error: &dyn Error) {
-    eprintln!("error: {}", tournament::chain(error));
+    eprintln!("error: {}", chain(error));
     if let Some(hint) = hint {
         eprintln!("hint: {hint}");
     }

@@ -3,10 +3,11 @@
 //! Contenders take turns within a round, so that whatever the machine does meanwhile hits all.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
+
+use diagnostics::chain;
 
 use crate::args::Args;
 use crate::cases::{Bout, CASES, Case, CaseError, Figures, Settings};
@@ -308,17 +309,6 @@ impl Progress {
             sample.latency.value_at_quantile(0.99) as f64 / 1e6,
         );
     }
-}
-
-/// An error with its causes, on one line.
-pub(crate) fn chain(error: &dyn Error) -> String {
-    let mut said = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        said = format!("{said}: {error}");
-        cause = error.source();
-    }
-    said
 }
 
 fn publish(args: &Args, report: &Report) -> Result<(), TournamentError> {

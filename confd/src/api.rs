@@ -1,27 +1,15 @@
 //! A small HTTP server: `/livez`, `/readyz`, `/status` (JSON) and `/metrics` (Prometheus), and the probes of the original's
 //! fork. Shows, never changes.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use diagnostics::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::run::unix_time;
 use crate::status::Status;
-
-/// Connections at once. 64: a few scrapers and probes; more is an accident and waits.
-const CONNECTIONS_MAX: usize = 64;
-/// A request head that is not complete by then is given up.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Paths of the status API.
 pub(crate) const ROUTES: [&str; 7] = [
@@ -47,38 +35,10 @@ pub(crate) async fn serve(
             return;
         }
     };
-    let places = std::sync::Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    loop {
-        let Ok(place) = places.clone().acquire_owned().await else {
-            return;
-        };
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                // Out of descriptors, mostly: accepting again at once would spin.
-                tracing::warn!(%error, "status connection refused");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
-        let status = status.clone();
-        tokio::spawn(async move {
-            let service = service_fn(|request: Request<Incoming>| {
-                let path = request.uri().path();
-                let response = answer(request.method(), path, &status.borrow(), stale_max);
-                async { Ok::<_, Infallible>(response) }
-            });
-            let served = http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(HEAD_TIMEOUT)
-                .serve_connection(TokioIo::new(stream), service)
-                .await;
-            if let Err(error) = served {
-                tracing::debug!(%error, "status connection ended");
-            }
-            drop(place);
-        });
-    }
+    http::serve(listener, move |path| {
+        std::future::ready(answer(path, &status.borrow(), stale_max))
+    })
+    .await;
 }
 
 /// Binds the address, so that a port in use is known before anything starts.
@@ -88,31 +48,17 @@ pub(crate) fn bind(address: SocketAddr) -> std::io::Result<std::net::TcpListener
     Ok(listener)
 }
 
-fn answer(
-    method: &Method,
-    path: &str,
-    status: &Status,
-    stale_max: Option<Duration>,
-) -> Response<Full<Bytes>> {
-    const TEXT: &str = "text/plain; charset=utf-8";
-    const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
-    if method != Method::GET && method != Method::HEAD {
-        return respond(
-            StatusCode::METHOD_NOT_ALLOWED,
-            TEXT,
-            "only GET is answered here\n".to_owned(),
-        );
-    }
+fn answer(path: &str, status: &Status, stale_max: Option<Duration>) -> Response {
     match path {
-        "/livez" => respond(StatusCode::OK, TEXT, "ok\n".to_owned()),
-        "/health" => respond(StatusCode::OK, TEXT, "ok".to_owned()),
+        "/livez" => response(StatusCode::OK, TEXT, "ok\n".to_owned()),
+        "/health" => response(StatusCode::OK, TEXT, "ok".to_owned()),
         "/readyz" => match unready(status, stale_max) {
-            None => respond(StatusCode::OK, TEXT, "ok\n".to_owned()),
-            Some(reasons) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, reasons),
+            None => response(StatusCode::OK, TEXT, "ok\n".to_owned()),
+            Some(reasons) => response(StatusCode::SERVICE_UNAVAILABLE, TEXT, reasons),
         },
         "/ready" => match status.backend() {
-            Ok(()) => respond(StatusCode::OK, TEXT, "ok".to_owned()),
-            Err(reason) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, reason),
+            Ok(()) => response(StatusCode::OK, TEXT, "ok".to_owned()),
+            Err(reason) => response(StatusCode::SERVICE_UNAVAILABLE, TEXT, reason),
         },
         "/ready/detailed" => {
             let code = match status.backend() {
@@ -120,11 +66,11 @@ fn answer(
                 Err(_) => StatusCode::SERVICE_UNAVAILABLE,
             };
             let now = jiff::Timestamp::now().to_string();
-            respond(code, "application/json", status.backend_in_detail(&now))
+            response(code, JSON, status.backend_in_detail(&now))
         }
-        "/status" => respond(StatusCode::OK, "application/json", status.to_json()),
-        "/metrics" => respond(StatusCode::OK, METRICS, status.to_metrics()),
-        _ => respond(
+        "/status" => response(StatusCode::OK, JSON, status.to_json()),
+        "/metrics" => response(StatusCode::OK, METRICS, status.to_metrics()),
+        _ => response(
             StatusCode::NOT_FOUND,
             TEXT,
             format!("known: {}\n", ROUTES.join(" ")),
@@ -177,15 +123,6 @@ fn unready(status: &Status, stale_max: Option<Duration>) -> Option<String> {
         lines.push(format!("resource {}: {reason}", resource.name));
     }
     Some(lines.join("\n") + "\n")
-}
-
-fn respond(code: StatusCode, kind: &'static str, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
-    *response.status_mut() = code;
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-    response
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 use std::cell::Cell;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
+use diagnostics::chain;
+
 use super::*;
 use crate::disk::OsDisk;
 
@@ -75,7 +77,7 @@ fn mode_and_owner_are_kept_unless_set() {
         "x",
     )
     .unwrap_err();
-    let shown = crate::faults::chain(&error);
+    let shown = chain(&error);
     assert!(
         shown.starts_with("set owner: user \"nobody-of-that-name\" does not exist"),
         "{shown}"

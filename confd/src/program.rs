@@ -5,6 +5,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use diagnostics::chain;
 use store_client::mirror::Entry;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -12,7 +13,6 @@ use tokio::sync::mpsc;
 use crate::child::Settings;
 use crate::confdir;
 use crate::config::{Args, Config};
-use crate::faults::chain;
 use crate::front::place::{clear, with_front};
 use crate::run::{self, Agent};
 use crate::status::Status;

@@ -26,6 +26,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use diagnostics::chain;
 use std::net::TcpListener;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::runtime::{Builder, Runtime};
@@ -44,7 +45,6 @@ use crate::announce::Announcement;
 use crate::backends::{self, Backend, Source};
 use crate::confdir::{self, Units};
 use crate::config::Config;
-use crate::faults::chain;
 use crate::generations::Generations;
 use crate::state::StateFile;
 use crate::status::Status;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use diagnostics::chain;
 use store_client::mirror::{Cause, Change, Entry, Snapshot};
 use tempfile::TempDir;
 

@@ -3,8 +3,8 @@
 mod fork;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+use diagnostics::metrics::{Exposition, Kind};
 use serde::Serialize;
 use store_client::mirror::{Cause, FeedStatus};
 
@@ -152,195 +152,152 @@ impl Status {
 
     /// The status in the text format of Prometheus.
     pub fn to_metrics(&self) -> String {
-        let mut text = Metrics::default();
+        let mut text = Exposition::default();
         let flag = |on: bool| u64::from(on);
-        text.add(
+        text.single(
             "confd_ready",
-            "gauge",
+            Kind::Gauge,
             "1 once every resource was applied",
-            [(String::new(), flag(self.ready))],
+            flag(self.ready),
         );
         let source = &self.source;
         for (name, kind, help, value) in [
             (
                 "confd_source_connected",
-                "gauge",
+                Kind::Gauge,
                 "1 while the store is connected",
                 flag(source.endpoint.is_some()),
             ),
             (
                 "confd_source_revision",
-                "gauge",
+                Kind::Gauge,
                 "Revision up to which keys are known",
                 unsigned(source.revision),
             ),
             (
                 "confd_source_resumes_total",
-                "counter",
+                Kind::Counter,
                 "Reconnects without reading again",
                 source.resumes,
             ),
         ] {
-            text.add(name, kind, help, [(String::new(), value)]);
+            text.single(name, kind, help, value);
         }
-        text.add(
+        text.labelled(
             "confd_source_trouble",
-            "gauge",
+            Kind::Gauge,
             "1 for what keeps keys from being read, or some of them",
             Reason::ALL.map(|reason| {
                 let is_so = source.reason == Some(reason.word());
-                (format!("{{reason=\"{}\"}}", reason.word()), flag(is_so))
+                ([("reason", reason.word())], flag(is_so))
             }),
         );
-        text.add(
+        text.labelled(
             "confd_source_listings_total",
-            "counter",
+            Kind::Counter,
             "Complete listings read, by what made them necessary",
             source
                 .listings_by_cause
                 .iter()
-                .map(|(cause, count)| (format!("{{cause=\"{cause}\"}}"), *count)),
+                .map(|(cause, count)| ([("cause", *cause)], *count)),
         );
         let each = |value: fn(&Resource) -> u64| {
-            self.resources.iter().map(move |resource| {
-                (
-                    format!("{{resource={}}}", label(&resource.name)),
-                    value(resource),
-                )
-            })
+            self.resources
+                .iter()
+                .map(move |resource| ([("resource", resource.name.as_str())], value(resource)))
         };
-        text.add(
+        text.labelled(
             "confd_resource_revision",
-            "gauge",
+            Kind::Gauge,
             "Revision up to which the file is right",
             each(|r| unsigned(r.revision)),
         );
-        text.add(
+        text.labelled(
             "confd_resource_stale",
-            "gauge",
+            Kind::Gauge,
             "1 while the last pass failed",
             each(|r| u64::from(r.stale.is_some())),
         );
         let stale = self.resources.iter().filter_map(|resource| {
             let step = resource.stale.as_ref()?.step;
-            let name = label(&resource.name);
-            Some((format!("{{resource={name},step=\"{step}\"}}"), 1))
+            let name = resource.name.as_str();
+            Some(([("resource", name), ("step", step)], 1))
         });
-        text.add(
+        text.labelled(
             "confd_resource_stale_step",
-            "gauge",
+            Kind::Gauge,
             "1 for the step at which the last pass failed",
             stale,
         );
-        text.add(
+        text.labelled(
             "confd_resource_load_fault",
-            "gauge",
+            Kind::Gauge,
             "1 while the resource or template on disk cannot be used",
             each(|r| u64::from(r.load_fault.is_some())),
         );
-        text.add(
+        text.labelled(
             "confd_resource_attempts",
-            "gauge",
+            Kind::Gauge,
             "Failed passes since the last good one",
             each(|r| u64::from(r.attempts)),
         );
-        text.add(
+        text.labelled(
             "confd_resource_last_success_timestamp_seconds",
-            "gauge",
+            Kind::Gauge,
             "When the last pass succeeded",
             each(|r| r.succeeded_unix_ms.unwrap_or_default() / 1000),
         );
-        text.add(
+        text.labelled(
             "confd_resource_passes_total",
-            "counter",
+            Kind::Counter,
             "Passes begun",
             each(|r| r.passes),
         );
-        text.add(
+        text.labelled(
             "confd_resource_replaced_total",
-            "counter",
+            Kind::Counter,
             "Files put in place",
             each(|r| r.replaced),
         );
-        text.add(
+        text.labelled(
             "confd_resource_reloads_total",
-            "counter",
+            Kind::Counter,
             "Successful reloads",
             each(|r| r.reloads),
         );
-        text.add(
+        text.labelled(
             "confd_resource_failed_total",
-            "counter",
+            Kind::Counter,
             "Failed passes",
             each(|r| r.failed),
         );
-        text.add(
+        text.labelled(
             "confd_resource_joined_total",
-            "counter",
+            Kind::Counter,
             "Changes that joined others and needed no pass of their own",
             each(|r| r.joined),
         );
-        text.add(
+        text.labelled(
             "confd_resource_rolled_back_total",
-            "counter",
+            Kind::Counter,
             "Times older content was put back",
             each(|r| r.rolled_back),
         );
-        text.add_durations(
-            "confd_resource_reload_duration_seconds",
-            "How long the service took to read its file, or to refuse it",
-            self.resources
-                .iter()
-                .map(|resource| (label(&resource.name), &resource.reload_times)),
-        );
+        let name = "confd_resource_reload_duration_seconds";
+        let help = "How long the service took to read its file, or to refuse it";
+        text.metric(name, Kind::Histogram, help);
+        for resource in &self.resources {
+            let times = &resource.reload_times;
+            text.buckets(
+                name,
+                &[("resource", &resource.name)],
+                times.buckets(),
+                times.count(),
+                times.sum.as_secs_f64(),
+            );
+        }
         self.add_fork_metrics(&mut text);
-        text.text
-    }
-}
-
-#[derive(Default)]
-struct Metrics {
-    text: String,
-}
-
-impl Metrics {
-    fn add(
-        &mut self,
-        name: &str,
-        kind: &str,
-        help: &str,
-        values: impl IntoIterator<Item = (String, u64)>,
-    ) {
-        self.text
-            .push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
-        for (labels, value) in values {
-            self.text.push_str(&format!("{name}{labels} {value}\n"));
-        }
-    }
-
-    /// A histogram for each resource.
-    fn add_durations<'a>(
-        &mut self,
-        name: &str,
-        help: &str,
-        values: impl Iterator<Item = (String, &'a Durations)>,
-    ) {
-        self.add(name, "histogram", help, []);
-        for (resource, durations) in values {
-            let count = durations.count();
-            let mut line = |what: &str, bound: &str, value: &str| {
-                let labels = format!("{{resource={resource}{bound}}}");
-                self.text
-                    .push_str(&format!("{name}_{what}{labels} {value}\n"));
-            };
-            for (ms, count) in durations.up_to() {
-                let seconds = Duration::from_millis(ms).as_secs_f64();
-                line("bucket", &format!(",le=\"{seconds}\""), &count.to_string());
-            }
-            line("bucket", ",le=\"+Inf\"", &count.to_string());
-            line("sum", "", &durations.sum.as_secs_f64().to_string());
-            line("count", "", &count.to_string());
-        }
+        text.text()
     }
 }
 
@@ -348,17 +305,10 @@ fn unsigned(value: i64) -> u64 {
     u64::try_from(value).unwrap_or_default()
 }
 
-fn label(text: &str) -> String {
-    format!(
-        "\"{}\"",
-        text.replace('\\', "\\\\")
-            .replace('"', "\\\"")
-            .replace('\n', "\\n")
-    )
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

@@ -1,39 +1,11 @@
-//! Tells systemd how the agent is doing (`Type=notify`, `WatchdogSec=`), by sd_notify(3); nobody without systemd.
-//!
-//! The agent counts as started as soon as it runs, whether the store is there or not: services that systemd starts after
-//! it have the files of its last life, and must not wait for a store that is away.
-
-use sd_notify::NotifyState;
-use tokio::time::Interval;
+//! What systemd is told about the agent.
 
 use crate::run::Agent;
 use crate::status::Status;
 
-/// Twice within the time that systemd waits, as its documentation asks for.
-const SIGNS_PER_PATIENCE: u32 = 2;
-
-/// For as long as it is polled.
+/// Runs until it is dropped.
 pub(crate) async fn keep(agent: &Agent) {
-    tell(&[NotifyState::Ready]);
-    let mut signs = sd_notify::watchdog_enabled()
-        .map(|patience| tokio::time::interval(patience / SIGNS_PER_PATIENCE));
-    let mut status = agent.status();
-    let mut said = String::new();
-    loop {
-        let line = line(&status.borrow_and_update());
-        if line != said {
-            tell(&[NotifyState::Status(&line)]);
-            said = line;
-        }
-        tokio::select! {
-            // A newer picture stays pending until taken.
-            Ok(()) = status.changed() => {}
-            // A tick that is due stays due.
-            () = due(&mut signs) => if agent.answers().await {
-                tell(&[NotifyState::Watchdog]);
-            }
-        }
-    }
+    diagnostics::systemd::keep(agent.status(), line, || agent.answers()).await;
 }
 
 /// The agent as one line.
@@ -47,19 +19,5 @@ fn line(status: &Status) -> String {
         (None, 0) if status.ready => format!("{} files current", status.resources.len()),
         (None, 0) => "waiting for keys".to_owned(),
         (None, stale) => format!("{stale} of {} files stale", status.resources.len()),
-    }
-}
-
-fn tell(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
-        tracing::debug!(%error, "systemd was not told");
-    }
-}
-
-/// The next sign of life; never, where nobody wants one.
-async fn due(signs: &mut Option<Interval>) {
-    match signs {
-        Some(signs) => _ = signs.tick().await,
-        None => std::future::pending().await,
     }
 }

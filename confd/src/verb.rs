@@ -13,6 +13,7 @@ mod rendering;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use diagnostics::chain;
 use store_client::mirror::{Event, KeyRange, Snapshot};
 
 use crate::agent::{Fault, Output};
@@ -21,7 +22,6 @@ use crate::confdir::{Unit, Units};
 use crate::config::Config;
 use crate::each;
 use crate::engine::Globals;
-use crate::faults::chain;
 use crate::plan::Book;
 use crate::render::render;
 use crate::run;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use diagnostics::chain;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::HeaderMap;
@@ -138,7 +139,7 @@ impl Site {
                 ..Settings::default()
             };
             Material::load(&settings)
-                .map_err(|error| crate::faults::chain(&error))?
+                .map_err(|error| chain(&error))?
                 .client
         } else {
             None

@@ -1,21 +1,15 @@
 //! Numbers of the server in Prometheus' text format 0.0.4.
 
-use std::fmt::Write as _;
 use std::time::Duration;
+
+use diagnostics::metrics::{Exposition, Kind};
 
 use crate::counts::{BOUNDS_US, Counts};
 use crate::status::Status;
 
 /// The whole page. `age` is that of the names, `None` before the store was read.
 pub(crate) fn metrics(status: &Status, counts: &Counts, age: Option<Duration>) -> String {
-    let mut text = String::with_capacity(8_192);
-    // Writing to a string does not fail.
-    let mut gauge = |name: &str, help: &str, value: f64| {
-        let _ = writeln!(
-            text,
-            "# HELP muster_dns_{name} {help}\n# TYPE muster_dns_{name} gauge\nmuster_dns_{name} {value}"
-        );
-    };
+    let mut page = Exposition::default();
     let flag = |value| f64::from(u8::from(value));
     #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52")]
     let number = |count: usize| count as f64;
@@ -52,37 +46,24 @@ pub(crate) fn metrics(status: &Status, counts: &Counts, age: Option<Duration>) -
             number(status.nameless.len()),
         ),
     ] {
-        gauge(name, help, value);
+        page.single(&format!("muster_dns_{name}"), Kind::Gauge, help, value);
     }
-    text.push_str(
-        "# HELP muster_dns_queries_total Questions by type and outcome.\n# TYPE muster_dns_queries_total counter\n",
-    );
+    let name = "muster_dns_queries_total";
+    page.metric(name, Kind::Counter, "Questions by type and outcome.");
     for (kind, outcome, count) in counts.questions().filter(|(.., count)| *count > 0) {
-        let _ = writeln!(
-            text,
-            "muster_dns_queries_total{{type=\"{kind}\",outcome=\"{outcome}\"}} {count}"
-        );
+        page.sample(name, &[("type", kind), ("outcome", outcome)], count);
     }
-    text.push_str(
-        "# HELP muster_dns_answer_seconds From a question's arrival to its answer.\n# TYPE muster_dns_answer_seconds histogram\n",
+    let name = "muster_dns_answer_seconds";
+    page.metric(
+        name,
+        Kind::Histogram,
+        "From a question's arrival to its answer.",
     );
-    let mut below = 0;
-    for (bound, count) in BOUNDS_US.iter().zip(counts.within()) {
-        below += count;
-        let bound = Duration::from_micros(*bound).as_secs_f64();
-        let _ = writeln!(
-            text,
-            "muster_dns_answer_seconds_bucket{{le=\"{bound}\"}} {below}"
-        );
-    }
-    let (all, sum) = counts.total();
-    let _ = writeln!(
-        text,
-        "muster_dns_answer_seconds_bucket{{le=\"+Inf\"}} {all}\nmuster_dns_answer_seconds_sum {}\n\
-         muster_dns_answer_seconds_count {all}",
-        sum.as_secs_f64()
-    );
-    text
+    let bounds = BOUNDS_US.map(|bound| Duration::from_micros(bound).as_secs_f64());
+    let buckets = bounds.into_iter().zip(counts.within());
+    let (count, sum) = counts.total();
+    page.buckets(name, &[], buckets, count, sum.as_secs_f64());
+    page.text()
 }
 
 #[cfg(test)]

@@ -1,13 +1,7 @@
 //! A small HTTP API over the latest status: is it alive, is it in sync, what are its numbers, what is
 //! registered. Reads the status and nothing else, so it answers while everything else is stuck.
 
-use std::convert::Infallible;
-
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use diagnostics::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -44,38 +38,20 @@ pub(crate) const ROUTES: [&str; 7] = [
 
 /// Serves for ever. Safe to cancel at any time.
 pub(crate) async fn serve(listener: TcpListener, sources: Sources) {
-    loop {
-        let Ok((socket, _)) = listener.accept().await else {
-            // Out of file descriptors: connections in progress will free some.
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-            continue;
-        };
-        let sources = sources.clone();
-        tokio::spawn(async move {
-            let answer = service_fn(|request: Request<Incoming>| {
-                let sources = sources.clone();
-                async move {
-                    let (method, path) = (request.method(), request.uri().path());
-                    Ok::<_, Infallible>(match path.strip_prefix("/explain/") {
-                        Some(name) if method == Method::GET => explained(&sources, name).await,
-                        _ => answer(method, path, &sources),
-                    })
-                }
-            });
-            // A client that breaks off is its own business.
-            let _ = hyper::server::conn::http1::Builder::new()
-                .timer(TokioTimer::new())
-                .serve_connection(TokioIo::new(socket), answer)
-                .await;
-        });
-    }
+    let answer = move |path: &str| {
+        let (sources, path) = (sources.clone(), path.to_owned());
+        async move {
+            match path.strip_prefix("/explain/") {
+                Some(name) => explained(&sources, name).await,
+                None => answer(&path, &sources),
+            }
+        }
+    };
+    http::serve(listener, answer).await;
 }
 
-const TEXT: &str = "text/plain; charset=utf-8";
-const JSON: &str = "application/json";
-
 /// What the agent says about a container.
-async fn explained(sources: &Sources, name: &str) -> Response<Full<Bytes>> {
+async fn explained(sources: &Sources, name: &str) -> Response {
     let mut ready = true;
     for engine in &sources.asks {
         let (answer, said) = oneshot::channel();
@@ -104,62 +80,43 @@ fn shortest(beats: &[Beats]) -> Option<std::time::Duration> {
     left?.into_iter().min()
 }
 
-fn answer(method: &Method, path: &str, sources: &Sources) -> Response<Full<Bytes>> {
+fn answer(path: &str, sources: &Sources) -> Response {
     let status = &*sources.status.borrow();
-    let (code, kind, body) = match (method, path) {
-        (&Method::GET | &Method::HEAD, "/livez") => (StatusCode::OK, TEXT, "ok\n".to_owned()),
-        (&Method::GET | &Method::HEAD, "/readyz") => match not_ready(status) {
+    let (code, kind, body) = match path {
+        "/livez" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
+        "/readyz" => match not_ready(status) {
             None => (StatusCode::OK, TEXT, "ok\n".to_owned()),
             Some(why) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n")),
         },
-        (&Method::GET | &Method::HEAD, "/metrics") => (
+        "/metrics" => (
             StatusCode::OK,
-            "text/plain; version=0.0.4",
+            METRICS,
             metrics(status, shortest(&sources.beats)),
         ),
-        (&Method::GET | &Method::HEAD, "/status") => {
+        "/status" => {
             let body = serde_json::to_string_pretty(status).unwrap_or_default();
-            (StatusCode::OK, "application/json", body)
+            (StatusCode::OK, JSON, body)
         }
-        (&Method::GET | &Method::HEAD, "/journal") => {
-            (StatusCode::OK, JSON, sources.journal.to_json(None))
-        }
-        (&Method::GET | &Method::HEAD, path) if path.starts_with("/journal/") => {
+        "/journal" => (StatusCode::OK, JSON, sources.journal.to_json(None)),
+        path if path.starts_with("/journal/") => {
             let subject = path.trim_start_matches("/journal/");
             (StatusCode::OK, JSON, sources.journal.to_json(Some(subject)))
         }
         // Prometheus keeps its old list when this fails, and an agent that has not seen everything
         // yet would empty it.
-        (&Method::GET | &Method::HEAD, "/prometheus/targets") if !status.synced => (
+        "/prometheus/targets" if !status.synced => (
             StatusCode::SERVICE_UNAVAILABLE,
             TEXT,
             "the first look at all containers is not finished\n".to_owned(),
         ),
-        (&Method::GET | &Method::HEAD, "/prometheus/targets") => {
-            (StatusCode::OK, JSON, status.targets())
-        }
-        (&Method::GET | &Method::HEAD, _) => (
+        "/prometheus/targets" => (StatusCode::OK, JSON, status.targets()),
+        _ => (
             StatusCode::NOT_FOUND,
             TEXT,
             format!("known paths: {}\n", ROUTES.join(" ")),
         ),
-        _ => (
-            StatusCode::METHOD_NOT_ALLOWED,
-            TEXT,
-            "only GET\n".to_owned(),
-        ),
     };
     response(code, kind, body)
-}
-
-fn response(code: StatusCode, kind: &'static str, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
-    *response.status_mut() = code;
-    response.headers_mut().insert(
-        hyper::header::CONTENT_TYPE,
-        hyper::header::HeaderValue::from_static(kind),
-    );
-    response
 }
 
 fn not_ready(status: &Status) -> Option<String> {
@@ -181,18 +138,18 @@ mod tests {
     use super::*;
     use crate::status::Link;
 
-    fn get(path: &str, status: &Status) -> Response<Full<Bytes>> {
-        ask(&Method::GET, path, status)
+    fn get(path: &str, status: &Status) -> Response {
+        ask(path, status)
     }
 
-    fn ask(method: &Method, path: &str, status: &Status) -> Response<Full<Bytes>> {
+    fn ask(path: &str, status: &Status) -> Response {
         let sources = Sources {
             status: watch::channel(status.clone()).1,
             journal: Journal::default(),
             beats: vec![Beats::default()],
             asks: vec![mpsc::channel(1).0],
         };
-        answer(method, path, &sources)
+        answer(path, &sources)
     }
 
     #[test]
@@ -220,7 +177,6 @@ mod tests {
             (code(&status, "/else"), code(&status, "/status")),
             (404, 200)
         );
-        assert_eq!(ask(&Method::POST, "/livez", &status).status().as_u16(), 405);
     }
 
     #[test]
@@ -234,7 +190,7 @@ mod tests {
         let kind = &none.headers()[hyper::header::CONTENT_TYPE];
         assert_eq!(
             (none.status().as_u16(), kind),
-            (200, &"application/json".parse().unwrap())
+            (200, &JSON.parse().unwrap())
         );
     }
 }

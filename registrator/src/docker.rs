@@ -505,16 +505,7 @@ async fn poll_some<F: Future>(future: std::pin::Pin<&mut Option<F>>) -> F::Outpu
 
 /// The error with its causes, each said once.
 fn one_line(error: &dyn std::error::Error) -> String {
-    let mut line = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let text = cause.to_string();
-        if !line.contains(&text) {
-            line = format!("{line}: {text}");
-        }
-        source = cause.source();
-    }
-    line.replace('\n', " ")
+    diagnostics::chain(error).replace('\n', " ")
 }
 
 /// Nanoseconds since 1970.

@@ -1,8 +1,9 @@
 //! The latest status in Prometheus' text format 0.0.4.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::time::Duration;
+
+use diagnostics::metrics::{Exposition, Kind};
 
 use crate::latency::BOUNDS_MS;
 use crate::status::Status;
@@ -10,217 +11,179 @@ use crate::work::BOUNDS_US;
 
 /// Prometheus text format 0.0.4.
 pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
-    let mut text = String::with_capacity(4096);
-    let mut gauge = |name: &str, help: &str, kind: &str, value: u64| {
-        let _ = writeln!(
-            text,
-            "# HELP muster_registrator_{name} {help}\n# TYPE muster_registrator_{name} {kind}\n\
-             muster_registrator_{name} {value}"
-        );
-    };
+    let mut page = Exposition::default();
+    let named = |name: &str| format!("muster_registrator_{name}");
     let instances: usize = status.services.values().map(Vec::len).sum();
     let counts = &status.counts;
     for (name, help, kind, value) in [
         (
             "engine_up",
             "Whether the event stream is open.",
-            "gauge",
+            Kind::Gauge,
             u64::from(status.engine.up),
         ),
         (
             "store_up",
             "Whether the lease is held.",
-            "gauge",
+            Kind::Gauge,
             u64::from(status.store.up),
         ),
         (
             "ready",
             "Whether the registry is in sync.",
-            "gauge",
+            Kind::Gauge,
             u64::from(status.is_ready()),
         ),
         (
             "instances",
             "Instances registered or about to be.",
-            "gauge",
+            Kind::Gauge,
             instances as u64,
         ),
         (
             "services",
             "Services with an instance here.",
-            "gauge",
+            Kind::Gauge,
             status.services.len() as u64,
         ),
         (
             "pending",
             "Containers that wait for the store.",
-            "gauge",
+            Kind::Gauge,
             status.pending as u64,
         ),
         (
             "skipped",
             "Running containers and ports left out.",
-            "gauge",
+            Kind::Gauge,
             status.skipped.len() as u64,
         ),
         (
             "routes_refused",
             "Claims for routes that another service owns.",
-            "gauge",
+            Kind::Gauge,
             status.routes_refused as u64,
         ),
         (
             "faults",
             "Things that are wrong.",
-            "gauge",
+            Kind::Gauge,
             status.faults.len() as u64,
         ),
         (
             "events_total",
             "Events received from the engine.",
-            "counter",
+            Kind::Counter,
             counts.events,
         ),
         (
             "streams_total",
             "Times the event stream was opened.",
-            "counter",
+            Kind::Counter,
             counts.streams,
         ),
         (
             "gaps_total",
             "Times without an event stream.",
-            "counter",
+            Kind::Counter,
             counts.gaps,
         ),
         (
             "overflows_total",
             "Times the engine had forgotten events of a gap.",
-            "counter",
+            Kind::Counter,
             counts.overflows,
         ),
         (
             "lists_total",
             "Lists of all containers.",
-            "counter",
+            Kind::Counter,
             counts.lists,
         ),
         (
             "inspects_total",
             "Containers inspected.",
-            "counter",
+            Kind::Counter,
             counts.inspects,
         ),
         (
             "commits_total",
             "Transactions the store accepted.",
-            "counter",
+            Kind::Counter,
             counts.commits,
         ),
-        ("puts_total", "Keys put.", "counter", counts.puts),
-        ("deletes_total", "Keys deleted.", "counter", counts.deletes),
+        ("puts_total", "Keys put.", Kind::Counter, counts.puts),
+        (
+            "deletes_total",
+            "Keys deleted.",
+            Kind::Counter,
+            counts.deletes,
+        ),
         (
             "conflicts_total",
             "Transactions refused by a guard.",
-            "counter",
+            Kind::Counter,
             counts.conflicts,
         ),
         (
             "failures_total",
             "Transactions that failed.",
-            "counter",
+            Kind::Counter,
             counts.failures,
         ),
         (
             "sessions_total",
             "Sessions with the store.",
-            "counter",
+            Kind::Counter,
             counts.sessions,
         ),
     ] {
-        gauge(name, help, kind, value);
+        page.single(&named(name), kind, help, value);
     }
-    let _ = writeln!(
-        text,
-        "# HELP muster_registrator_gap_seconds_total Time without an event stream.\n\
-         # TYPE muster_registrator_gap_seconds_total counter\n\
-         muster_registrator_gap_seconds_total {}",
-        Duration::from_millis(counts.gap_ms).as_secs_f64()
-    );
-    let _ = writeln!(
-        text,
-        "# HELP muster_registrator_lease_remaining_seconds Until the keys go, when nobody keeps the lease alive; 0 without one.\n\
-         # TYPE muster_registrator_lease_remaining_seconds gauge\n\
-         muster_registrator_lease_remaining_seconds {}",
-        lease.unwrap_or_default().as_secs_f64(),
-    );
-    let mut labelled =
-        |name: &str, help: &str, kind: &str, label: &str, values: &BTreeMap<String, u64>| {
-            let name = format!("muster_registrator_{name}");
-            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-            for (value, count) in values {
-                let _ = writeln!(text, "{name}{{{label}=\"{value}\"}} {count}");
-            }
-        };
-    labelled(
-        "events_by_action_total",
+    let gap = Duration::from_millis(counts.gap_ms).as_secs_f64();
+    let help = "Time without an event stream.";
+    page.single(&named("gap_seconds_total"), Kind::Counter, help, gap);
+    let left = lease.unwrap_or_default().as_secs_f64();
+    let help = "Time until the keys expire unless the lease is renewed; 0 without a lease.";
+    page.single(&named("lease_remaining_seconds"), Kind::Gauge, help, left);
+
+    let actions = status.actions.iter();
+    let actions = actions.map(|(action, count)| ([("action", action.as_str())], *count));
+    page.labelled(
+        &named("events_by_action_total"),
+        Kind::Counter,
         "Events received, by what happened.",
-        "counter",
-        "action",
-        &status.actions,
+        actions,
     );
     let mut states: BTreeMap<String, u64> = BTreeMap::new();
     for instance in status.services.values().flatten() {
         *states.entry(instance.state.to_string()).or_default() += 1;
     }
-    labelled(
-        "instances_by_state",
+    let states = states
+        .iter()
+        .map(|(state, count)| ([("state", state.as_str())], *count));
+    page.labelled(
+        &named("instances_by_state"),
+        Kind::Gauge,
         "Instances by state.",
-        "gauge",
-        "state",
-        &states,
+        states,
     );
-    let bounds = BOUNDS_US.map(|bound| Duration::from_micros(bound).as_secs_f64());
-    histogram(
-        &mut text,
-        ("reconcile_seconds", "Time spent deciding, per fact."),
-        bounds.iter().zip(status.work.counts()),
-        status.work.facts,
-        Duration::from_nanos(status.work.nanos).as_secs_f64(),
-    );
-    let bounds = BOUNDS_MS.map(|bound| bound / 1e3);
-    histogram(
-        &mut text,
-        (
-            "start_to_key_seconds",
-            "From the engine's start event to the store's acknowledgement.",
-        ),
-        bounds.iter().zip(status.latency.counts()),
-        status.latency.counts().iter().sum(),
-        status.latency.sum_ms() / 1e3,
-    );
-    text
-}
 
-/// One histogram with upper bounds in seconds and what is below each and above the one before, `all` in number.
-fn histogram<'a>(
-    text: &mut String,
-    (name, help): (&str, &str),
-    buckets: impl Iterator<Item = (&'a f64, &'a u64)>,
-    all: u64,
-    sum: f64,
-) {
-    let name = format!("muster_registrator_{name}");
-    let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} histogram");
-    let mut below = 0;
-    for (bound, count) in buckets {
-        below += count;
-        let _ = writeln!(text, "{name}_bucket{{le=\"{bound}\"}} {below}");
-    }
-    let _ = writeln!(
-        text,
-        "{name}_bucket{{le=\"+Inf\"}} {all}\n{name}_sum {sum}\n{name}_count {all}"
-    );
+    let (name, work) = (named("reconcile_seconds"), &status.work);
+    page.metric(&name, Kind::Histogram, "Time spent deciding, per fact.");
+    let bounds = BOUNDS_US.map(|bound| Duration::from_micros(bound).as_secs_f64());
+    let buckets = bounds.into_iter().zip(work.counts().iter().copied());
+    let sum = Duration::from_nanos(work.nanos).as_secs_f64();
+    page.buckets(&name, &[], buckets, work.facts, sum);
+
+    let (name, latency) = (named("start_to_key_seconds"), &status.latency);
+    let help = "From the engine's start event to the store's acknowledgement.";
+    page.metric(&name, Kind::Histogram, help);
+    let bounds = BOUNDS_MS.map(|bound| bound / 1e3);
+    let buckets = bounds.into_iter().zip(latency.counts().iter().copied());
+    let count = latency.counts().iter().sum();
+    page.buckets(&name, &[], buckets, count, latency.sum_ms() / 1e3);
+    page.text()
 }
 
 #[cfg(test)]

@@ -31,13 +31,10 @@ impl Durations {
         self.counts.iter().sum()
     }
 
-    /// How many took at most so many milliseconds, for each bound.
-    pub fn up_to(&self) -> impl Iterator<Item = (u64, u64)> {
-        let counts = self.counts.iter().scan(0, |sum, count| {
-            *sum += count;
-            Some(*sum)
-        });
-        BOUNDS_MS.into_iter().zip(counts)
+    /// Each upper bound in seconds, with the count between the bound before and this one.
+    pub fn buckets(&self) -> impl Iterator<Item = (f64, u64)> {
+        let bounds = BOUNDS_MS.map(|bound| Duration::from_millis(bound).as_secs_f64());
+        bounds.into_iter().zip(self.counts)
     }
 }
 
@@ -46,15 +43,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_counts_for_its_bound_and_all_above() {
+    fn each_counts_for_its_bound() {
         let mut durations = Durations::default();
         for ms in [0, 5, 6, 300, 90_000] {
             durations.note(Duration::from_millis(ms));
         }
-        let up_to: Vec<_> = durations.up_to().collect();
-        assert_eq!(up_to[..2], [(5, 2), (10, 3)]);
-        assert_eq!(up_to[6], (500, 4));
-        assert_eq!(up_to[11], (60_000, 4));
+        let filled: Vec<_> = durations
+            .buckets()
+            .filter(|(_, count)| *count > 0)
+            .collect();
+        assert_eq!(filled, [(0.005, 2), (0.01, 1), (0.5, 1)]);
         assert_eq!(durations.count(), 5);
         assert_eq!(durations.sum, Duration::from_millis(90_311));
     }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use diagnostics::chain;
 use store_client::backoff::Backoff;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
 use store_discovery::srv::{self, Found};
@@ -15,7 +16,6 @@ use super::follow::{RETRY, running};
 use super::trouble::Reason;
 use super::{Backend, Source};
 use crate::config::{BackendKind, ConfigError};
-use crate::faults::chain;
 
 /// How long a store may be away before its records are looked at again. 5 s: a restart takes less, and a name server bears a
 /// question every 5 s.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use diagnostics::chain;
 use store_client::mirror::Snapshot;
 use tokio::sync::mpsc;
 
@@ -19,7 +20,6 @@ use crate::agent::{Done, Effect, Fault, Output, Replaced};
 use crate::confdir::{Unit, Units};
 use crate::disk::Disk;
 use crate::engine::Globals;
-use crate::faults::chain;
 use crate::files::{self, Staged};
 use crate::generations::Generations;
 use crate::plan::Book;

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use diagnostics::chain;
+
 use super::load;
 use crate::confdir::{ConfdirError, Units};
 use crate::config::{Config, ConfigError};
-use crate::faults::chain;
 
 /// What was found on a reload.
 pub(super) struct Reloaded {

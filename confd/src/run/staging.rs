@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use diagnostics::chain;
 use store_client::mirror::Snapshot;
 
 use super::copies::guarded;
@@ -11,7 +12,6 @@ use crate::bundle;
 use crate::confdir::Unit;
 use crate::disk::Disk;
 use crate::engine::Globals;
-use crate::faults::chain;
 use crate::files::{self, FileError, Staged, Staging};
 use crate::render::render;
 use crate::resource::Resource;

@@ -1,9 +1,10 @@
 //! Pure: What probes and scrapers of the original's fork (abtreece/confd 0.41, `--metrics-addr`) ask for: its pages about the
 //! backend, and those of its metrics that mean something here, under its names.
 
+use diagnostics::metrics::{Exposition, Kind};
 use serde_json::json;
 
-use super::{Metrics, Resource, Status, label};
+use super::Status;
 
 impl Status {
     /// `/ready`: whether the backend can be reached, or why not.
@@ -35,51 +36,55 @@ impl Status {
     }
 
     /// Its metrics.
-    pub(super) fn add_fork_metrics(&self, text: &mut Metrics) {
+    pub(super) fn add_fork_metrics(&self, text: &mut Exposition) {
         let usable = self.resources.iter().filter(|one| one.state != "broken");
-        text.add(
+        text.labelled(
             "confd_backend_healthy",
-            "gauge",
+            Kind::Gauge,
             "1 while the backend can be reached",
             [(
-                format!("{{backend={}}}", label(self.source.backend)),
+                [("backend", self.source.backend)],
                 u64::from(self.source.endpoint.is_some()),
             )],
         );
-        text.add(
+        text.single(
             "confd_templates_loaded",
-            "gauge",
+            Kind::Gauge,
             "Resources that can be used",
-            [(String::new(), usable.count() as u64)],
+            usable.count() as u64,
         );
-        let of = |one: &Resource, more: &str| format!("{{dest={}{more}}}", label(&one.dest));
         let ended = self.resources.iter().flat_map(|one| {
             [
                 (
-                    of(one, ",status=\"success\""),
+                    [("dest", one.dest.as_str()), ("status", "success")],
                     one.passes.saturating_sub(one.failed),
                 ),
-                (of(one, ",status=\"error\""), one.failed),
+                (
+                    [("dest", one.dest.as_str()), ("status", "error")],
+                    one.failed,
+                ),
             ]
         });
-        text.add(
+        text.labelled(
             "confd_template_process_total",
-            "counter",
+            Kind::Counter,
             "Passes by their outcome",
             ended,
         );
-        text.add(
+        text.labelled(
             "confd_file_sync_total",
-            "counter",
+            Kind::Counter,
             "Files put in place, by destination",
-            self.resources.iter().map(|one| (of(one, ""), one.replaced)),
+            self.resources
+                .iter()
+                .map(|one| ([("dest", one.dest.as_str())], one.replaced)),
         );
-        let replaced = self.resources.iter().map(|one| one.replaced).sum();
-        text.add(
+        let replaced: u64 = self.resources.iter().map(|one| one.replaced).sum();
+        text.single(
             "confd_file_changed_total",
-            "counter",
+            Kind::Counter,
             "Files put in place, all of them",
-            [(String::new(), replaced)],
+            replaced,
         );
     }
 }
@@ -87,6 +92,7 @@ impl Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::Resource;
 
     #[test]
     fn the_fork_s_pages_and_metrics() {

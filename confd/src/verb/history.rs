@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
+use diagnostics::chain;
+
 use crate::agent::Fault;
 use crate::confdir::{Unit, Units};
 use crate::config::Config;
 use crate::disk::OsDisk;
 use crate::each;
-use crate::faults::chain;
 use crate::generations::Generations;
 use crate::plan::{Book, ContentHash};
 use crate::run::requests::{self, GoBack};

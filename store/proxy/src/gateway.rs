@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
+use diagnostics::chain;
 use store_proto::etcdserverpb::MemberListRequest;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use store_transport::Socket;
@@ -221,7 +222,7 @@ impl Gateway {
             let mut candidates = match self.start.upstream.candidates().await {
                 Ok(given) => self.proven(given).await.unwrap_or_default(),
                 Err(error) => {
-                    tracing::warn!(error = %crate::outcome::chain(&error), "the records are not read, all stays");
+                    tracing::warn!(error = %chain(&error), "the records are not read, all stays");
                     continue;
                 }
             };
@@ -245,7 +246,7 @@ impl Gateway {
         for url in self.urls() {
             let asked = async {
                 let channel = self.trust.channel(&url).await;
-                let channel = channel.map_err(|error| crate::outcome::chain(&error))?;
+                let channel = channel.map_err(|error| chain(&error))?;
                 let request = MemberListRequest {
                     linearizable: false,
                 };

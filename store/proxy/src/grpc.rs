@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use diagnostics::chain;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -32,7 +33,7 @@ use self::start::Start;
 use crate::cache::Cache;
 use crate::clients::Entrance;
 use crate::namespace::Namespace;
-use crate::outcome::{Outcome, chain, stopped};
+use crate::outcome::{Outcome, stopped};
 
 /// Time a client has to finish a TLS handshake.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,9 +1,9 @@
 //! How the proxies end: the error line, a hint, the exit status; the signals that end them; and times as Go writes them.
 
-use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use diagnostics::chain;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::upstream::UpstreamError;
@@ -47,21 +47,6 @@ impl From<UpstreamError> for Outcome {
     fn from(error: UpstreamError) -> Self {
         Self::failed(format!("failed to {}", chain(&error))).hint(error.hint())
     }
-}
-
-/// An error with its causes, in one line.
-pub(crate) fn chain(error: &dyn Error) -> String {
-    let mut line = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        let text = inner.to_string();
-        // Some libraries repeat their cause in their own text.
-        if !line.contains(&text) {
-            line = format!("{line}: {text}");
-        }
-        cause = inner.source();
-    }
-    line
 }
 
 /// Waits for Ctrl-C or SIGTERM. Where signals cannot be heard, for ever: the system's own way ends the program then.

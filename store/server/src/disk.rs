@@ -10,6 +10,7 @@ mod snapshot;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use diagnostics::chain;
 use store_member::effects::{Append, Snapshot};
 use store_wal::Disk;
 
@@ -19,7 +20,7 @@ use crate::disk::snapshot::SnapshotTask;
 use crate::doze::doze;
 use crate::driver::inbox::{Inbox, Knock};
 use crate::driver::outbox::Outbox;
-use crate::fatal::{Exit, chain};
+use crate::fatal::Exit;
 
 /// How often a full disk is tried again.
 const RETRY: Duration = Duration::from_secs(1);

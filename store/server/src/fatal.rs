@@ -1,7 +1,8 @@
 //! Ends of the process that nothing can be done about, each with its own exit status.
 
 use std::error::Error;
-use std::fmt::Write as _;
+
+use diagnostics::chain;
 
 /// Why the process ends. The value is the exit status; the operator page lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,18 +30,6 @@ impl Exit {
         tracing::error!(status = self as i32, hint, "the store ends: {reason}");
         std::process::exit(self as i32)
     }
-}
-
-/// The error and its causes, outermost first, in one line.
-pub(crate) fn chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        // Writing to a string does not fail.
-        let _ = write!(text, ": {cause}");
-        source = cause.source();
-    }
-    text
 }
 
 /// Ends the process when the thread that holds it panics: a store without its driver or disk

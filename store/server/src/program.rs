@@ -5,13 +5,13 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
+use diagnostics::chain;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::args::Args;
 use crate::config::line::{LineError, Said};
 use crate::config::{Config, help};
 use crate::discovery;
-use crate::fatal::chain;
 use crate::server::Server;
 use crate::supervisor::Supervisor;
 use crate::version;

@@ -42,13 +42,7 @@ impl Failure {
 
     /// An error with its causes, after what was being done.
     pub(crate) fn of(doing: &str, error: &dyn Error) -> Self {
-        let mut line = format!("{doing}: {error}");
-        let mut cause = error.source();
-        while let Some(inner) = cause {
-            line = format!("{line}: {inner}");
-            cause = inner.source();
-        }
-        Self::error(line)
+        Self::error(format!("{doing}: {}", diagnostics::chain(error)))
     }
 
     /// With what to do about it.

@@ -1,7 +1,8 @@
 //! What the proxy counts, and the page it is shown on; etcd's names where etcd has one.
 
-use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use diagnostics::metrics::{Exposition, Kind};
 
 use crate::cache::Cache;
 
@@ -36,35 +37,35 @@ impl Counters {
 
     /// The page, as Prometheus reads it.
     pub(crate) fn page(&self, cache: &Cache) -> String {
-        let mut page = String::new();
+        let mut page = Exposition::default();
         for (name, kind, help, value) in [
             (
                 "etcd_grpc_proxy_cache_hits_total",
-                "counter",
+                Kind::Counter,
                 "Serializable ranges answered from the cache.",
                 cache.hits,
             ),
             (
                 "etcd_grpc_proxy_cache_misses_total",
-                "counter",
+                Kind::Counter,
                 "Serializable ranges that went to a member.",
                 cache.misses,
             ),
             (
                 "etcd_grpc_proxy_cache_keys_total",
-                "gauge",
+                Kind::Gauge,
                 "Answers in the cache.",
                 cache.len() as u64,
             ),
             (
                 "etcd_grpc_proxy_events_coalescing_total",
-                "counter",
+                Kind::Counter,
                 "Events sent to watchers of clients.",
                 self.events.load(Relaxed),
             ),
             (
                 "etcd_grpc_proxy_watchers_coalescing_total",
-                "gauge",
+                Kind::Gauge,
                 "Watchers of clients that share one upstream with others.",
                 self.watchers
                     .load(Relaxed)
@@ -72,36 +73,32 @@ impl Counters {
             ),
             (
                 "muster_grpc_proxy_watchers",
-                "gauge",
+                Kind::Gauge,
                 "Watchers of clients.",
                 self.watchers.load(Relaxed) as u64,
             ),
             (
                 "muster_grpc_proxy_upstream_watchers",
-                "gauge",
+                Kind::Gauge,
                 "Watchers at members, for clients and for the cache.",
                 self.watchers_upstream.load(Relaxed) as u64,
             ),
             (
                 "muster_grpc_proxy_watchers_joined_total",
-                "counter",
+                Kind::Counter,
                 "How often a watcher joined one that was there.",
                 self.watchers_coalesced.load(Relaxed),
             ),
             (
                 "muster_grpc_proxy_renewals_joined_total",
-                "counter",
+                Kind::Counter,
                 "Renewals of leases that were answered by another's.",
                 self.renewals_coalesced.load(Relaxed),
             ),
         ] {
-            // Writing to a string does not fail.
-            let _ = writeln!(
-                page,
-                "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}"
-            );
+            page.single(name, kind, help, value);
         }
-        page
+        page.text()
     }
 }
 

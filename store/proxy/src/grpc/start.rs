@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ArgAction;
+use diagnostics::chain;
 use store_transport::tls::certificate::Certificate;
 use store_transport::tls::{CertificateFiles, Keeper, OwnCertificate, Policy, Settings, TlsError};
 
-use crate::outcome::{Outcome, chain, go_duration};
+use crate::outcome::{Outcome, go_duration};
 use crate::upstream::{Trust, UpstreamArgs};
 
 /// 2 MiB: the store's default for a request, with what the call itself needs.

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use diagnostics::chain;
 use store_transport::Remote;
 use store_transport::accept::{Opening, Rejected};
 
-use crate::fatal::chain;
 use crate::logging::pace::Pace;
 
 /// The numbers of all doors for clients.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use diagnostics::chain;
 use store_machine::snapshot::SnapshotCursor;
 use store_member::effects::Snapshot;
 use store_wal::{Disk, SnapshotWriter, WalError};
@@ -14,7 +15,7 @@ use crate::counters::Counters;
 use crate::disk::lock;
 use crate::disk::log::Log;
 use crate::driver::inbox::{Inbox, Knock};
-use crate::fatal::{EndsWithThread, Exit, chain};
+use crate::fatal::{EndsWithThread, Exit};
 
 /// Bytes written between two looks at whether to stop: a fraction of a millisecond.
 const CHUNK_BYTES: usize = 256 << 10;

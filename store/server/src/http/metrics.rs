@@ -7,10 +7,10 @@ mod process;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use diagnostics::metrics::{Exposition, Kind};
 use http::{HeaderValue, Response, StatusCode};
 use store_transport::tls::Keeper;
 
-use super::exposition::{Exposition, Kind};
 use super::response;
 use crate::api::Api;
 use crate::body::Body;

@@ -1,7 +1,6 @@
 //! The plain HTTP side of the client port: health, version, metrics, the JSON gateway and the web page (`store-ui`).
 
 pub(crate) mod access;
-mod exposition;
 pub(crate) mod gateway;
 mod health;
 pub(crate) mod metrics;

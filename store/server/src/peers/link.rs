@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use diagnostics::chain;
 use store_member::peer::PeerMessage;
 use store_transport::Stream;
 use store_wal::Identity;
@@ -228,7 +229,7 @@ impl Link {
 
     /// Logs what is new.
     fn report(&mut self, error: &LinkError) {
-        let text = crate::fatal::chain(error);
+        let text = chain(error);
         if text == self.said {
             return;
         }

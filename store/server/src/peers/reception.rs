@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use diagnostics::chain;
 use store_transport::accept::{self, Opening, Rejected};
 use store_transport::tls::Keeper;
 use store_transport::{Listener, Remote, Socket, Stream};
@@ -172,7 +173,7 @@ impl Reception {
             tracing::info!(
                 peer = format!("{from:016x}"),
                 "a peer's stream ended: failed to {}",
-                crate::fatal::chain(&error)
+                chain(&error)
             );
         }
     }
@@ -296,7 +297,7 @@ impl Reception {
             .map_or_else(|| remote.to_string(), |ip| ip.to_string());
         let text = format!(
             "rejected connection on peer endpoint from {from}: {}",
-            crate::fatal::chain(stranger)
+            chain(stranger)
         );
         if matches!(
             stranger,

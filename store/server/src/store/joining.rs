@@ -4,6 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use diagnostics::chain;
 use store_member::answer::MemberInfo;
 use store_wal::Identity;
 use thiserror::Error;
@@ -12,7 +13,6 @@ use super::StoreConfig;
 use super::founding::Founding;
 use crate::config::address::Address;
 use crate::config::cluster::{same, texts};
-use crate::fatal::chain;
 use crate::peers::Dialer;
 use crate::peers::inquiry::{self, Told};
 

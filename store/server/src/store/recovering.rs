@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use diagnostics::chain;
 use store_machine::snapshot::Restore;
 use store_machine::{Limits, Machine};
 use store_member::record::{self, EntryKind, Mark, Recovered, Voters};
@@ -56,7 +57,7 @@ pub(super) fn recover<D: Disk>(
         );
     }
     for refused in &found.snapshots_refused {
-        tracing::warn!("passed over a snapshot: {}", crate::fatal::chain(refused));
+        tracing::warn!("passed over a snapshot: {}", chain(refused));
     }
     let mut machine = Machine::new(Limits::NONE);
     let mut mark = None;

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use diagnostics::chain;
 use store_machine::Machine;
 use store_machine::snapshot::Restore;
 use store_member::Member;
@@ -194,15 +195,4 @@ impl Host {
             End::PowerCut(..) => self.cut(end),
         }
     }
-}
-
-/// An error and its causes in one line.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
 }

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use super::super::exposition::{Exposition, Kind};
+use diagnostics::metrics::{Exposition, Kind};
+
 use crate::counters::TIME_BUCKETS_US;
 use crate::grpc::account::{Accounts, code_name};
 use crate::grpc::method::Method;

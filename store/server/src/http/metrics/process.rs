@@ -1,6 +1,6 @@
 //! What the system says of the process; left out where it does not say.
 
-use super::super::exposition::{Exposition, Kind};
+use diagnostics::metrics::{Exposition, Kind};
 
 /// The process's own numbers.
 pub(super) fn process(page: &mut Exposition) {

@@ -4,11 +4,11 @@ use std::fmt::{Display, Write as _};
 
 /// A page of metrics under construction.
 #[derive(Default)]
-pub(super) struct Exposition(String);
+pub struct Exposition(String);
 
 /// How a metric moves.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
+pub enum Kind {
     /// Only up.
     Counter,
     /// Up and down.
@@ -19,7 +19,7 @@ pub(super) enum Kind {
 
 impl Exposition {
     /// Begins a metric; its samples follow.
-    pub(super) fn metric(&mut self, name: &str, kind: Kind, help: &str) {
+    pub fn metric(&mut self, name: &str, kind: Kind, help: &str) {
         let kind = match kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
@@ -29,11 +29,14 @@ impl Exposition {
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    /// One sample. Label values are the program's own words and need no escaping.
-    pub(super) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+    /// One sample. Label values are escaped.
+    pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.0.push_str(name);
         for (at, (label, text)) in labels.iter().enumerate() {
-            debug_assert!(!text.contains(['"', '\\', '\n']), "{label}={text}");
+            let text = text
+                .replace('\\', "\\\\")
+                .replace('"', "\\\"")
+                .replace('\n', "\\n");
             let open = if at == 0 { '{' } else { ',' };
             let _ = write!(self.0, "{open}{label}=\"{text}\"");
         }
@@ -44,14 +47,28 @@ impl Exposition {
     }
 
     /// A metric of one sample.
-    pub(super) fn single(&mut self, name: &str, kind: Kind, help: &str, value: impl Display) {
+    pub fn single(&mut self, name: &str, kind: Kind, help: &str, value: impl Display) {
         self.metric(name, kind, help);
         self.sample(name, &[], value);
     }
 
+    /// A metric with one sample for each set of labels.
+    pub fn labelled<'a, const N: usize>(
+        &mut self,
+        name: &str,
+        kind: Kind,
+        help: &str,
+        samples: impl IntoIterator<Item = ([(&'a str, &'a str); N], u64)>,
+    ) {
+        self.metric(name, kind, help);
+        for (labels, value) in samples {
+            self.sample(name, &labels, value);
+        }
+    }
+
     /// A histogram of seconds from buckets of microseconds, each counted alone; `counts` has one
     /// more than `bounds_us`, for what lies above all.
-    pub(super) fn seconds(
+    pub fn seconds(
         &mut self,
         name: &str,
         help: &str,
@@ -64,7 +81,7 @@ impl Exposition {
     }
 
     /// The samples of one histogram among several that differ by labels; see [`Exposition::seconds`].
-    pub(super) fn times(
+    pub fn times(
         &mut self,
         name: &str,
         labels: &[(&str, &str)],
@@ -73,21 +90,40 @@ impl Exposition {
         sum_us: u64,
     ) {
         debug_assert_eq!(counts.len(), bounds_us.len() + 1);
+        let buckets = bounds_us
+            .iter()
+            .map(|bound| seconds(*bound))
+            .zip(counts.iter().copied());
+        self.buckets(name, labels, buckets, counts.iter().sum(), seconds(sum_us));
+    }
+
+    /// The samples of one histogram. Each bucket is an upper bound with the observations above the bound before it; `count` includes
+    /// those above all bounds.
+    pub fn buckets(
+        &mut self,
+        name: &str,
+        labels: &[(&str, &str)],
+        buckets: impl Iterator<Item = (f64, u64)>,
+        count: u64,
+        sum: f64,
+    ) {
         let bucket = format!("{name}_bucket");
         let mut cumulated = 0;
-        for (bound, count) in bounds_us.iter().zip(counts) {
-            cumulated += count;
-            let le = seconds(*bound).to_string();
-            self.sample(&bucket, &[labels, &[("le", &le)]].concat(), cumulated);
+        for (bound, within) in buckets {
+            cumulated += within;
+            self.sample(
+                &bucket,
+                &[labels, &[("le", &bound.to_string())]].concat(),
+                cumulated,
+            );
         }
-        cumulated += counts.last().copied().unwrap_or_default();
-        self.sample(&bucket, &[labels, &[("le", "+Inf")]].concat(), cumulated);
-        self.sample(&format!("{name}_sum"), labels, seconds(sum_us));
-        self.sample(&format!("{name}_count"), labels, cumulated);
+        self.sample(&bucket, &[labels, &[("le", "+Inf")]].concat(), count);
+        self.sample(&format!("{name}_sum"), labels, sum);
+        self.sample(&format!("{name}_count"), labels, count);
     }
 
     /// The page.
-    pub(super) fn text(self) -> String {
+    pub fn text(self) -> String {
         self.0
     }
 }

@@ -1,0 +1,86 @@
+//! The HTTP server of an agent's status API. It takes GET and HEAD; the agent says what each path answers.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::Full;
+pub use hyper::StatusCode;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+
+/// Plain text.
+pub const TEXT: &str = "text/plain; charset=utf-8";
+/// JSON.
+pub const JSON: &str = "application/json";
+/// Prometheus' text format.
+pub const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// 64 connections at once: a few scrapers and probes. Further ones wait.
+const CONNECTIONS_MAX: usize = 64;
+/// A connection whose request head is not complete by then is closed.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A whole response.
+pub type Response = hyper::Response<Full<Bytes>>;
+
+/// A response with this content type.
+#[must_use]
+pub fn response(code: StatusCode, kind: &'static str, body: String) -> Response {
+    let mut response = Response::new(Full::new(Bytes::from(body)));
+    *response.status_mut() = code;
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+}
+
+/// Serves until it is dropped. `answer` gets the path of each request.
+pub async fn serve<A>(listener: TcpListener, answer: impl Fn(&str) -> A + Clone + Send + 'static)
+where
+    A: Future<Output = Response> + Send + 'static,
+{
+    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Ok(place) = places.clone().acquire_owned().await {
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                // Mostly out of file descriptors: accepting again at once would spin.
+                tracing::warn!(%error, "status connection refused");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let answer = answer.clone();
+        let service = service_fn(move |request: Request<Incoming>| {
+            let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+            let answer = is_read.then(|| answer(request.uri().path()));
+            async move {
+                Ok::<_, Infallible>(match answer {
+                    Some(answer) => answer.await,
+                    None => response(
+                        StatusCode::METHOD_NOT_ALLOWED,
+                        TEXT,
+                        "only GET is answered here\n".to_owned(),
+                    ),
+                })
+            }
+        });
+        let served = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEAD_TIMEOUT)
+            .serve_connection(TokioIo::new(stream), service);
+        tokio::spawn(async move {
+            if let Err(error) = served.await {
+                tracing::debug!(%error, "status connection ended");
+            }
+            drop(place);
+        });
+    }
+}
