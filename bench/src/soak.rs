@@ -8,7 +8,7 @@ use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use crate::args::Args;
-use crate::cases::Bout;
+use crate::cases::Run;
 use crate::cases::churn::Churn;
 use crate::cases::kept::Whose;
 use crate::contender::{Contender, Server};
@@ -46,19 +46,19 @@ pub(crate) fn run(args: &Args, minutes: u32, pace: u32) -> Result<(), Box<dyn Er
         settings.value_bytes,
         1,
     )?;
-    let bout = Bout {
+    let run = Run {
         server: &mut server,
         programs: &programs,
         settings: &settings,
         seed: 0,
     };
-    let mut churn = Churn::start(&bout, Whose::Muster)?;
+    let mut churn = Churn::start(&run, Whose::Muster)?;
     let begun = Instant::now();
     let look = |churn: &Churn| {
         Ok::<_, ProcessError>(Point {
             at: begun.elapsed(),
             confd: Usage::of(&[churn.kept.process()])?,
-            store: Usage::of(&bout.server.processes())?,
+            store: Usage::of(&run.server.processes())?,
         })
     };
     let first = look(&churn)?;
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &Args, minutes: u32, pace: u32) -> Result<(), Box<dyn Er
         );
         points.push(point);
         if points.len().is_multiple_of(HOUSE_EVERY) {
-            churn.keep_house(&bout, (points.len() / HOUSE_EVERY) as u64)?;
+            churn.keep_house(&run, (points.len() / HOUSE_EVERY) as u64)?;
         }
     }
     // Whatever happened to it, it still does its work.

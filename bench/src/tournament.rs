@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use diagnostics::chain;
 
 use crate::args::Args;
-use crate::cases::{Bout, CASES, Case, CaseError, Figures, Settings};
+use crate::cases::{CASES, Case, CaseError, Figures, Run, Settings};
 use crate::contender::{Contender, Programs, Server, StartError};
 use crate::cores::{CoreError, Cores, Mode};
 use crate::patience::Patience;
@@ -230,7 +230,7 @@ impl Ground<'_> {
         loop {
             self.patience.wait()?;
             let start = Instant::now();
-            let sample = self.bout(pairing, seed)?;
+            let sample = self.run(pairing, seed)?;
             if !self.patience.again(&sample, start.elapsed()) {
                 return Ok(sample);
             }
@@ -238,7 +238,7 @@ impl Ground<'_> {
     }
 
     /// One run: a fresh server, the load, and the server gone.
-    fn bout(&self, pairing: Pairing, seed: u64) -> Result<Sample, TournamentError> {
+    fn run(&self, pairing: Pairing, seed: u64) -> Result<Sample, TournamentError> {
         let Pairing {
             case,
             mode,
@@ -257,13 +257,13 @@ impl Ground<'_> {
         };
         let started = self.cores.as_server(mode, start)?;
         let mut server = started.map_err(|source| TournamentError::Start { contender, source })?;
-        let mut bout = Bout {
+        let mut run = Run {
             server: &mut server,
             programs: &self.programs,
             settings: &self.settings,
             seed,
         };
-        let ran = self.cores.as_generator(mode, || (case.run)(&mut bout))?;
+        let ran = self.cores.as_generator(mode, || (case.run)(&mut run))?;
         ran.map_err(|source| TournamentError::Case {
             case: case.name,
             contender,

@@ -18,9 +18,9 @@
 //!
 //! Knows no files, processes, templates or clock: `run.rs` performs the effects. Time is counted from any fixed instant.
 
+mod child;
 mod durations;
 mod groups;
-mod kept;
 mod report;
 mod unit;
 
@@ -31,9 +31,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use store_client::mirror::{Change, Entry, Event, Snapshot};
 
+use self::child::Kept;
 pub use self::durations::Durations;
 use self::groups::{Groups, Reload};
-use self::kept::Kept;
 pub use self::report::{Phase, Report, Routing, Step};
 use self::unit::{Next, Unit};
 use crate::plan::{Book, ContentHash, Generation};
@@ -479,12 +479,12 @@ impl Machine {
         if let Done::Reloaded(Err(_)) | Done::Verified(Err(_)) = done {
             let company = ended.iter().map(|(name, _)| {
                 let is_new = self.others(name).any(Unit::is_new);
-                (ended.len() > 1 || self.has_company(name), is_new)
+                (ended.len() > 1 || self.is_in_group(name), is_new)
             });
             let company: Vec<_> = company.collect();
             for ((name, _), (shared, is_new)) in ended.iter().zip(company) {
                 if let Some(unit) = self.units.get_mut(name) {
-                    unit.has_company = shared;
+                    unit.is_in_group = shared;
                     unit.beside_new = is_new;
                 }
             }
@@ -557,7 +557,7 @@ impl Machine {
     }
 
     /// Whether files of others were as new to the service when it did not take this one's.
-    fn has_company(&self, name: &str) -> bool {
+    fn is_in_group(&self, name: &str) -> bool {
         self.others(name)
             .any(|other| other.is_unproven() || other.is_alone)
     }

@@ -3,13 +3,13 @@
 
 mod complete;
 mod consul;
+mod diff;
 mod discovered;
 mod env;
 mod file;
 mod follow;
-mod ledger;
 mod overlays;
-mod reach;
+mod prefix;
 pub(crate) mod redis;
 mod store;
 pub(crate) mod trouble;

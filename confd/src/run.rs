@@ -5,20 +5,20 @@
 //! three tasks, and waking another thread for each costs more than all their work.
 
 pub(crate) mod copies;
-pub(crate) mod discretion;
 mod host;
+mod idle;
 pub(crate) mod instances;
 mod jobs;
 mod kept;
-mod moments;
 mod notice;
 pub(crate) mod preview;
 mod publish;
+pub(crate) mod redact_output;
 pub(crate) mod requests;
-mod rest;
 pub(crate) mod services;
 mod settings;
 pub(crate) mod staging;
+mod template_time;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -200,7 +200,7 @@ impl Agent {
         let thread = |source| StartError::Thread { source };
         let runtime = Builder::new_current_thread()
             .enable_all()
-            .on_thread_park(rest::take)
+            .on_thread_park(idle::take)
             .build()
             .map_err(thread)?;
         std::thread::Builder::new()
@@ -393,7 +393,7 @@ impl Runner {
                 .next_deadline()
                 .map(|deadline| self.started + deadline);
             let gathers = self.jobs.busy() == 0 && self.machine.gathers();
-            rest::allow(deadline.filter(|_| gathers).map(Instant::into_std));
+            idle::allow(deadline.filter(|_| gathers).map(Instant::into_std));
             let deadline = untold.into_iter().chain(deadline).min();
             tokio::select! {
                 // The source keeps an event until it is polled.

@@ -25,8 +25,8 @@ use crate::engine::Globals;
 use crate::plan::Book;
 use crate::render::render;
 use crate::run;
-use crate::run::discretion::hide_in;
 use crate::run::instances::Instances;
+use crate::run::redact_output::hide_in;
 use crate::tree::Scope;
 
 /// What is asked.

@@ -18,12 +18,12 @@ mod effect;
 mod input;
 mod inspection;
 mod monitoring;
+mod notes;
 mod registry;
 mod report;
 mod seen;
 mod stored;
 mod timers;
-mod told;
 mod tracked;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -41,10 +41,10 @@ use crate::latency::Latency;
 use crate::status::Counts;
 use inspection::Change;
 use monitoring::Monitor;
+use notes::note;
 use registry::Flight;
 use stored::Stored;
 use timers::{Timer, Timers};
-use told::note;
 use tracked::{Halted, Look, ToldToStop, Tracked};
 
 /// 64: enough to fill the store's group commit, few enough not to trip its admission limit.

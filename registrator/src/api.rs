@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::explain::Explanation;
 use crate::journal::Journal;
 use crate::metrics::metrics;
-use crate::registry::Beats;
+use crate::registry::SessionExpiry;
 use crate::status::Status;
 
 /// A question about one container, and where the answer goes.
@@ -20,7 +20,7 @@ pub(crate) struct Sources {
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) journal: Journal,
     /// Of each engine's session.
-    pub(crate) beats: Vec<Beats>,
+    pub(crate) expiry: Vec<SessionExpiry>,
     /// Each engine's loop.
     pub(crate) asks: Vec<mpsc::Sender<Ask>>,
 }
@@ -75,8 +75,8 @@ async fn explained(sources: &Sources, name: &str) -> Response {
 }
 
 /// The shortest time left to a session; `None` when one is missing.
-fn shortest(beats: &[Beats]) -> Option<std::time::Duration> {
-    let left: Option<Vec<_>> = beats.iter().map(Beats::left).collect();
+fn shortest(expiry: &[SessionExpiry]) -> Option<std::time::Duration> {
+    let left: Option<Vec<_>> = expiry.iter().map(SessionExpiry::left).collect();
     left?.into_iter().min()
 }
 
@@ -91,7 +91,7 @@ fn answer(path: &str, sources: &Sources) -> Response {
         "/metrics" => (
             StatusCode::OK,
             METRICS,
-            metrics(status, shortest(&sources.beats)),
+            metrics(status, shortest(&sources.expiry)),
         ),
         "/status" => {
             let body = serde_json::to_string_pretty(status).unwrap_or_default();
@@ -146,7 +146,7 @@ mod tests {
         let sources = Sources {
             status: watch::channel(status.clone()).1,
             journal: Journal::default(),
-            beats: vec![Beats::default()],
+            expiry: vec![SessionExpiry::default()],
             asks: vec![mpsc::channel(1).0],
         };
         answer(path, &sources)

@@ -63,7 +63,7 @@ pub struct Rules {
     pub routes: Option<Allowed>,
     /// Owners of routes, as the store has them.
     pub owners: Owners,
-    /// What people said over the heads of all rules.
+    /// Manual overrides.
     pub overrides: Overrides,
 }
 

@@ -8,8 +8,8 @@ mod backend;
 pub mod consul;
 mod etcd;
 mod identity;
+pub(crate) mod override_store;
 mod upstreams;
-pub(crate) mod words;
 pub mod zookeeper;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,8 +27,8 @@ pub(crate) use announce::Announce;
 pub(crate) use backend::Backend;
 use backend::{Opened, Outcome, Over, Session};
 pub(crate) use etcd::{Etcd, LockKeeper, LockTable, Presence};
+pub(crate) use override_store::OverrideStore;
 pub(crate) use upstreams::Upstreams;
-pub(crate) use words::Words;
 
 /// 5 s: a registry with a leader answers within milliseconds; etcd itself gives up after 7 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,7 +61,7 @@ pub(crate) enum Task {
 pub(crate) struct Registry {
     backend: Box<dyn Backend>,
     announce: Announce,
-    beats: Beats,
+    expiry: SessionExpiry,
     facts: UnboundedSender<Input>,
     orders: UnboundedReceiver<Order>,
     /// How many [`Input::Leased`] were sent.
@@ -72,9 +72,9 @@ pub(crate) struct Registry {
 
 /// Until when the registry keeps the keys without hearing from us. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Beats(Arc<Mutex<Option<Instant>>>);
+pub(crate) struct SessionExpiry(Arc<Mutex<Option<Instant>>>);
 
-impl Beats {
+impl SessionExpiry {
     /// Time left; `None` without a session.
     pub(crate) fn left(&self) -> Option<Duration> {
         let until = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -97,14 +97,14 @@ impl Registry {
     pub(crate) fn new(
         backend: Box<dyn Backend>,
         announce: Announce,
-        beats: Beats,
+        expiry: SessionExpiry,
         facts: UnboundedSender<Input>,
         orders: UnboundedReceiver<Order>,
     ) -> Self {
         Self {
             backend,
             announce,
-            beats,
+            expiry,
             facts,
             orders,
             told: 0,
@@ -125,7 +125,7 @@ impl Registry {
                 Err(over) => over,
             };
             self.last = None;
-            self.beats.set(None);
+            self.expiry.set(None);
             self.tell(Input::StoreAway { why: over.why });
             tokio::time::sleep(backoff.delay().max(over.wait)).await;
         }
@@ -152,8 +152,8 @@ impl Registry {
         }
         self.announce.begin(&opened.held);
         let began = self.tell_leased(opened.held);
-        let (beats, facts) = (self.beats.clone(), self.facts.clone());
-        let mut hold = session.hold(&beats, &facts);
+        let (expiry, facts) = (self.expiry.clone(), self.facts.clone());
+        let mut hold = session.hold(&expiry, &facts);
         let mut tasks: JoinSet<Outcome> = JoinSet::new();
         loop {
             tokio::select! {

@@ -26,7 +26,7 @@ use crate::probe;
 use crate::registry::consul::{ConsulKv, ConsulServices};
 use crate::registry::zookeeper::ZooKeeper;
 use crate::registry::{
-    Announce, Backend, Beats, Etcd, LockKeeper, Order, Presence, Registry, Task, Upstreams,
+    Announce, Backend, Etcd, LockKeeper, Order, Presence, Registry, SessionExpiry, Task, Upstreams,
 };
 use crate::status::{Fault, Status};
 use crate::systemd;
@@ -47,7 +47,7 @@ const ASKS_MAX: usize = 16;
 /// What the loop shares with those who look from outside.
 struct Outside {
     journal: Journal,
-    beats: Beats,
+    expiry: SessionExpiry,
     asked: mpsc::Receiver<Ask>,
 }
 
@@ -86,7 +86,7 @@ impl Agent {
         let mut sources = api::Sources {
             status: status.clone(),
             journal: Journal::default(),
-            beats: Vec::new(),
+            expiry: Vec::new(),
             asks: Vec::new(),
         };
         let mut parts = JoinSet::new();
@@ -104,10 +104,10 @@ impl Agent {
             };
             let outside = Outside {
                 journal: sources.journal.clone(),
-                beats: Beats::default(),
+                expiry: SessionExpiry::default(),
                 asked,
             };
-            sources.beats.push(outside.beats.clone());
+            sources.expiry.push(outside.expiry.clone());
             sources.asks.push(asks);
             parts.spawn(run(part, part_publish, stop.clone(), wish.clone(), outside));
         }
@@ -247,7 +247,7 @@ async fn run(
         config.publish_status,
         config.deciding.clone(),
     );
-    let mut registry = Registry::new(backend, announce, outside.beats, facts.clone(), todo);
+    let mut registry = Registry::new(backend, announce, outside.expiry, facts.clone(), todo);
     let rules = rules(&config, &node);
     let settings = Settings {
         resync_ms: u64::try_from(config.resync.as_millis()).unwrap_or(u64::MAX),

@@ -11,7 +11,7 @@ use prost::Message;
 use store_proto::etcdserverpb::RangeRequest;
 
 use super::range::RandomReads;
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures, RANGE};
+use super::{BOTH_MODES, Case, CaseError, Figures, RANGE, Run};
 use crate::contender::Contender;
 use crate::lines::Lines;
 use crate::sample::{Meter, Sample};
@@ -34,9 +34,9 @@ pub(crate) const ALONE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::Named,
-    run: |bout| {
-        let mut meter = Meter::of(bout.server);
-        reads(bout, &mut meter, false)?;
+    run: |run| {
+        let mut meter = Meter::of(run.server);
+        reads(run, &mut meter, false)?;
         Ok(meter.finish()?)
     },
 };
@@ -45,9 +45,9 @@ pub(crate) const ALONE: Case = Case {
 pub(crate) const BESIDE: Case = Case {
     name: "read-beside-all",
     about: "the same while one client reads every key in one answer, again and again; request sent to answer received",
-    run: |bout| {
-        let mut meter = Meter::of(bout.server);
-        reads(bout, &mut meter, true)?;
+    run: |run| {
+        let mut meter = Meter::of(run.server);
+        reads(run, &mut meter, true)?;
         Ok(meter.finish()?)
     },
     ..ALONE
@@ -62,22 +62,22 @@ pub(crate) const WHOLE: Case = Case {
     ..ALONE
 };
 
-fn whole(bout: &mut Bout<'_>) -> Result<Sample, CaseError> {
-    let mut meter = Meter::of_times(bout.server);
+fn whole(run: &mut Run<'_>) -> Result<Sample, CaseError> {
+    let mut meter = Meter::of_times(run.server);
     let mut unmeasured = Meter::idle();
     meter.begin()?;
-    for took in reads(bout, &mut unmeasured, true)? {
+    for took in reads(run, &mut unmeasured, true)? {
         meter.count(took);
     }
     Ok(meter.finish()?)
 }
 
 /// Measures small reads, beside a large one or not; what each of the large ones took.
-fn reads(bout: &Bout<'_>, meter: &mut Meter, large: bool) -> Result<Vec<Duration>, CaseError> {
-    let settings = bout.settings;
-    bout.load()?;
-    let address = bout.server.address();
-    let mut small = RandomReads::new(settings.key_bytes, settings.keys, bout.seed, |key| {
+fn reads(run: &Run<'_>, meter: &mut Meter, large: bool) -> Result<Vec<Duration>, CaseError> {
+    let settings = run.settings;
+    run.load()?;
+    let address = run.server.address();
+    let mut small = RandomReads::new(settings.key_bytes, settings.keys, run.seed, |key| {
         RangeRequest {
             key,
             ..RangeRequest::default()
@@ -88,7 +88,7 @@ fn reads(bout: &Bout<'_>, meter: &mut Meter, large: bool) -> Result<Vec<Duration
             true => ask_until(address, stop),
             false => Ok(Vec::new()),
         },
-        || bout.load_for(CLIENTS, CLIENTS, &mut small, meter),
+        || run.load_for(CLIENTS, CLIENTS, &mut small, meter),
     )
 }
 

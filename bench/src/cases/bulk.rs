@@ -10,7 +10,7 @@ use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
 use super::put::write_digits;
-use super::{Bout, CaseError, Settings, TXN};
+use super::{CaseError, Run, Settings, TXN};
 use crate::load::{self, Asker};
 use crate::sample::Meter;
 
@@ -24,13 +24,13 @@ const TXN_BYTES_MAX: usize = 50_000;
 const PUT_BYTES_EXTRA: usize = 20;
 
 /// Puts every key of `settings` so many `times`, unmeasured.
-pub(super) fn fill(bout: &Bout<'_>, settings: &Settings, times: u64) -> Result<(), CaseError> {
+pub(super) fn fill(run: &Run<'_>, settings: &Settings, times: u64) -> Result<(), CaseError> {
     let mut puts = BulkPuts::new(settings, times);
     let mut meter = Meter::idle();
     meter.begin()?;
     // One client on each connection: a transaction takes half of its first window.
     let clients = settings.connections;
-    load::exhaust(&bout.addresses(), clients, clients, &mut puts, &mut meter)?;
+    load::exhaust(&run.addresses(), clients, clients, &mut puts, &mut meter)?;
     match meter.finish()?.refusals {
         0 => Ok(()),
         refused => Err(CaseError::Unexpected {

@@ -15,7 +15,7 @@ use end_to_end::{http, port, wait, web};
 use rustix::process::Signal;
 
 use super::registration::Starts;
-use super::{Bout, Case, CaseError, Figures};
+use super::{Case, CaseError, Figures, Run};
 use crate::contender::{Contender, Running};
 use crate::cores::Mode;
 use crate::sample::{Meter, Sample};
@@ -41,7 +41,7 @@ pub(crate) const START_TO_ANSWER: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::Gaps,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
 /// One container's server, or nobody's.
@@ -68,12 +68,12 @@ http {
 const NOBODY: &str = "error_log stderr;\npid nginx.pid;\nevents {}\nhttp {\n    access_log off;\n    server {\n        \
                       listen 127.0.0.1:PORT;\n        return 404;\n    }\n}\n";
 
-fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
+fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
     let engine = Engine::of_machine();
     let service = format!("chain-{}", std::process::id());
     // Builds the image, which is not to be waited for below.
     drop(web::start(&engine, &service));
-    let prefix = bout.server.folder().join("nginx");
+    let prefix = run.server.folder().join("nginx");
     let prefix = std::fs::create_dir_all(&prefix)
         .and_then(|()| prefix.canonicalize())
         .map_err(|source| CaseError::File {
@@ -84,15 +84,15 @@ fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
     let confdir = confdir(&prefix, &service, port);
     let proxy = SocketAddr::from(([127, 0, 0, 1], port));
     let starts = Starts::watch()?;
-    let (agents, _nginx) = match bout.server.contender() {
-        Contender::Muster => (Agents::with_proxy(bout, &engine, proxy)?, None),
+    let (agents, _nginx) = match run.server.contender() {
+        Contender::Muster => (Agents::with_proxy(run, &engine, proxy)?, None),
         _ => {
             let nginx = Nginx::start(&prefix, NOBODY, port);
-            (Agents::start(bout, &engine, &confdir)?, Some(nginx))
+            (Agents::start(run, &engine, &confdir)?, Some(nginx))
         }
     };
     let spec = Spec::web(&service).label("muster.route", &proxy.ip().to_string());
-    let mut meter = Meter::of_times(bout.server);
+    let mut meter = Meter::of_times(run.server);
     for number in 0..CONTAINERS + 1 {
         std::thread::sleep(PAUSE);
         let (container, answered) = std::thread::scope(|scope| {
@@ -162,34 +162,30 @@ struct Agents {
 }
 
 impl Agents {
-    fn start(bout: &Bout<'_>, engine: &Engine, confdir: &Confdir) -> Result<Agents, CaseError> {
-        let (server, address) = (&bout.server, bout.server.address());
-        let mut registrator = bout.programs.registrator(server.contender());
+    fn start(run: &Run<'_>, engine: &Engine, confdir: &Confdir) -> Result<Agents, CaseError> {
+        let (server, address) = (&run.server, run.server.address());
+        let mut registrator = run.programs.registrator(server.contender());
         registrator
             .args(["-internal", "-ttl", "60", "-ttl-refresh", "20"])
             .arg(format!("etcd://{address}/services"))
             // The original looks for the socket where its image has it.
             .env("DOCKER_HOST", engine.address());
-        let mut confd = bout.programs.confd(server.contender());
+        let mut confd = run.programs.confd(server.contender());
         confd
             .args(["-backend", "etcd", "-node", &format!("http://{address}")])
             .arg("-watch")
             .arg("-confdir")
             .arg(confdir.path());
-        Self::running(bout, registrator, confd)
+        Self::running(run, registrator, confd)
     }
 
-    fn with_proxy(
-        bout: &Bout<'_>,
-        engine: &Engine,
-        proxy: SocketAddr,
-    ) -> Result<Agents, CaseError> {
+    fn with_proxy(run: &Run<'_>, engine: &Engine, proxy: SocketAddr) -> Result<Agents, CaseError> {
         let [mut registrator, mut confd] = ["registrator", "confd"].map(|part| {
-            let mut command = Command::new(&bout.programs.muster);
+            let mut command = Command::new(&run.programs.muster);
             command.args([
                 part,
                 "--endpoints",
-                &format!("http://{}", bout.server.address()),
+                &format!("http://{}", run.server.address()),
             ]);
             command
         });
@@ -201,12 +197,12 @@ impl Agents {
             &proxy.to_string(),
             "--state-dir",
         ]);
-        confd.arg(bout.server.folder().join("confd"));
-        Self::running(bout, registrator, confd)
+        confd.arg(run.server.folder().join("confd"));
+        Self::running(run, registrator, confd)
     }
 
-    fn running(bout: &Bout<'_>, registrator: Command, confd: Command) -> Result<Agents, CaseError> {
-        let start = |command, name| Running::start(command, &bout.server.folder().join(name));
+    fn running(run: &Run<'_>, registrator: Command, confd: Command) -> Result<Agents, CaseError> {
+        let start = |command, name| Running::start(command, &run.server.folder().join(name));
         Ok(Agents {
             registrator: start(registrator, "registrator.log")?,
             confd: start(confd, "confd.log")?,

@@ -11,7 +11,7 @@ use store_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
 use super::compaction::{self, COMPACT};
 use super::kept::{Kept, Whose};
-use super::{Bout, Case, CaseError, Figures, PUT};
+use super::{Case, CaseError, Figures, PUT, Run};
 use crate::contender::{Contender, ask_once};
 use crate::cores::Mode;
 use crate::lines::Lines;
@@ -48,23 +48,23 @@ pub(crate) const CHURN: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::Named,
-    run: |bout| run(bout, Whose::Muster),
+    run: |run| run_case(run, Whose::Muster),
 };
 
 /// What it costs another.
 pub(crate) const CHURN_ORIGINAL: Case = Case {
     name: "churn-original",
     about: "the same, with the same flags, resource and template, by the confd that --confd names",
-    run: |bout| run(bout, Whose::Original),
+    run: |run| run_case(run, Whose::Original),
     ..CHURN
 };
 
-fn run(bout: &Bout<'_>, whose: Whose) -> Result<Sample, CaseError> {
-    let mut churn = Churn::start(bout, whose)?;
-    let mut meter = Meter::of_part(churn.kept.process(), bout.server);
-    churn.run_for(bout.settings.warm_up(), CHANGES_PER_SECOND, &mut meter)?;
+fn run_case(run: &Run<'_>, whose: Whose) -> Result<Sample, CaseError> {
+    let mut churn = Churn::start(run, whose)?;
+    let mut meter = Meter::of_part(churn.kept.process(), run.server);
+    churn.run_for(run.settings.warm_up(), CHANGES_PER_SECOND, &mut meter)?;
     meter.begin()?;
-    churn.run_for(bout.settings.measured(), CHANGES_PER_SECOND, &mut meter)?;
+    churn.run_for(run.settings.measured(), CHANGES_PER_SECOND, &mut meter)?;
     Ok(meter.finish()?)
 }
 
@@ -82,8 +82,8 @@ pub(crate) struct Churn {
 
 impl Churn {
     /// Puts the first keys and starts a confd on them.
-    pub(crate) fn start(bout: &Bout<'_>, whose: Whose) -> Result<Churn, CaseError> {
-        let mut lines = Lines::connect(&bout.addresses(), 1)?;
+    pub(crate) fn start(run: &Run<'_>, whose: Whose) -> Result<Churn, CaseError> {
+        let mut lines = Lines::connect(&run.addresses(), 1)?;
         for key in 0..KEYS {
             put(&mut lines, key, key);
             if key % LOADING_CALLS == LOADING_CALLS - 1 {
@@ -92,7 +92,7 @@ impl Churn {
         }
         let mut churn = Churn {
             lines,
-            kept: Kept::start(bout, whose, RESOURCE, TEMPLATE)?,
+            kept: Kept::start(run, whose, RESOURCE, TEMPLATE)?,
             sent: KEYS,
             waiting: VecDeque::new(),
             content: String::new(),
@@ -151,9 +151,9 @@ impl Churn {
     }
 
     /// What goes on beside changes wherever they do for long: the store forgets its past, somebody edits the template.
-    pub(crate) fn keep_house(&mut self, bout: &Bout<'_>, edition: u64) -> Result<(), CaseError> {
-        let request = compaction::compaction(bout)?;
-        let compacted = ask_once(bout.server.address(), COMPACT, &request);
+    pub(crate) fn keep_house(&mut self, run: &Run<'_>, edition: u64) -> Result<(), CaseError> {
+        let request = compaction::compaction(run)?;
+        let compacted = ask_once(run.server.address(), COMPACT, &request);
         compacted.ok_or_else(|| CaseError::Unexpected {
             what: "did not compact".to_owned(),
         })?;

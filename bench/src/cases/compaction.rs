@@ -8,7 +8,7 @@ use store_proto::etcdserverpb::{CompactionRequest, RangeRequest};
 use super::bulk;
 use super::failover::status;
 use super::put::RandomPuts;
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures, RANGE};
+use super::{BOTH_MODES, Case, CaseError, Figures, RANGE, Run};
 use crate::contender::{Contender, ask_once};
 use crate::load::Asker;
 use crate::sample::Sample;
@@ -26,32 +26,32 @@ pub(crate) const BEFORE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::Named,
-    run: |bout| run(bout, false),
+    run: |run| run_case(run, false),
 };
 
 /// All of them are.
 pub(crate) const WHILE: Case = Case {
     name: "put-while-compacting",
     about: "the same with a compaction of that million asked for as the measured time begins; request sent to answer received",
-    run: |bout| run(bout, true),
+    run: |run| run_case(run, true),
     ..BEFORE
 };
 
-fn run(bout: &Bout<'_>, compacting: bool) -> Result<Sample, CaseError> {
-    let settings = bout.settings;
+fn run_case(run: &Run<'_>, compacting: bool) -> Result<Sample, CaseError> {
+    let settings = run.settings;
     // The last version of a key is not superseded.
-    bulk::fill(bout, settings, VERSIONS.div_ceil(settings.keys) + 1)?;
+    bulk::fill(run, settings, VERSIONS.div_ceil(settings.keys) + 1)?;
     let mut puts = Compacting {
-        puts: RandomPuts::new(settings, bout.seed),
+        puts: RandomPuts::new(settings, run.seed),
         request: None,
         wait: settings.warm_up(),
         due: None,
     };
     if compacting {
-        puts.request = Some(compaction(bout)?);
+        puts.request = Some(compaction(run)?);
     }
-    let sample = bout.measure(settings.connections, settings.clients, &mut puts)?;
-    if compacting && is_there(bout, 2) {
+    let sample = run.measure(settings.connections, settings.clients, &mut puts)?;
+    if compacting && is_there(run, 2) {
         return Err(CaseError::Unexpected {
             what: "still has a revision that should be compacted".to_owned(),
         });
@@ -60,8 +60,8 @@ fn run(bout: &Bout<'_>, compacting: bool) -> Result<Sample, CaseError> {
 }
 
 /// The request to compact all there is.
-pub(super) fn compaction(bout: &Bout<'_>) -> Result<Vec<u8>, CaseError> {
-    let header = status(bout.server.address()).and_then(|status| status.header);
+pub(super) fn compaction(run: &Run<'_>) -> Result<Vec<u8>, CaseError> {
+    let header = status(run.server.address()).and_then(|status| status.header);
     let revision = header.map(|header| header.revision).ok_or_else(|| {
         let what = "does not tell its revision".to_owned();
         CaseError::Unexpected { what }
@@ -74,13 +74,13 @@ pub(super) fn compaction(bout: &Bout<'_>) -> Result<Vec<u8>, CaseError> {
 }
 
 /// Whether reads at `revision` are answered.
-fn is_there(bout: &Bout<'_>, revision: i64) -> bool {
+fn is_there(run: &Run<'_>, revision: i64) -> bool {
     let request = RangeRequest {
         key: "0".into(),
         revision,
         ..RangeRequest::default()
     };
-    ask_once(bout.server.address(), RANGE, &request.encode_to_vec()).is_some()
+    ask_once(run.server.address(), RANGE, &request.encode_to_vec()).is_some()
 }
 
 /// Puts without end, and a compaction among them.

@@ -4,7 +4,7 @@ use store_proto::etcdserverpb::RangeRequest;
 
 use super::put::RandomPuts;
 use super::range::RandomReads;
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures};
+use super::{BOTH_MODES, Case, CaseError, Figures, Run};
 use crate::contender::Contender;
 use crate::load::Asker;
 use crate::sample::Sample;
@@ -20,13 +20,13 @@ pub(crate) const SMALL_REQUESTS: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster, Contender::Nothing],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
-fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
-    let settings = bout.settings;
-    bout.load()?;
-    let reads = RandomReads::new(settings.key_bytes, settings.keys, bout.seed, |key| {
+fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
+    let settings = run.settings;
+    run.load()?;
+    let reads = RandomReads::new(settings.key_bytes, settings.keys, run.seed, |key| {
         RangeRequest {
             key,
             ..RangeRequest::default()
@@ -34,10 +34,10 @@ fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
     });
     let mut both = InTurn {
         reads,
-        puts: RandomPuts::new(settings, bout.seed),
+        puts: RandomPuts::new(settings, run.seed),
         put: false,
     };
-    bout.measure(CONNECTIONS, CONNECTIONS, &mut both)
+    run.measure(CONNECTIONS, CONNECTIONS, &mut both)
 }
 
 /// A read, a put, a read, …

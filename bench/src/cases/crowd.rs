@@ -9,7 +9,7 @@ use end_to_end::fake_engine::{self, FakeEngine};
 use serde_json::json;
 
 use super::registration::Keys;
-use super::{Bout, Case, CaseError, Figures};
+use super::{Case, CaseError, Figures, Run};
 use crate::contender::Contender;
 use crate::cores::Mode;
 use crate::sample::{Meter, Sample};
@@ -26,10 +26,10 @@ pub(crate) const CROWD: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::Named,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
-fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
+fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
     let engine = FakeEngine::start();
     for number in 0..CONTAINERS {
         let id = format!("{number:012x}{:052x}", 0);
@@ -45,9 +45,9 @@ fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
         });
         engine.put(found);
     }
-    let mut keys = Keys::watch(bout)?;
+    let mut keys = Keys::watch(run)?;
     let begun = Instant::now();
-    let agent = bout.agent(
+    let agent = run.agent(
         "registrator",
         &[
             "--internal",
@@ -59,7 +59,7 @@ fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
             &engine.address(),
         ],
     )?;
-    let mut meter = Meter::of_part(agent.id(), bout.server);
+    let mut meter = Meter::of_part(agent.id(), run.server);
     meter.begin()?;
     let mut seen: BTreeSet<Bytes> = BTreeSet::new();
     keys.puts(&agent, |key| {

@@ -17,7 +17,7 @@ use store_proto::etcdserverpb::{
 use super::beside::beside;
 use super::keep_alive::{Grants, kept, lease};
 use super::put::RandomPuts;
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures, KEEP_ALIVE, RANGE, TXN};
+use super::{BOTH_MODES, Case, CaseError, Figures, KEEP_ALIVE, RANGE, Run, TXN};
 use crate::contender::{Contender, ask_once};
 use crate::load::{self, Asker, Shape};
 use crate::sample::{Meter, Sample};
@@ -54,7 +54,7 @@ pub(crate) const GONE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::Gaps,
-    run: |bout| gone(bout),
+    run: |run| gone(run),
 };
 
 /// The puts meanwhile.
@@ -63,43 +63,43 @@ pub(crate) const PUT_WHILE: Case = Case {
     about: "durable put of a random key, ten clients, from the moment on at which 100,000 leases with a key each end; \
             request sent to answer received",
     figures: Figures::Named,
-    run: |bout| {
-        let ends = lease_keys(bout)?;
+    run: |run| {
+        let ends = lease_keys(run)?;
         let shape = Shape {
             connections: CLIENTS,
             clients: CLIENTS,
             warm_up: ends.start.saturating_duration_since(Instant::now()),
-            measured: bout.settings.measured(),
+            measured: run.settings.measured(),
         };
-        let mut puts = RandomPuts::new(bout.settings, bout.seed);
-        let mut meter = Meter::of(bout.server);
-        load::measure(&bout.addresses(), shape, &mut puts, &mut meter)?;
+        let mut puts = RandomPuts::new(run.settings, run.seed);
+        let mut meter = Meter::of(run.server);
+        load::measure(&run.addresses(), shape, &mut puts, &mut meter)?;
         Ok(meter.finish()?)
     },
     ..GONE
 };
 
-fn gone(bout: &Bout<'_>) -> Result<Sample, CaseError> {
-    let ends = lease_keys(bout)?;
-    let mut meter = Meter::of_times(bout.server);
+fn gone(run: &Run<'_>) -> Result<Sample, CaseError> {
+    let ends = lease_keys(run)?;
+    let mut meter = Meter::of_times(run.server);
     meter.begin()?;
     let puts = |stop: &AtomicBool| {
-        let puts = RandomPuts::new(bout.settings, bout.seed);
+        let puts = RandomPuts::new(run.settings, run.seed);
         let mut puts = PutsUntil { stop, puts };
         let mut unmeasured = Meter::idle();
-        let addresses = bout.addresses();
+        let addresses = run.addresses();
         load::exhaust(&addresses, CLIENTS, CLIENTS, &mut puts, &mut unmeasured)?;
         Ok(())
     };
-    beside(puts, || wait(bout, &ends, &mut meter))?;
+    beside(puts, || wait(run, &ends, &mut meter))?;
     Ok(meter.finish()?)
 }
 
 /// Waits until no key is left. Keys that are still there in the end count as refused.
-fn wait(bout: &Bout<'_>, ends: &Range<Instant>, meter: &mut Meter) -> Result<(), CaseError> {
+fn wait(run: &Run<'_>, ends: &Range<Instant>, meter: &mut Meter) -> Result<(), CaseError> {
     std::thread::sleep(ends.start.saturating_duration_since(Instant::now()));
     loop {
-        let left = count(bout)?;
+        let left = count(run)?;
         let waited = ends.end.elapsed();
         if left == 0 || waited > GONE_WAIT_MAX {
             meter.count(waited);
@@ -111,14 +111,14 @@ fn wait(bout: &Bout<'_>, ends: &Range<Instant>, meter: &mut Meter) -> Result<(),
 }
 
 /// Keys of leases that are there.
-fn count(bout: &Bout<'_>) -> Result<i64, CaseError> {
+fn count(run: &Run<'_>) -> Result<i64, CaseError> {
     let request = RangeRequest {
         key: Bytes::from_static(KEYS.start),
         range_end: Bytes::from_static(KEYS.end),
         count_only: true,
         ..RangeRequest::default()
     };
-    ask_once(bout.server.address(), RANGE, &request.encode_to_vec())
+    ask_once(run.server.address(), RANGE, &request.encode_to_vec())
         .and_then(|answer| RangeResponse::decode(&answer[..]).ok())
         .map(|response| response.count)
         .ok_or_else(|| CaseError::Unexpected {
@@ -127,9 +127,9 @@ fn count(bout: &Bout<'_>) -> Result<i64, CaseError> {
 }
 
 /// Makes the leases and their keys; when the first and the last of them end.
-fn lease_keys(bout: &Bout<'_>) -> Result<Range<Instant>, CaseError> {
-    let settings = bout.settings;
-    let (addresses, mut unmeasured) = (bout.addresses(), Meter::idle());
+fn lease_keys(run: &Run<'_>) -> Result<Range<Instant>, CaseError> {
+    let settings = run.settings;
+    let (addresses, mut unmeasured) = (run.addresses(), Meter::idle());
     let (connections, clients) = (settings.connections, settings.clients);
     let mut grants = Grants::new(LEASES, TTL_SECONDS);
     load::exhaust(
@@ -155,7 +155,7 @@ fn lease_keys(bout: &Bout<'_>) -> Result<Range<Instant>, CaseError> {
         &mut unmeasured,
     )?;
     let ends = begin + ttl..Instant::now() + ttl;
-    match count(bout)? {
+    match count(run)? {
         all if all == LEASES as i64 => Ok(ends),
         there => Err(CaseError::Unexpected {
             what: format!("has {there} of {LEASES} keys with a lease"),

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use store_proto::etcdserverpb::{StatusRequest, StatusResponse};
 
 use super::put::PutTemplate;
-use super::{Bout, Case, CaseError, Figures, PUT};
+use super::{Case, CaseError, Figures, PUT, Run};
 use crate::contender::{Contender, Server, ask_once};
 use crate::cores::Mode;
 use crate::lines::Lines;
@@ -27,14 +27,14 @@ pub(crate) const KILLED: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 3,
     figures: Figures::Gaps,
-    run: |bout| run(bout, Signal::KILL),
+    run: |run| run_case(run, Signal::KILL),
 };
 
 /// The leader is asked to end.
 pub(crate) const ENDED: Case = Case {
     name: "handover",
     about: "SIGTERM to the leader of three; longest time without an acknowledged write at the other two",
-    run: |bout| run(bout, Signal::TERM),
+    run: |run| run_case(run, Signal::TERM),
     ..KILLED
 };
 
@@ -62,21 +62,21 @@ const STEADY: u32 = 20;
 
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
-fn run(bout: &mut Bout<'_>, signal: Signal) -> Result<Sample, CaseError> {
-    let template = PutTemplate::new(bout.settings);
-    let mut meter = Meter::of_times(bout.server);
+fn run_case(run: &mut Run<'_>, signal: Signal) -> Result<Sample, CaseError> {
+    let template = PutTemplate::new(run.settings);
+    let mut meter = Meter::of_times(run.server);
     meter.begin()?;
     for number in 0..CHANGES {
-        let leader = leader(bout.server)?;
-        let mut others = bout.addresses();
+        let leader = leader(run.server)?;
+        let mut others = run.addresses();
         others.remove(leader);
         let mut probe = Probe::new(&others, template.clone())?;
         probe.until("writes succeed", |probe| probe.acknowledged >= STEADY)?;
         // Changes begin at different moments between two heartbeats.
         std::thread::sleep(Duration::from_millis(17 * number as u64));
         probe.forget();
-        bout.server.signal(leader, signal);
-        let server = &mut *bout.server;
+        run.server.signal(leader, signal);
+        let server = &mut *run.server;
         probe.until("the leader is gone", |_| server.has_ended(leader))?;
         let gone = probe.asked;
         probe.until("writes succeed again", |probe| {
@@ -84,7 +84,7 @@ fn run(bout: &mut Bout<'_>, signal: Signal) -> Result<Sample, CaseError> {
         })?;
         meter.count(probe.longest);
         drop(probe);
-        bout.server.restart(leader)?;
+        run.server.restart(leader)?;
     }
     Ok(meter.finish()?)
 }

@@ -4,7 +4,7 @@ use store_proto::etcdserverpb::RangeRequest;
 
 use super::put::{EveryPut, RandomPuts};
 use super::range::RandomReads;
-use super::{Bout, Case, CaseError, Figures, Settings};
+use super::{Case, CaseError, Figures, Run, Settings};
 use crate::contender::Contender;
 use crate::cores::Mode;
 use crate::load::{self, Asker};
@@ -27,15 +27,15 @@ pub(crate) const READS: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::Named,
-    run: |bout| {
-        let settings = filled(bout)?;
-        let mut reads = RandomReads::new(settings.key_bytes, settings.keys, bout.seed, |key| {
+    run: |run| {
+        let settings = filled(run)?;
+        let mut reads = RandomReads::new(settings.key_bytes, settings.keys, run.seed, |key| {
             RangeRequest {
                 key,
                 ..RangeRequest::default()
             }
         });
-        measure(bout, &mut reads)
+        measure(run, &mut reads)
     },
 };
 
@@ -43,23 +43,23 @@ pub(crate) const READS: Case = Case {
 pub(crate) const PUTS: Case = Case {
     name: "gibibyte-put",
     about: "durable put of one random key out of a million with values of 1 KiB, many clients; request sent to answer received",
-    run: |bout| {
-        let settings = filled(bout)?;
-        measure(bout, &mut RandomPuts::new(&settings, bout.seed))
+    run: |run| {
+        let settings = filled(run)?;
+        measure(run, &mut RandomPuts::new(&settings, run.seed))
     },
     ..READS
 };
 
 /// Puts every key; with which settings.
-fn filled(bout: &Bout<'_>) -> Result<Settings, CaseError> {
+fn filled(run: &Run<'_>) -> Result<Settings, CaseError> {
     let settings = Settings {
         keys: KEYS,
         key_bytes: KEY_BYTES,
         value_bytes: VALUE_BYTES,
-        ..bout.settings.clone()
+        ..run.settings.clone()
     };
     load::exhaust(
-        &bout.addresses(),
+        &run.addresses(),
         settings.connections,
         settings.clients,
         &mut EveryPut::new(&settings),
@@ -68,6 +68,6 @@ fn filled(bout: &Bout<'_>) -> Result<Settings, CaseError> {
     Ok(settings)
 }
 
-fn measure(bout: &Bout<'_>, asker: &mut dyn Asker) -> Result<Sample, CaseError> {
-    bout.measure(bout.settings.connections, bout.settings.clients, asker)
+fn measure(run: &Run<'_>, asker: &mut dyn Asker) -> Result<Sample, CaseError> {
+    run.measure(run.settings.connections, run.settings.clients, asker)
 }

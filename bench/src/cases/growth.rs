@@ -2,7 +2,7 @@
 
 use super::bulk;
 use super::put::RandomPuts;
-use super::{Bout, Case, CaseError, Figures, Settings};
+use super::{Case, CaseError, Figures, Run, Settings};
 use crate::contender::Contender;
 use crate::cores::Mode;
 use crate::sample::Sample;
@@ -67,27 +67,27 @@ const fn by_clients<const CLIENTS: usize>(name: &'static str) -> Case {
         contenders: &[Contender::Etcd, Contender::Muster],
         members: 1,
         figures: Figures::Growth,
-        run: |bout| puts(bout, CLIENTS, bout.settings),
+        run: |run| puts(run, CLIENTS, run.settings),
     }
 }
 
 const fn by_keys<const KEYS: u64>(name: &'static str) -> Case {
     Case {
         about: "durable put of a random key out of so many, all there, many clients; request sent to answer received",
-        run: |bout| {
+        run: |run| {
             let settings = Settings {
                 keys: KEYS,
-                ..bout.settings.clone()
+                ..run.settings.clone()
             };
-            puts(bout, settings.clients, &settings)
+            puts(run, settings.clients, &settings)
         },
         ..by_clients::<0>(name)
     }
 }
 
 /// Measures puts into a store that has every key.
-fn puts(bout: &Bout<'_>, clients: usize, settings: &Settings) -> Result<Sample, CaseError> {
-    bulk::fill(bout, settings, 1)?;
-    let mut puts = RandomPuts::new(settings, bout.seed);
-    bout.measure(settings.connections, clients, &mut puts)
+fn puts(run: &Run<'_>, clients: usize, settings: &Settings) -> Result<Sample, CaseError> {
+    bulk::fill(run, settings, 1)?;
+    let mut puts = RandomPuts::new(settings, run.seed);
+    run.measure(settings.connections, clients, &mut puts)
 }

@@ -3,7 +3,7 @@
 use prost::Message;
 use store_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures, KEEP_ALIVE, LEASE_GRANT};
+use super::{BOTH_MODES, Case, CaseError, Figures, KEEP_ALIVE, LEASE_GRANT, Run};
 use crate::contender::Contender;
 use crate::load::{self, Asker, Shape};
 use crate::sample::{Meter, Sample};
@@ -17,17 +17,17 @@ pub(crate) const KEEP_ALIVE_RATE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
 /// Seconds a lease is granted for: longer than any run, so that none ends.
 const TTL_SECONDS: i64 = 600;
 
-fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
-    let settings = bout.settings;
+fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
+    let settings = run.settings;
     let mut grants = Grants::new(settings.clients, TTL_SECONDS);
     load::exhaust(
-        &bout.addresses(),
+        &run.addresses(),
         settings.connections,
         settings.clients,
         &mut grants,
@@ -39,8 +39,8 @@ fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
         warm_up: settings.warm_up(),
         measured: settings.measured(),
     };
-    let mut meter = Meter::of(bout.server);
-    talk::measure(&bout.addresses(), shape, &mut KeepAlives, &mut meter)?;
+    let mut meter = Meter::of(run.server);
+    talk::measure(&run.addresses(), shape, &mut KeepAlives, &mut meter)?;
     Ok(meter.finish()?)
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
-use super::{Bout, CaseError};
+use super::{CaseError, Run};
 use crate::contender::Running;
 
 /// Where the one template lies.
@@ -39,20 +39,20 @@ pub(crate) struct Kept {
 impl Kept {
     /// Starts a confd with one resource, `more` of it being what is not its source and destination.
     pub(crate) fn start(
-        bout: &Bout<'_>,
+        run: &Run<'_>,
         whose: Whose,
         more: &str,
         template: &str,
     ) -> Result<Kept, CaseError> {
-        let folder = bout.server.folder().canonicalize();
+        let folder = run.server.folder().canonicalize();
         let folder = folder.map_err(failed("find the folder of the run"))?;
         let destination = folder.join("out/file");
         prepare(&folder, &destination, more, template)
             .map_err(failed("write the resource and its template"))?;
         let changes = watch(&folder.join("out")).map_err(failed("watch the folder of the file"))?;
-        let mut command = match (whose, &bout.programs.confd) {
+        let mut command = match (whose, &run.programs.confd) {
             (Whose::Muster, _) => {
-                let mut command = Command::new(&bout.programs.muster);
+                let mut command = Command::new(&run.programs.muster);
                 command
                     .arg("confd")
                     .arg("--state-dir")
@@ -62,7 +62,7 @@ impl Kept {
             (Whose::Original, Some(program)) => Command::new(program),
             (Whose::Original, None) => return Err(CaseError::Unnamed { option: "--confd" }),
         };
-        let node = format!("http://{}", bout.server.address());
+        let node = format!("http://{}", run.server.address());
         command
             .args(["-backend", "etcdv3", "-node", &node, "-watch", "-confdir"])
             .arg(&folder);

@@ -11,7 +11,7 @@ use store_proto::mvccpb::Event;
 use super::bulk;
 use super::put::write_digits;
 use super::watch::{creation, decoded};
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures, Settings, WATCH};
+use super::{BOTH_MODES, Case, CaseError, Figures, Run, Settings, WATCH};
 use crate::contender::Contender;
 use crate::lines::Lines;
 use crate::sample::{Meter, Sample};
@@ -41,17 +41,17 @@ pub(crate) const CATCHING_UP: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::Named,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
-fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
+fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
     let settings = Settings {
         keys: KEYS as u64,
-        ..bout.settings.clone()
+        ..run.settings.clone()
     };
-    bulk::fill(bout, &settings, VERSIONS)?;
-    let mut lines = Lines::connect(&bout.addresses(), LINES)?;
-    let mut meter = Meter::of(bout.server);
+    bulk::fill(run, &settings, VERSIONS)?;
+    let mut lines = Lines::connect(&run.addresses(), LINES)?;
+    let mut meter = Meter::of(run.server);
     meter.begin()?;
     let begin = Instant::now();
     open(&mut lines, settings.key_bytes)?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::put::EveryPut;
-use super::{Bout, Case, CaseError, Figures, Settings};
+use super::{Case, CaseError, Figures, Run, Settings};
 use crate::contender::Contender;
 use crate::cores::Mode;
 use crate::load;
@@ -25,7 +25,7 @@ pub(crate) const MILLION: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::State,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
 /// Longest wait for a killed process to be gone: its memory is given back first.
@@ -34,25 +34,25 @@ const END_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How often to look whether it is.
 const END_POLL: Duration = Duration::from_millis(1);
 
-fn run(bout: &mut Bout<'_>) -> Result<Sample, CaseError> {
+fn run_case(run: &mut Run<'_>) -> Result<Sample, CaseError> {
     let settings = Settings {
         keys: KEYS,
         key_bytes: KEY_BYTES,
-        ..bout.settings.clone()
+        ..run.settings.clone()
     };
-    let mut meter = Meter::of(bout.server);
+    let mut meter = Meter::of(run.server);
     meter.begin()?;
     load::exhaust(
-        &bout.addresses(),
+        &run.addresses(),
         settings.connections,
         settings.clients,
         &mut EveryPut::new(&settings),
         &mut meter,
     )?;
     let loaded = meter.finish()?;
-    bout.server.signal(0, Signal::KILL);
+    run.server.signal(0, Signal::KILL);
     let killed = Instant::now();
-    while !bout.server.has_ended(0) {
+    while !run.server.has_ended(0) {
         if killed.elapsed() > END_WAIT_MAX {
             return Err(CaseError::Unexpected {
                 what: "does not end when it is killed".to_owned(),
@@ -61,6 +61,6 @@ fn run(bout: &mut Bout<'_>) -> Result<Sample, CaseError> {
         std::thread::sleep(END_POLL);
     }
     let started = Instant::now();
-    bout.server.restart(0)?;
+    run.server.restart(0)?;
     Ok(loaded.with_latency(started.elapsed()))
 }

@@ -121,7 +121,7 @@ pub(crate) struct Case {
     /// What is worth telling.
     pub(crate) figures: Figures,
     /// Runs it once.
-    pub(crate) run: fn(&mut Bout<'_>) -> Result<Sample, CaseError>,
+    pub(crate) run: fn(&mut Run<'_>) -> Result<Sample, CaseError>,
 }
 
 impl Case {
@@ -178,7 +178,7 @@ impl Settings {
 }
 
 /// One run: a case against a contender.
-pub(crate) struct Bout<'a> {
+pub(crate) struct Run<'a> {
     /// Who is measured.
     pub(crate) server: &'a mut Server,
     /// Where the programs are, for cases that need more than a store.
@@ -189,7 +189,7 @@ pub(crate) struct Bout<'a> {
     pub(crate) seed: u64,
 }
 
-impl Bout<'_> {
+impl Run<'_> {
     fn addresses(&self) -> Vec<SocketAddr> {
         self.server.addresses()
     }

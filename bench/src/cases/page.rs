@@ -4,7 +4,7 @@ use bytes::Bytes;
 use store_proto::etcdserverpb::RangeRequest;
 
 use super::range::RandomReads;
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures};
+use super::{BOTH_MODES, Case, CaseError, Figures, Run};
 use crate::contender::Contender;
 use crate::sample::Sample;
 
@@ -23,14 +23,14 @@ pub(crate) const PAGE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
-fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
-    let settings = bout.settings;
-    bout.load()?;
-    let mut reads = pages(settings.key_bytes, settings.keys, bout.seed);
-    bout.measure(CLIENTS, CLIENTS, &mut reads)
+fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
+    let settings = run.settings;
+    run.load()?;
+    let mut reads = pages(settings.key_bytes, settings.keys, run.seed);
+    run.measure(CLIENTS, CLIENTS, &mut reads)
 }
 
 /// Reads of a whole page each.

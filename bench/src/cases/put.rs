@@ -6,7 +6,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use store_proto::etcdserverpb::PutRequest;
 
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures, PUT, Settings};
+use super::{BOTH_MODES, Case, CaseError, Figures, PUT, Run, Settings};
 use crate::contender::Contender;
 use crate::load::Asker;
 use crate::sample::Sample;
@@ -19,7 +19,7 @@ pub(crate) const MANY: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster, Contender::Nothing],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout, bout.settings.connections, bout.settings.clients),
+    run: |run| run_case(run, run.settings.connections, run.settings.clients),
 };
 
 /// One client: what one put costs in time.
@@ -30,7 +30,7 @@ pub(crate) const ONE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster, Contender::Nothing],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout, 1, 1),
+    run: |run| run_case(run, 1, 1),
 };
 
 /// Many clients of three members: what durability on several machines costs.
@@ -42,13 +42,13 @@ pub(crate) const THREE: Case = Case {
     ..MANY
 };
 
-fn run(bout: &Bout<'_>, connections: usize, clients: usize) -> Result<Sample, CaseError> {
+fn run_case(run: &Run<'_>, connections: usize, clients: usize) -> Result<Sample, CaseError> {
     let mut puts = RandomPuts {
-        template: PutTemplate::new(bout.settings),
-        random: SmallRng::seed_from_u64(bout.seed),
-        keys: bout.settings.keys,
+        template: PutTemplate::new(run.settings),
+        random: SmallRng::seed_from_u64(run.seed),
+        keys: run.settings.keys,
     };
-    bout.measure(connections, clients, &mut puts)
+    run.measure(connections, clients, &mut puts)
 }
 
 /// Puts of random keys without end.

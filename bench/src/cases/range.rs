@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng};
 use store_proto::etcdserverpb::RangeRequest;
 
 use super::put::{KEY_AT, write_digits};
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures, RANGE};
+use super::{BOTH_MODES, Case, CaseError, Figures, RANGE, Run};
 use crate::contender::Contender;
 use crate::load::Asker;
 use crate::sample::Sample;
@@ -20,7 +20,7 @@ pub(crate) const LINEARIZABLE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster, Contender::Nothing],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout, false),
+    run: |run| run_case(run, false),
 };
 
 /// Reads of whatever the member has.
@@ -31,20 +31,20 @@ pub(crate) const SERIALIZABLE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster, Contender::Nothing],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout, true),
+    run: |run| run_case(run, true),
 };
 
-fn run(bout: &Bout<'_>, serializable: bool) -> Result<Sample, CaseError> {
-    let settings = bout.settings;
-    bout.load()?;
-    let mut reads = RandomReads::new(settings.key_bytes, settings.keys, bout.seed, |key| {
+fn run_case(run: &Run<'_>, serializable: bool) -> Result<Sample, CaseError> {
+    let settings = run.settings;
+    run.load()?;
+    let mut reads = RandomReads::new(settings.key_bytes, settings.keys, run.seed, |key| {
         RangeRequest {
             key,
             serializable,
             ..RangeRequest::default()
         }
     });
-    bout.measure(settings.connections, settings.clients, &mut reads)
+    run.measure(settings.connections, settings.clients, &mut reads)
 }
 
 /// Reads from random keys on without end, encoded once: only the key's digits change.

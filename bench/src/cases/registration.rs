@@ -16,7 +16,7 @@ use store_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse}
 use store_proto::mvccpb::Event;
 use store_proto::mvccpb::event::EventType;
 
-use super::{Bout, Case, CaseError, Figures, WATCH};
+use super::{Case, CaseError, Figures, Run, WATCH};
 use crate::contender::{Contender, Running};
 use crate::cores::Mode;
 use crate::lines::Lines;
@@ -45,20 +45,20 @@ pub(crate) const START_TO_KEY: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
-fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
+fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
     let engine = Engine::at(String::new());
-    let mut containers = Containers::create(engine, bout)?;
+    let mut containers = Containers::create(engine, run)?;
     let starts = Starts::watch()?;
-    let mut keys = Keys::watch(bout)?;
+    let mut keys = Keys::watch(run)?;
     // No service of anybody else's containers matters: only the keys of these come and go here.
-    let agent = bout.agent(
+    let agent = run.agent(
         "registrator",
         &["--internal", "--ttl", "60", "--node", "bench"],
     )?;
-    let mut meter = Meter::of_part(agent.id(), bout.server);
+    let mut meter = Meter::of_part(agent.id(), run.server);
     for number in 0..CONTAINERS + 1 {
         let id = containers.start(number)?;
         let name = containers.names[number].clone();
@@ -85,8 +85,8 @@ struct Containers {
 }
 
 impl Containers {
-    fn create(engine: Engine, bout: &Bout<'_>) -> Result<Containers, CaseError> {
-        let archive = bout.server.folder().join("image.tar");
+    fn create(engine: Engine, run: &Run<'_>) -> Result<Containers, CaseError> {
+        let archive = run.server.folder().join("image.tar");
         let packed = Command::new("tar")
             .arg("-cf")
             .arg(&archive)
@@ -209,7 +209,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    pub(super) fn watch(bout: &Bout<'_>) -> Result<Keys, CaseError> {
+    pub(super) fn watch(run: &Run<'_>) -> Result<Keys, CaseError> {
         let create = WatchCreateRequest {
             key: Bytes::from_static(SERVICES.0),
             range_end: Bytes::from_static(SERVICES.1),
@@ -218,7 +218,7 @@ impl Keys {
         let request = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
-        let mut lines = Lines::connect(&bout.addresses(), 1)?;
+        let mut lines = Lines::connect(&run.addresses(), 1)?;
         lines.get(0).open(0, WATCH, &request.encode_to_vec())?;
         lines.flush(0)?;
         Ok(Keys {

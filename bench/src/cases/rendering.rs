@@ -6,7 +6,7 @@ use prost::Message;
 use store_proto::etcdserverpb::PutRequest;
 
 use super::kept::{Kept, Whose};
-use super::{Bout, Case, CaseError, Figures, PUT};
+use super::{Case, CaseError, Figures, PUT, Run};
 use crate::contender::Contender;
 use crate::cores::Mode;
 use crate::lines::Lines;
@@ -33,7 +33,7 @@ pub(crate) const KEY_TO_FILE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout, Whose::Muster),
+    run: |run| run_case(run, Whose::Muster),
 };
 
 /// The same by another.
@@ -41,26 +41,26 @@ pub(crate) const KEY_TO_FILE_ORIGINAL: Case = Case {
     name: "key-to-file-original",
     about: "the same, with the same flags, resource and template, by the confd that --confd names; it syncs nothing to disk",
     figures: Figures::Named,
-    run: |bout| run(bout, Whose::Original),
+    run: |run| run_case(run, Whose::Original),
     ..KEY_TO_FILE
 };
 
-fn run(bout: &Bout<'_>, whose: Whose) -> Result<Sample, CaseError> {
+fn run_case(run: &Run<'_>, whose: Whose) -> Result<Sample, CaseError> {
     let mut rendering = Rendering {
-        lines: Lines::connect(&bout.addresses(), 1)?,
+        lines: Lines::connect(&run.addresses(), 1)?,
         number: 0,
-        value_bytes: bout.settings.value_bytes,
+        value_bytes: run.settings.value_bytes,
     };
     for key in (0..KEYS).rev() {
         rendering.put(key)?;
         rendering.answer()?;
     }
-    let kept = Kept::start(bout, whose, RESOURCE, TEMPLATE)?;
+    let kept = Kept::start(run, whose, RESOURCE, TEMPLATE)?;
     rendering.wait(&kept)?;
-    let mut meter = Meter::of_part(kept.process(), bout.server);
-    rendering.run_for(bout.settings.warm_up(), &kept, &mut meter)?;
+    let mut meter = Meter::of_part(kept.process(), run.server);
+    rendering.run_for(run.settings.warm_up(), &kept, &mut meter)?;
     meter.begin()?;
-    rendering.run_for(bout.settings.measured(), &kept, &mut meter)?;
+    rendering.run_for(run.settings.measured(), &kept, &mut meter)?;
     Ok(meter.finish()?)
 }
 

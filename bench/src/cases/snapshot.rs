@@ -14,7 +14,7 @@ use store_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse, StatusRespons
 use super::beside::beside;
 use super::failover::{leader, status};
 use super::put::{EveryPut, RandomPuts};
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures};
+use super::{BOTH_MODES, Case, CaseError, Figures, Run};
 use crate::contender::Contender;
 use crate::cores::Mode;
 use crate::lines::Lines;
@@ -30,11 +30,11 @@ pub(crate) const SAVE: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::Gaps,
-    run: |bout| {
-        let mut meter = Meter::of_times(bout.server);
+    run: |run| {
+        let mut meter = Meter::of_times(run.server);
         let mut unmeasured = Meter::idle();
         meter.begin()?;
-        for took in puts(bout, &mut unmeasured, true)? {
+        for took in puts(run, &mut unmeasured, true)? {
             meter.count(took);
         }
         Ok(meter.finish()?)
@@ -46,9 +46,9 @@ pub(crate) const PUT_WHILE: Case = Case {
     name: "put-while-saving",
     about: "durable put of a random key, many clients, while snapshots of all keys are saved one after the other; request sent to answer received",
     figures: Figures::Named,
-    run: |bout| {
-        let mut meter = Meter::of(bout.server);
-        puts(bout, &mut meter, true)?;
+    run: |run| {
+        let mut meter = Meter::of(run.server);
+        puts(run, &mut meter, true)?;
         Ok(meter.finish()?)
     },
     ..SAVE
@@ -59,9 +59,9 @@ pub(crate) const PUT_BEFORE: Case = Case {
     name: "put-not-saving",
     about: "durable put of a random key, many clients, all keys there and no snapshot asked for; request sent to answer received",
     figures: Figures::Named,
-    run: |bout| {
-        let mut meter = Meter::of(bout.server);
-        puts(bout, &mut meter, false)?;
+    run: |run| {
+        let mut meter = Meter::of(run.server);
+        puts(run, &mut meter, false)?;
         Ok(meter.finish()?)
     },
     ..SAVE
@@ -90,22 +90,22 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Has many clients put into a store that holds every key, while snapshots are saved or not; what each of them took.
-fn puts(bout: &Bout<'_>, meter: &mut Meter, saving: bool) -> Result<Vec<Duration>, CaseError> {
-    let settings = bout.settings;
-    let address = bout.server.address();
-    bout.load()?;
-    let mut random = RandomPuts::new(settings, bout.seed);
+fn puts(run: &Run<'_>, meter: &mut Meter, saving: bool) -> Result<Vec<Duration>, CaseError> {
+    let settings = run.settings;
+    let address = run.server.address();
+    run.load()?;
+    let mut random = RandomPuts::new(settings, run.seed);
     beside(
         |stop| match saving {
             true => save_until(address, stop),
             false => Ok(Vec::new()),
         },
-        || bout.load_for(settings.connections, settings.clients, &mut random, meter),
+        || run.load_for(settings.connections, settings.clients, &mut random, meter),
     )
 }
 
-fn fill(bout: &Bout<'_>, addresses: &[SocketAddr]) -> Result<(), CaseError> {
-    let settings = bout.settings;
+fn fill(run: &Run<'_>, addresses: &[SocketAddr]) -> Result<(), CaseError> {
+    let settings = run.settings;
     let mut every = EveryPut::new(settings);
     let (connections, clients) = (settings.connections, settings.clients);
     let mut unmeasured = Meter::idle();
@@ -159,22 +159,22 @@ fn save(lines: &mut Lines) -> Result<(), CaseError> {
     }
 }
 
-fn catch_up(bout: &mut Bout<'_>) -> Result<Sample, CaseError> {
-    let mut meter = Meter::of_times(bout.server);
-    let leader = leader(bout.server)?;
-    let mut others = bout.addresses();
+fn catch_up(run: &mut Run<'_>) -> Result<Sample, CaseError> {
+    let mut meter = Meter::of_times(run.server);
+    let leader = leader(run.server)?;
+    let mut others = run.addresses();
     let away = (leader + 1) % others.len();
     let address = others.remove(away);
-    bout.server.signal(away, Signal::KILL);
-    wait("end a member", || Some(bout.server.has_ended(away)))?;
+    run.server.signal(away, Signal::KILL);
+    wait("end a member", || Some(run.server.has_ended(away)))?;
     for _ in 0..MISSED {
-        fill(bout, &others)?;
+        fill(run, &others)?;
     }
     let index = |address| status(address).map(|status: StatusResponse| status.raft_applied_index);
     let last = others.iter().filter_map(|&address| index(address)).max();
     meter.begin()?;
     let begin = Instant::now();
-    bout.server.restart(away)?;
+    run.server.restart(away)?;
     wait("catch up", || Some(index(address)? >= last?))?;
     meter.count(begin.elapsed());
     Ok(meter.finish()?)

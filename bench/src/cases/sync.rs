@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use rustix::fs::FallocateFlags;
 
-use super::{Bout, Case, CaseError, Figures};
+use super::{Case, CaseError, Figures, Run};
 use crate::contender::Contender;
 use crate::cores::Mode;
 use crate::sample::{Meter, Sample};
@@ -26,13 +26,13 @@ pub(crate) const DISK: Case = Case {
     contenders: &[Contender::Disk],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
-fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
+fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
     let fail = |operation| move |source| CaseError::File { operation, source };
-    let settings = bout.settings;
-    let path = bout.server.folder().join("sync");
+    let settings = run.settings;
+    let path = run.server.folder().join("sync");
     let file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -45,7 +45,7 @@ fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
         }
     })?;
     let record = vec![0x5a; settings.key_bytes + settings.value_bytes + RECORD_BYTES_EXTRA];
-    let mut meter = Meter::of(bout.server);
+    let mut meter = Meter::of(run.server);
     let mut at = 0;
     let begin = Instant::now() + settings.warm_up();
     let end = begin + settings.measured();

@@ -9,7 +9,7 @@ use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 use super::put::write_digits;
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures, Settings, TXN};
+use super::{BOTH_MODES, Case, CaseError, Figures, Run, Settings, TXN};
 use crate::contender::Contender;
 use crate::load::Asker;
 use crate::sample::Sample;
@@ -22,14 +22,14 @@ pub(crate) const GUARDED: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout),
+    run: |run| run_case(run),
 };
 
-fn run(bout: &Bout<'_>) -> Result<Sample, CaseError> {
-    let settings = bout.settings;
-    bout.load()?;
-    let mut updates = GuardedPuts::new(settings, bout.seed);
-    bout.measure(settings.connections, settings.clients, &mut updates)
+fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
+    let settings = run.settings;
+    run.load()?;
+    let mut updates = GuardedPuts::new(settings, run.seed);
+    run.measure(settings.connections, settings.clients, &mut updates)
 }
 
 /// Guarded puts of random keys without end, encoded once: only the key's digits change.

@@ -8,7 +8,7 @@ use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 
 use super::put::{PutTemplate, mark, write_digits};
-use super::{BOTH_MODES, Bout, Case, CaseError, Figures, PUT, WATCH};
+use super::{BOTH_MODES, Case, CaseError, Figures, PUT, Run, WATCH};
 use crate::contender::Contender;
 use crate::lines::Lines;
 use crate::load::Shape;
@@ -116,14 +116,14 @@ pub(crate) const DELIVERY: Case = Case {
     contenders: &[Contender::Etcd, Contender::Muster],
     members: 1,
     figures: Figures::All,
-    run: |bout| run(bout, &FEW),
+    run: |run| run_case(run, &FEW),
 };
 
 /// Events of one key on their way to everybody.
 pub(crate) const FAN_OUT: Case = Case {
     name: "watch-10000",
     about: "5 puts per second of one key, 10,000 watchers of it on 1,000 streams; put sent to event received by one watcher",
-    run: |bout| run(bout, &MANY),
+    run: |run| run_case(run, &MANY),
     ..DELIVERY
 };
 
@@ -131,7 +131,7 @@ pub(crate) const FAN_OUT: Case = Case {
 pub(crate) const OWN_KEYS: Case = Case {
     name: "watch-10000-keys",
     about: "1,000 puts per second, 10,000 watchers of a key each on 100 connections; put sent to event received by the one who watches it",
-    run: |bout| run(bout, &APART),
+    run: |run| run_case(run, &APART),
     ..DELIVERY
 };
 
@@ -140,7 +140,7 @@ pub(crate) const STREAMS: Case = Case {
     name: "watch-10000-streams",
     about: "1,000 puts per second, 10,000 watchers of a key each on a stream each, ten on every of 1,000 connections; put sent to event received by the one who watches it",
     figures: Figures::Named,
-    run: |bout| run(bout, &SCATTERED),
+    run: |run| run_case(run, &SCATTERED),
     ..DELIVERY
 };
 
@@ -148,7 +148,7 @@ pub(crate) const STREAMS: Case = Case {
 pub(crate) const CREATION: Case = Case {
     name: "watch-create",
     about: "watchers of single keys created on a hundred streams; request sent to answer received",
-    run: |bout| create(bout),
+    run: |run| create(run),
     ..DELIVERY
 };
 
@@ -158,16 +158,16 @@ const PUT_LINE: usize = 0;
 /// Streams that create watchers, a connection each.
 const CREATING_STREAMS: usize = 100;
 
-fn create(bout: &Bout<'_>) -> Result<Sample, CaseError> {
+fn create(run: &Run<'_>) -> Result<Sample, CaseError> {
     let shape = Shape {
         connections: CREATING_STREAMS,
         clients: CREATING_STREAMS,
-        warm_up: bout.settings.warm_up(),
-        measured: bout.settings.measured(),
+        warm_up: run.settings.warm_up(),
+        measured: run.settings.measured(),
     };
     let mut creator = Creator { next: 0 };
-    let mut meter = Meter::of(bout.server);
-    talk::measure(&bout.addresses(), shape, &mut creator, &mut meter)?;
+    let mut meter = Meter::of(run.server);
+    talk::measure(&run.addresses(), shape, &mut creator, &mut meter)?;
     Ok(meter.finish()?)
 }
 
@@ -205,11 +205,11 @@ pub(super) fn creation(create: WatchCreateRequest) -> Vec<u8> {
     .encode_to_vec()
 }
 
-fn run(bout: &Bout<'_>, crowd: &'static Crowd) -> Result<Sample, CaseError> {
-    let settings = bout.settings;
+fn run_case(run: &Run<'_>, crowd: &'static Crowd) -> Result<Sample, CaseError> {
+    let settings = run.settings;
     let mut watch = Watch {
         crowd,
-        lines: Lines::connect(&bout.addresses(), crowd.lines + 1)?,
+        lines: Lines::connect(&run.addresses(), crowd.lines + 1)?,
         key_bytes: settings.key_bytes,
         template: PutTemplate::new(settings),
         keys: settings.keys,
@@ -219,7 +219,7 @@ fn run(bout: &Bout<'_>, crowd: &'static Crowd) -> Result<Sample, CaseError> {
         heard: Vec::new(),
     };
     watch.create()?;
-    let mut meter = Meter::of(bout.server);
+    let mut meter = Meter::of(run.server);
     watch.run_for(settings.warm_up(), &mut meter)?;
     meter.begin()?;
     watch.run_for(settings.measured(), &mut meter)?;

@@ -2,7 +2,7 @@
 //! new content is in `refusal.rs`.
 
 mod account;
-mod company;
+mod group;
 mod refusal;
 mod service;
 mod version;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use store_client::backoff::Backoff;
 use store_client::mirror::{Change, ChangeKind};
 
-use super::kept::Kept;
+use super::child::Kept;
 use super::report::{Counts, Step};
 use super::{Done, Effect, Fault, Loaded, Options, Output};
 use crate::plan::{Book, ContentHash, Generation, Plan, Trials};
@@ -81,7 +81,7 @@ pub(super) struct Unit {
     /// It is a person who takes it back.
     by_hand: bool,
     /// Files of others of the group were as new when the service did not take this one's: any of them may be to blame.
-    pub(super) has_company: bool,
+    pub(super) is_in_group: bool,
     /// One of those files was put in place for the first time, so that the service may take the old ones of the others.
     pub(super) beside_new: bool,
     /// The pass that is due or under way has none, so it shows whether this file is to blame.
@@ -175,7 +175,7 @@ impl Unit {
             running: None,
             refused: None,
             by_hand: false,
-            has_company: false,
+            is_in_group: false,
             beside_new: false,
             is_alone: false,
             in_vain: false,
@@ -304,7 +304,7 @@ impl Unit {
         self.rendering_at = revision;
         self.quiet.fire(now);
         self.spread.draw();
-        self.has_company = false;
+        self.is_in_group = false;
         self.urgent = None;
         self.retry_at = None;
         self.resync_at = None;

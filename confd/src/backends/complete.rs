@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::ledger::Keys;
+use super::diff::Keys;
 use super::trouble::{Reason, Trouble};
 use crate::tree;
 

@@ -25,10 +25,10 @@ use store_transport::dial::Target;
 use self::answers::Listing;
 use self::watches::Watch;
 use super::complete::{Answer, Part};
+use super::diff::Keys;
 use super::follow::{Reader, Trouble, follow};
-use super::ledger::Keys;
 use super::trouble::Reason;
-use super::{Backend, Source, reach};
+use super::{Backend, Source, prefix};
 use crate::web::{self, Site, Trust};
 
 /// 10 s: a server with a leader answers within milliseconds.
@@ -224,7 +224,7 @@ fn lacks(older: &Keys, newer: &Keys) -> bool {
 
 impl Folder {
     fn new(range: &KeyRange) -> Self {
-        let asked = reach::beginning(range);
+        let asked = prefix::beginning(range);
         Self {
             beginning: asked.trim_start_matches('/').to_owned(),
             asked,

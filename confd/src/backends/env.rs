@@ -8,7 +8,7 @@ use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::sync::watch;
 
 use super::complete::{Known, Part};
-use super::ledger::Ledger;
+use super::diff::Differ;
 use super::{Backend, Source};
 
 /// The variables as they were at the start of the process; they never change.
@@ -39,7 +39,7 @@ impl Backend for Environment {
         let keys = Known::default().take(Part::everything(keys.collect()));
         let event = keys
             .ok()
-            .and_then(|(keys, _)| Ledger::new(ranges).advance(keys));
+            .and_then(|(keys, _)| Differ::new(ranges).advance(keys));
         let status = FeedStatus {
             endpoint: Some("environment".to_owned()),
             revision: 1,

@@ -16,8 +16,8 @@ use store_client::mirror::KeyRange;
 use tokio::sync::mpsc;
 
 use super::complete::{Answer, Part};
+use super::diff::Keys;
 use super::follow::{Reader, Trouble, follow};
-use super::ledger::Keys;
 use super::trouble::Reason;
 use super::{Backend, Source, written};
 use crate::file_watch::{self, FileWatcher, LOOK_AGAIN};

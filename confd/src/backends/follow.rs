@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::Source;
 use super::complete::{Known, Part};
-use super::ledger::Ledger;
+use super::diff::Differ;
 use super::trouble::Reason;
 pub(super) use super::trouble::Trouble;
 
@@ -71,7 +71,7 @@ pub(super) fn follow(reader: impl Reader, ranges: Vec<KeyRange>, seed: u64) -> B
     let follower = Follower {
         known: Known::new(reader.accepts_partial()),
         reader,
-        ledger: Ledger::new(ranges),
+        differ: Differ::new(ranges),
         backoff: Backoff::new(RETRY.0, RETRY.1, seed),
         tell_event,
         tell_status,
@@ -121,7 +121,7 @@ impl Source for Running {
 struct Follower<R> {
     reader: R,
     known: Known,
-    ledger: Ledger,
+    differ: Differ,
     backoff: Backoff,
     tell_event: mpsc::Sender<Event>,
     tell_status: watch::Sender<FeedStatus>,
@@ -133,7 +133,7 @@ impl<R: Reader> Follower<R> {
             let read = self.reader.read().await;
             let went = match read.and_then(|parts| self.known.take(parts)) {
                 Ok((keys, trouble)) => {
-                    let event = self.ledger.advance(keys);
+                    let event = self.differ.advance(keys);
                     self.settled(trouble.as_ref());
                     if let Some(event) = event
                         && self.tell_event.send(event).await.is_err()
@@ -181,7 +181,7 @@ impl<R: Reader> Follower<R> {
         let before = self.tell_status.borrow().clone();
         let mut now = FeedStatus {
             endpoint: Some(self.reader.endpoint()),
-            revision: self.ledger.revision(),
+            revision: self.differ.revision(),
             error: None,
             hint: None,
             reason: None,

@@ -13,8 +13,8 @@ use futures::future::select_all;
 use store_client::mirror::{Event, FeedStatus, KeyRange, Snapshot};
 use tokio::sync::{mpsc, watch};
 
+use super::diff::{Differ, Keys};
 use super::follow::running;
-use super::ledger::{Keys, Ledger};
 use super::{Backend, Source};
 use crate::tree::UNREAD;
 
@@ -105,7 +105,7 @@ impl Backend for Overlays {
             statuses: parts.values().map(|part| part.source.status()).collect(),
             parts,
             spaces: self.spaces.clone(),
-            ledger: Ledger::new(ranges.into_iter().chain(marks).collect()),
+            differ: Differ::new(ranges.into_iter().chain(marks).collect()),
             tell_event,
             tell_status,
         };
@@ -127,7 +127,7 @@ struct Follower {
     parts: BTreeMap<String, Part>,
     statuses: Vec<watch::Receiver<FeedStatus>>,
     spaces: BTreeMap<String, Vec<String>>,
-    ledger: Ledger,
+    differ: Differ,
     tell_event: mpsc::Sender<Event>,
     tell_status: watch::Sender<FeedStatus>,
 }
@@ -231,12 +231,12 @@ impl Follower {
             .filter_map(|part| part.snapshot.as_ref());
         let furthest = all.map(Snapshot::revision).max();
         let revision = rest.map(Snapshot::revision).or(furthest)?;
-        self.ledger.advance_to(revision, entries.collect(), keys)
+        self.differ.advance_to(revision, entries.collect(), keys)
     }
 
     fn tell(&mut self) {
         let mut whole = FeedStatus {
-            revision: self.ledger.revision(),
+            revision: self.differ.revision(),
             ..FeedStatus::default()
         };
         let mut endpoints = Vec::new();

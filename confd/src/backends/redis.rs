@@ -22,10 +22,10 @@ pub(crate) use self::certificates::Certificates;
 use self::names::Names;
 use self::node::{Held, Node};
 use super::complete::Part;
+use super::diff::Keys;
 use super::follow::{Reader, Trouble, follow};
-use super::ledger::Keys;
 use super::trouble::Reason;
-use super::{Backend, Source, reach};
+use super::{Backend, Source, prefix};
 
 /// Everything is read this often even if nothing was told: a message that a dead connection swallowed is made up for.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
@@ -65,7 +65,7 @@ impl Backend for Redis {
         let reader = RedisReader {
             beginnings: ranges
                 .iter()
-                .map(|range| names.beginning(&reach::beginning(range)))
+                .map(|range| names.beginning(&prefix::beginning(range)))
                 .collect(),
             names,
             options: self.clone(),

@@ -18,10 +18,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::complete::{Answer, Known, Part};
+use super::diff::{Differ, Keys};
 use super::follow::running;
-use super::ledger::{Keys, Ledger};
 use super::trouble::{Reason, Trouble};
-use super::{Backend, Source, reach};
+use super::{Backend, Source, prefix};
 
 /// 1 s to 30 s between two questions whether a range may be read by now.
 const AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -83,7 +83,7 @@ struct Follower {
     /// What the mirror said last.
     last: Option<Snapshot>,
     /// What was told since some range was refused for the first time.
-    merged: Option<(Known, Ledger)>,
+    merged: Option<(Known, Differ)>,
     tell_event: mpsc::Sender<Event>,
     tell_status: watch::Sender<FeedStatus>,
 }
@@ -159,14 +159,14 @@ impl Follower {
             return Some(event);
         }
         let before = self.last.take();
-        let (known, ledger) = self.merged.get_or_insert_with(|| {
+        let (known, differ) = self.merged.get_or_insert_with(|| {
             let mut known = Known::default();
             if let Some(before) = &before {
                 // They were all read at that revision.
                 let parts = self.ranges.iter().map(|range| whole(range, before));
                 drop(known.take(parts.collect()));
             }
-            (known, Ledger::since(self.ranges.clone(), before))
+            (known, Differ::since(self.ranges.clone(), before))
         });
         let refused = self.refused.iter().zip(&self.ranges);
         let parts = refused.map(|(refused, range)| match refused {
@@ -182,7 +182,7 @@ impl Follower {
         others.retain(|key, _| snapshot.get(key).is_none());
         let entries = snapshot.iter();
         let entries = entries.map(|(key, entry)| (key.clone(), entry.clone()));
-        let event = ledger.advance_to(snapshot.revision(), entries.collect(), others);
+        let event = differ.advance_to(snapshot.revision(), entries.collect(), others);
         if !self.refused.contains(&true) {
             // What the mirror says next follows from this.
             self.merged = None;
@@ -222,7 +222,7 @@ impl Follower {
 
 /// What all keys of a range begin with, exactly where the range is a path.
 fn beginning(range: &KeyRange) -> String {
-    let beginning = reach::beginning(range);
+    let beginning = prefix::beginning(range);
     match KeyRange::tree(&beginning) == *range {
         true => format!("{}/", beginning.trim_end_matches('/')),
         false => beginning,
@@ -242,7 +242,7 @@ fn whole(range: &KeyRange, snapshot: &Snapshot) -> Part {
 }
 
 fn refusal(range: &KeyRange) -> Trouble {
-    let beginning = reach::beginning(range);
+    let beginning = prefix::beginning(range);
     Trouble::hinted(
         format!("the store does not let this user read {beginning}"),
         format!(

@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use zookeeper::{Client, Error, Watch};
 
 use super::complete::Part;
+use super::diff::Keys;
 use super::follow::{Reader, Trouble, follow};
-use super::ledger::Keys;
 use super::trouble::Reason;
-use super::{Backend, Source, reach};
+use super::{Backend, Source, prefix};
 
 /// 10 s: how long a session outlives its connection; nothing hangs on ours but watches.
 const SESSION: Duration = Duration::from_secs(10);
@@ -52,7 +52,7 @@ impl std::fmt::Debug for ZooKeeper {
 
 impl Backend for ZooKeeper {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
-        let roots: BTreeSet<String> = ranges.iter().map(reach::root).collect();
+        let roots: BTreeSet<String> = ranges.iter().map(prefix::root).collect();
         let reader = ZooKeeperReader {
             options: self.clone(),
             roots: roots.into_iter().collect(),

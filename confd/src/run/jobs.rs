@@ -10,11 +10,11 @@ use store_client::mirror::Snapshot;
 use tokio::sync::mpsc;
 
 use super::copies::{goes_back, guarded, keep, keep_found, restore};
-use super::discretion::hide;
-use super::moments::Moments;
 use super::preview::show_difference;
+use super::redact_output::hide;
 use super::services::{self, Outcome};
 use super::staging;
+use super::template_time::TemplateTimes;
 use super::versions::{self, Versions};
 use crate::agent::{Done, Effect, Fault, Output, Replaced};
 use crate::confdir::{Unit, Units};
@@ -60,7 +60,7 @@ pub(super) struct Jobs {
     state: Arc<StateFile>,
     generations: Arc<Generations>,
     globals: Arc<Globals>,
-    moments: Arc<Moments>,
+    moments: Arc<TemplateTimes>,
     /// Staged files that are not used stay where they are.
     keep_staged: bool,
     /// Guards let everything pass.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use store_client::mirror::Snapshot;
 
-use super::moments::Moments;
 use super::staging;
+use super::template_time::TemplateTimes;
 use crate::agent::Done;
 use crate::confdir::{Unit, Units};
 use crate::disk::Disk;
@@ -69,7 +69,7 @@ impl Versions {
 /// Renders by the newest version, or by the older one if only that works.
 pub(super) fn render(
     disk: &dyn Disk,
-    moments: &Moments,
+    moments: &TemplateTimes,
     (newest, older): (&Unit, Option<&Unit>),
     snapshot: &Snapshot,
     globals: &Globals,

@@ -55,7 +55,7 @@ pub enum Input {
     },
     /// The engine said that something happened.
     Happened(Event),
-    /// What people said over the heads of all rules, as the store has it. Replaces what was said before.
+    /// Manual overrides, as the store has it. Replaces what was said before.
     Overrides(Overrides),
     /// The owners of all routes, as the store has them.
     Owners(Owners),
@@ -121,7 +121,7 @@ pub enum Input {
 /// What a registry may keep to itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Secret {
-    /// What people said over the heads of all rules.
+    /// Manual overrides.
     Overrides,
     /// What it holds of this node.
     Keys,

@@ -9,8 +9,8 @@ use registrator_catalog::timestamp;
 use super::Agent;
 use super::effect::{Effect, Level};
 use super::input::{Now, Token};
+use super::notes::note;
 use super::timers::Timer;
-use super::told::note;
 use crate::check::{Check, Finding, Findings, Streak};
 
 /// A check under way.

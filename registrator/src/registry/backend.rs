@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::{Beats, Words};
+use super::{OverrideStore, SessionExpiry};
 use crate::agent::{Input, Token};
 use crate::plan::Txn;
 
@@ -31,8 +31,8 @@ pub(crate) trait Backend: Send + Sync {
         wanted: &'a BTreeMap<String, String>,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>>;
 
-    /// Where it keeps what people say over all rules.
-    fn words(&mut self) -> BoxFuture<'_, Result<Box<dyn Words>, String>>;
+    /// Where it keeps manual overrides.
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>>;
 }
 
 /// A session that began.
@@ -66,7 +66,7 @@ pub(crate) trait Session: Send + Sync {
     /// over.
     fn hold<'a>(
         &'a self,
-        beats: &'a Beats,
+        expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, String>;
 

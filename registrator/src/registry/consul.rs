@@ -3,9 +3,9 @@
 
 mod api;
 mod kv;
+mod override_store;
 mod rate_limit;
 mod services;
-mod words;
 
 use std::path::PathBuf;
 use std::time::Duration;

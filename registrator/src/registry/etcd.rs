@@ -4,8 +4,8 @@
 mod call;
 mod left;
 mod locks;
+mod override_store;
 mod presence;
-mod words;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,16 +25,16 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
 
 use super::backend::{Backend, Opened, Outcome, Over, Session};
-use super::words::{Unread, hidden, hidden_keys};
-use super::{Beats, CALL_TIMEOUT, Upstreams, Words};
+use super::override_store::{Unread, hidden, hidden_keys};
+use super::{CALL_TIMEOUT, OverrideStore, SessionExpiry, Upstreams};
 use crate::agent::{Input, Token};
 use crate::plan::{Held, OPS_MAX, Txn};
 use call::call;
 use left::Left;
 pub(crate) use locks::{LockKeeper, LockTable};
+use override_store::{EtcdOverrides, lacks_right};
 pub(crate) use presence::Presence;
 use presence::Refused;
-use words::{EtcdWords, lacks_right};
 
 /// The way to a store.
 pub(crate) struct Etcd {
@@ -174,11 +174,11 @@ impl Backend for Etcd {
         .boxed()
     }
 
-    fn words(&mut self) -> BoxFuture<'_, Result<Box<dyn Words>, String>> {
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>> {
         async {
             let connection = self.connector.connect().await;
             let client = connection.map_err(|error| error.to_string())?.client;
-            let words: Box<dyn Words> = Box::new(EtcdWords(client));
+            let words: Box<dyn OverrideStore> = Box::new(EtcdOverrides(client));
             Ok(words)
         }
         .boxed()
@@ -262,7 +262,7 @@ impl Session for EtcdSession {
 
     fn hold<'a>(
         &'a self,
-        beats: &'a Beats,
+        expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, String> {
         async {
@@ -278,7 +278,7 @@ impl Session for EtcdSession {
             if let Some(locks) = self.locks.clone() {
                 beside.spawn(locks.keep(self.client.clone()));
             }
-            let mut hold = std::pin::pin!(self.lease.hold(&self.client, |left| beats.hear(left)));
+            let mut hold = std::pin::pin!(self.lease.hold(&self.client, |left| expiry.hear(left)));
             loop {
                 tokio::select! {
                     // Safe to cancel: `message` hands out an item or nothing.
@@ -339,7 +339,7 @@ fn leased(taken: &Taken, held: Vec<(String, Held)>) -> Input {
     }
 }
 
-/// What people said over the heads of all rules, and the revision it was read at; [`Input::Hidden`] when this user may not
+/// Manual overrides, and the revision it was read at; [`Input::Hidden`] when this user may not
 /// read it. An answer proves that it is all there is: the store refuses a range unless all of it may be read (etcd
 /// documentation, "Role-based access control").
 async fn overrides_of(client: &Client) -> Result<(Input, Option<i64>), String> {

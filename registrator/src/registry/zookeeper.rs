@@ -5,7 +5,7 @@
 //! for its time to live, and a restarted agent meanwhile replaces them one by one with its own, each in one step, so
 //! that readers never see them missing. A connection that is lost is not the session's end.
 
-mod words;
+mod override_store;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,11 +19,11 @@ use zookeeper::{Access, Client, Error, Kind, Stat, State};
 
 use super::backend::{Backend, Opened, Outcome, Over, Session};
 use super::identity::{Identity, PREFIX};
-use super::{Beats, CALL_TIMEOUT, Words};
+use super::{CALL_TIMEOUT, OverrideStore, SessionExpiry};
 use crate::agent::{Input, Token};
 use crate::plan::{Held, Txn, Write};
-use crate::registry::words::{begin, listening};
-use words::ZooKeeperWords;
+use crate::registry::override_store::{begin, listening};
+use override_store::ZooKeeperOverrides;
 
 /// 3 tries for nodes whose parent somebody removed in between; each makes it anew.
 const PARENT_TRIES: usize = 3;
@@ -94,7 +94,7 @@ impl ZooKeeper {
         // The nodes are to stay when the last client is dropped.
         let client = self.connect(true).await?;
         let presence = format!("{PREFIX}{}", self.node_id);
-        let words = ZooKeeperWords::new(client.clone(), self.access());
+        let words = ZooKeeperOverrides::new(client.clone(), self.access());
         let mut session = ZooKeeperSession {
             client,
             words,
@@ -180,10 +180,11 @@ impl Backend for ZooKeeper {
         .boxed()
     }
 
-    fn words(&mut self) -> BoxFuture<'_, Result<Box<dyn Words>, String>> {
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>> {
         async {
             let client = self.connect(false).await?;
-            let words: Box<dyn Words> = Box::new(ZooKeeperWords::new(client, self.access()));
+            let words: Box<dyn OverrideStore> =
+                Box::new(ZooKeeperOverrides::new(client, self.access()));
             Ok(words)
         }
         .boxed()
@@ -240,7 +241,7 @@ async fn children(client: &Client, path: &str) -> Result<Vec<String>, Error> {
 
 struct ZooKeeperSession {
     client: Client,
-    words: ZooKeeperWords,
+    words: ZooKeeperOverrides,
     /// Who may do what with the nodes it makes.
     access: Access,
     /// The node that names the process.
@@ -430,14 +431,14 @@ impl ZooKeeperSession {
         Ok(found)
     }
 
-    async fn keep(&self, beats: &Beats) -> String {
+    async fn keep(&self, expiry: &SessionExpiry) -> String {
         let ttl = self.client.ttl();
         let mut states = self.client.states();
         loop {
             let state = states.borrow_and_update().clone();
             match state {
                 // The client talks to its server more often than this.
-                State::Connected => beats.hear(ttl),
+                State::Connected => expiry.hear(ttl),
                 State::Disconnected => {}
                 State::Over(why) => return told(&why),
             }
@@ -490,10 +491,10 @@ impl Session for ZooKeeperSession {
 
     fn hold<'a>(
         &'a self,
-        beats: &'a Beats,
+        expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, String> {
-        listening(self.keep(beats), &self.words, facts).boxed()
+        listening(self.keep(expiry), &self.words, facts).boxed()
     }
 
     fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), String>> {

@@ -15,7 +15,7 @@ use store_client::failure::describe;
 use store_transport::tls::certificate::Certificate;
 use tokio::time::timeout;
 
-use super::look::{Look, store, words};
+use super::look::{Look, override_store, store};
 use super::{DONE, Done, FAILED, answer, beside, fail, front_ends, show};
 use crate::config::{Args, Config};
 use crate::container::Container;
@@ -102,7 +102,7 @@ async fn of_address(config: &Config, asked: &Route, service: Option<&str>) -> Do
         since: *since,
         record,
     }));
-    let front_ends = front_ends::read(&*words(config).await?, &registry).await;
+    let front_ends = front_ends::read(&*override_store(config).await?, &registry).await;
     let mut trace = Trace::default();
     follow(&mut trace, config, (asked, service), &table, front_ends).await;
     print!("{asked}\n{}", trace.text);

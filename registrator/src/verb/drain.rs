@@ -9,13 +9,13 @@ use registrator_catalog::record::{Record, State};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::look::{Look, held, words};
+use super::look::{Look, held, override_store};
 use super::show::print;
 use super::{DONE, Done, front_ends};
 use crate::config::{Args, Config, Registry};
 use crate::container::Container;
-use crate::registry::Words;
-use crate::registry::words::now;
+use crate::registry::OverrideStore;
+use crate::registry::override_store::now;
 use crate::scheme::Scheme;
 
 /// 50 ms between two looks while waiting: an agent needs a few milliseconds.
@@ -31,14 +31,14 @@ const REQUESTS_DEFAULT: Duration = Duration::from_secs(90);
 const FINISH_SECONDS: u64 = 60;
 
 pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[String]) -> Done {
-    let words = words(config).await?;
-    let words = &*words;
+    let store = override_store(config).await?;
+    let store = &*store;
     if verb == "overrides" {
-        return list(words, args.json).await;
+        return list(store, args.json).await;
     }
     let found = target(config, &operands[0]).await;
     if let (Err(why), "undrain") = (&found, verb) {
-        return forget(words, &operands[0], args.json)
+        return forget(store, &operands[0], args.json)
             .await?
             .ok_or_else(|| why.clone());
     }
@@ -51,7 +51,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
         return Err("--then takes stop, and only for a container".to_owned());
     }
     if verb == "undrain" {
-        words.erase(&target.key()).await?;
+        store.erase(&target.key()).await?;
         print(
             args.json,
             &json!({"undrained": target.key()}),
@@ -59,7 +59,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
         );
         return Ok(DONE);
     }
-    let (said, _) = now(&words.read().await?);
+    let (said, _) = now(&store.read().await?);
     let said = said.iter().find(|(said, _)| **said == target);
     let mut over = said.map_or_else(Override::default, |(_, over)| over.clone());
     let id = look.as_ref().map(|(_, container)| container.id.clone());
@@ -87,11 +87,11 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
     let limit = args.timeout.as_deref().map(time).transpose()?;
     let began = Instant::now();
     let lasts = args.expires.as_deref().map(lasting).transpose()?;
-    words.write(&target.key(), &over, lasts).await?;
+    store.write(&target.key(), &over, lasts).await?;
     // What was asked for, not how it is kept.
     (over.until, over.container) = (None, None);
     // It is in force: who may not read what is registered has to go without.
-    let notes = notes(config, words, &target, &over).await;
+    let notes = notes(config, store, &target, &over).await;
     for note in notes.unwrap_or_default() {
         eprintln!("note: {note}");
     }
@@ -102,7 +102,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
             .as_ref()
             .map(|(look, container)| look.at_best(container).wanted);
         let keys = keys.unwrap_or_default().into_keys().collect();
-        await_gone(config, words, (&target, keys), limit).await?;
+        await_gone(config, store, (&target, keys), limit).await?;
         text.push_str(&format!(
             "out of traffic after {} ms\n",
             began.elapsed().as_millis()
@@ -111,7 +111,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
     let mut unfinished = Vec::new();
     if let (Some(_), Some((look, container))) = (&args.then, look) {
         unfinished =
-            await_requests(config, words, &target, limit.unwrap_or(REQUESTS_DEFAULT)).await?;
+            await_requests(config, store, &target, limit.unwrap_or(REQUESTS_DEFAULT)).await?;
         text.extend(unfinished.iter().map(|line| format!("{line}\n")));
         let delay = Scheme::new(&container.labels).drain_delay_ms;
         sleep(Duration::from_millis(delay.unwrap_or(0))).await;
@@ -129,7 +129,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
         }
         look.engine.stop_now(&container.name, grace).await?;
         // It is stopped; whoever starts it again wants it back.
-        words.erase(&target.key()).await?;
+        store.erase(&target.key()).await?;
         text.push_str(&format!(
             "stopped after {} ms\n",
             began.elapsed().as_millis()
@@ -144,9 +144,9 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
 }
 
 /// Takes back what was said of a container that is gone; `None` when nothing was.
-async fn forget(words: &dyn Words, name: &str, json: bool) -> Result<Option<u8>, String> {
+async fn forget(store: &dyn OverrideStore, name: &str, json: bool) -> Result<Option<u8>, String> {
     let name = name.strip_prefix("container/").unwrap_or(name);
-    let (said, _) = now(&words.read().await?);
+    let (said, _) = now(&store.read().await?);
     let is_it =
         |target: &&Target| matches!(target, Target::Container { name: of, .. } if of == name);
     let targets: Vec<&Target> = said
@@ -155,7 +155,7 @@ async fn forget(words: &dyn Words, name: &str, json: bool) -> Result<Option<u8>,
         .filter(is_it)
         .collect();
     for target in &targets {
-        words.erase(&target.key()).await?;
+        store.erase(&target.key()).await?;
         let text = format!("{target}, which is gone: forgotten\n");
         print(json, &json!({"undrained": target.key()}), &text);
     }
@@ -199,7 +199,7 @@ fn lasting(text: &str) -> Result<Duration, String> {
 /// Waits until no layout offers the target any more, which as a container would have these keys.
 async fn await_gone(
     config: &Config,
-    words: &dyn Words,
+    store: &dyn OverrideStore,
     (target, keys): (&Target, BTreeSet<String>),
     limit: Duration,
 ) -> Result<(), String> {
@@ -214,7 +214,7 @@ async fn await_gone(
             _ => BTreeMap::new(),
         };
         for layout in &config.layouts {
-            for (key, value) in words.below(&layout.root()).await? {
+            for (key, value) in store.below(&layout.root()).await? {
                 let Ok(found) = layout.read(&key, &value) else {
                     continue;
                 };
@@ -252,14 +252,14 @@ async fn await_gone(
 /// Waits for the requests that front ends have sent to the target; returns those that are left.
 async fn await_requests(
     config: &Config,
-    words: &dyn Words,
+    store: &dyn OverrideStore,
     target: &Target,
     limit: Duration,
 ) -> Result<Vec<String>, String> {
     let Some(registry) = front_ends::registry(config) else {
         return Ok(Vec::new());
     };
-    let values = words.below(&registry).await?;
+    let values = store.below(&registry).await?;
     let records = values
         .into_values()
         .filter_map(|value| Record::from_json(&value).ok());
@@ -267,20 +267,20 @@ async fn await_requests(
     let instances: Vec<_> = drained
         .map(|record| (record.address, record.port).into())
         .collect();
-    Ok(front_ends::await_idle(words, &registry, &instances, limit).await)
+    Ok(front_ends::await_idle(store, &registry, &instances, limit).await)
 }
 
 /// What a person should know who says that: nobody has that name, or nobody else offers a service any more. Layouts without
 /// records do not tell.
 async fn notes(
     config: &Config,
-    words: &dyn Words,
+    store: &dyn OverrideStore,
     target: &Target,
     over: &Override,
 ) -> Result<Vec<String>, String> {
     let mut records = Vec::new();
     for layout in &config.layouts {
-        for (key, value) in words.below(&layout.root()).await? {
+        for (key, value) in store.below(&layout.root()).await? {
             let found = layout.read(&key, &value).ok();
             records.extend(found.and_then(|found| found.record).map(|record| *record));
         }
@@ -317,8 +317,8 @@ fn is_of(record: &Record, target: &Target) -> bool {
     }
 }
 
-async fn list(words: &dyn Words, json: bool) -> Done {
-    let (all, _) = now(&words.read().await?);
+async fn list(store: &dyn OverrideStore, json: bool) -> Done {
+    let (all, _) = now(&store.read().await?);
     let rows: Vec<_> = all
         .iter()
         .map(|(target, over)| json!({"target": target.to_string(), "override": over}))

@@ -8,7 +8,7 @@ use registrator_catalog::layout::{Kind, Layout};
 use tokio::time::{Instant, sleep};
 
 use crate::config::{Config, Registry};
-use crate::registry::Words;
+use crate::registry::OverrideStore;
 
 /// 200 ms between two looks: a confd announces a change within seconds.
 const PERIOD: Duration = Duration::from_millis(200);
@@ -24,8 +24,11 @@ pub(super) fn registry(config: &Config) -> Option<String> {
         .map(Layout::root)
 }
 
-pub(super) async fn read(words: &dyn Words, registry: &str) -> Result<Vec<FrontEnd>, String> {
-    let values = words.below(CONFD_PREFIX).await?;
+pub(super) async fn read(
+    store: &dyn OverrideStore,
+    registry: &str,
+) -> Result<Vec<FrontEnd>, String> {
+    let values = store.below(CONFD_PREFIX).await?;
     Ok(values
         .into_values()
         .flat_map(|value| FrontEnd::all_in(&value, registry))
@@ -34,7 +37,7 @@ pub(super) async fn read(words: &dyn Words, registry: &str) -> Result<Vec<FrontE
 
 /// Waits until no front end has a request in flight to these instances. Returns a line for what is left after `limit`.
 pub(super) async fn await_idle(
-    words: &dyn Words,
+    store: &dyn OverrideStore,
     registry: &str,
     instances: &[SocketAddr],
     limit: Duration,
@@ -42,7 +45,7 @@ pub(super) async fn await_idle(
     let deadline = Instant::now() + limit;
     let mut was_read = false;
     loop {
-        let left = match read(words, registry).await {
+        let left = match read(store, registry).await {
             Ok(all) => {
                 was_read = true;
                 all.iter()

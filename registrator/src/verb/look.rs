@@ -14,8 +14,8 @@ use crate::config::{Config, Registry};
 use crate::container::{Container, NetworkMode, Run};
 use crate::desired::{Evaluation, Moment, Rules, evaluate_at, labelled_ports};
 use crate::docker::{Engine, wall_nanos};
-use crate::registry::words::now;
-use crate::registry::{Backend, LockTable, Words};
+use crate::registry::override_store::now;
+use crate::registry::{Backend, LockTable, OverrideStore};
 use crate::run::{backend, rules};
 
 /// The engine, answering.
@@ -154,9 +154,9 @@ impl Look {
         evaluation
     }
 
-    /// Takes what people said over all rules from the registry, where it keeps that.
+    /// Takes manual overrides from the registry, where it keeps that.
     pub(super) async fn read_overrides(&mut self, config: &Config) -> Result<(), String> {
-        self.rules.overrides = now(&words(config).await?.read().await?).0;
+        self.rules.overrides = now(&override_store(config).await?.read().await?).0;
         Box::pin(self.read_owners(config)).await;
         Ok(())
     }
@@ -216,11 +216,11 @@ pub(super) async fn held(
     registry.look(&roots, wanted).await
 }
 
-/// Where the registry keeps what people say over all rules.
-pub(super) async fn words(config: &Config) -> Result<Box<dyn Words>, String> {
+/// Where the registry keeps manual overrides.
+pub(super) async fn override_store(config: &Config) -> Result<Box<dyn OverrideStore>, String> {
     // The node matters to nobody there.
     let mut registry: Box<dyn Backend> = backend(config, "", "", None);
-    registry.words().await
+    registry.override_store().await
 }
 
 /// A connection to the store.

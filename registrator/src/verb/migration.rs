@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use registrator_catalog::record::same_apart_from_time;
 use serde_json::json;
 
-use super::look::{Look, words};
+use super::look::{Look, override_store};
 use super::show::print;
 use super::{DONE, Done, WOULD_CHANGE};
 use crate::config::{Config, Registry};
@@ -54,7 +54,7 @@ async fn of_others(config: &Config, node: &str) -> Result<Held, String> {
     }
     let mut found = Held::new();
     for layout in &config.layouts {
-        let all = words(config).await?.below(&layout.root()).await?;
+        let all = override_store(config).await?.below(&layout.root()).await?;
         let of_node = |key: &str, value: &[u8]| {
             let read = layout.read(key, value);
             read.is_ok_and(|read| read.id.starts_with(&format!("{node}:")))

@@ -10,13 +10,13 @@ use tokio_util::task::TaskTracker;
 
 use crate::absence::Absence;
 use crate::auth::Guard;
-use crate::connection::Doormen;
+use crate::connection::ConnectionStats;
 use crate::grpc::account::Accounts;
 use crate::grpc::large::Budget;
 use crate::grpc::reflection::Reflection;
 use crate::handle::Handle;
 use crate::http::access::Access;
-use crate::http::v2::Books;
+use crate::http::v2::V2Stats;
 use crate::intake::Intake;
 use crate::spans::Spans;
 
@@ -55,9 +55,9 @@ pub(crate) struct Api {
     /// TLS on the ports, as far as there is any.
     pub(crate) keepers: Vec<Arc<Keeper>>,
     /// Who came to the ports for clients.
-    pub(crate) doormen: Arc<Doormen>,
+    pub(crate) connection_stats: Arc<ConnectionStats>,
     /// What was asked in the words of etcd 2.
-    pub(crate) v2: Books,
+    pub(crate) v2: V2Stats,
     /// When the server started.
     pub(crate) started: SystemTime,
 }

@@ -36,7 +36,7 @@ pub(crate) enum Body {
     Pieces(Box<Writing>),
     /// The OK trailer of a message that has been taken.
     Ok,
-    /// A gRPC answer on which no books are kept.
+    /// A gRPC answer on which no stats are kept.
     Uncounted(tonic::body::Body),
     /// A gRPC stream.
     Stream(Box<Outward>),

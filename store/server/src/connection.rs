@@ -3,8 +3,8 @@
 //! The sides are told apart by content type, never by HTTP version: a plain HTTP/2 request is as
 //! good as an HTTP/1 one (telling them apart by version broke v2 keys over TLS in etcd 3.5.26).
 
-mod doormen;
 mod gather;
+mod stats;
 
 use std::future::{Future, ready};
 use std::io;
@@ -29,8 +29,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-pub(crate) use self::doormen::Doormen;
 use self::gather::Gathering;
+pub(crate) use self::stats::ConnectionStats;
 use crate::api::Api;
 use crate::body::{Answered, Body};
 use crate::caller::Caller;
@@ -135,7 +135,7 @@ pub(crate) async fn accept(door: Door, api: Arc<Api>, settings: Settings) {
             // Safe to cancel: it stays cancelled.
             () = api.closing.cancelled() => break,
             // Safe to cancel: a connection not returned stays with the system, a place not used is free.
-            accepted = next(&door.listener, &settings, &api.doormen) => match accepted {
+            accepted = next(&door.listener, &settings, &api.connection_stats) => match accepted {
                 Ok((socket, remote, place)) => {
                     let place = Place(Arc::new(place));
                     let tls = door.tls.clone();
@@ -164,11 +164,11 @@ pub(crate) async fn accept(door: Door, api: Arc<Api>, settings: Settings) {
 async fn next(
     listener: &Listener,
     settings: &Settings,
-    doormen: &Doormen,
+    connection_stats: &ConnectionStats,
 ) -> io::Result<(Socket, Remote, OwnedSemaphorePermit)> {
     let places = Arc::clone(&settings.places);
     if places.available_permits() == 0 {
-        doormen.full();
+        connection_stats.full();
     }
     let place = places.acquire_owned().await;
     let place = place.map_err(|_| io::Error::from(io::ErrorKind::Interrupted))?;
@@ -210,8 +210,8 @@ impl Visit {
             tracing::debug!(%error, "TCP_NODELAY could not be set");
         }
         let serves = self.serves;
-        let doormen = Arc::clone(&api.doormen);
-        let _stay = doormen.enter();
+        let connection_stats = Arc::clone(&api.connection_stats);
+        let _stay = connection_stats.enter();
         let place = self.place.clone();
         // In a box, like what comes after it: a connection takes the room of what it is doing, not of the largest it did.
         let Some((stream, caller)) = Box::pin(self.open(&api, settings.patience)).await else {
@@ -250,7 +250,7 @@ impl Visit {
         match opened {
             Ok(Ok(opened)) => Some(opened),
             Ok(Err(rejected)) => {
-                api.doormen.turn_away(remote, &rejected);
+                api.connection_stats.turn_away(remote, &rejected);
                 if let Rejected::Plain {
                     opening,
                     mut socket,

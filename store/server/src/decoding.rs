@@ -15,7 +15,7 @@ use tonic::Status;
 
 use crate::grpc::errors::ApiError;
 use crate::grpc::method::Method;
-use crate::grpc::txn::crowd;
+use crate::grpc::txn::op_limit;
 use crate::grpc::{translate, txn};
 use crate::http::gateway;
 
@@ -75,7 +75,7 @@ impl Form for Json<'_> {
     }
 
     fn crowd(&self, ops_max: usize) -> Result<(), String> {
-        crowd::check_json(self.0, ops_max).map_err(words)
+        op_limit::check_json(self.0, ops_max).map_err(words)
     }
 }
 
@@ -87,7 +87,7 @@ impl Form for Protobuf<'_> {
     }
 
     fn crowd(&self, ops_max: usize) -> Result<(), String> {
-        crowd::check(self.0, ops_max).map_err(words)
+        op_limit::check(self.0, ops_max).map_err(words)
     }
 }
 

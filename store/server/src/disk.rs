@@ -17,10 +17,10 @@ use store_wal::Disk;
 use crate::counters::Counters;
 use crate::disk::log::Log;
 use crate::disk::snapshot::SnapshotTask;
-use crate::doze::doze;
-use crate::driver::inbox::{Inbox, Knock};
+use crate::driver::inbox::{DriverMessage, Inbox};
 use crate::driver::outbox::Outbox;
 use crate::fatal::Exit;
+use crate::wait::wait_until;
 
 /// How often a full disk is tried again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -84,7 +84,7 @@ impl DiskQueue {
         while state.orders.is_empty() {
             state.asleep = true;
             let expired;
-            (state, expired) = doze(&self.wake, state, until);
+            (state, expired) = wait_until(&self.wake, state, until);
             if expired {
                 break;
             }
@@ -209,7 +209,7 @@ impl<D: Disk> DiskThread<D> {
         drop(log);
         if let Some(durable) = durable {
             self.since_slice += durable.bytes;
-            self.inbox.tell(Knock::Synced(durable.number));
+            self.inbox.tell(DriverMessage::Synced(durable.number));
             self.outbox.send(durable.released);
         }
     }
@@ -229,7 +229,7 @@ impl<D: Disk> DiskThread<D> {
                         chain(&error)
                     );
                     self.counters.disk_full.set(1);
-                    self.inbox.tell(Knock::DiskFull);
+                    self.inbox.tell(DriverMessage::DiskFull);
                 }
                 Reserve::NoRoom
             }
@@ -237,7 +237,7 @@ impl<D: Disk> DiskThread<D> {
         if self.counters.disk_full.get() == 1 && self.reserve == Reserve::Ready {
             tracing::info!("the disk has room again: writes are accepted");
             self.counters.disk_full.set(0);
-            self.inbox.tell(Knock::DiskFree);
+            self.inbox.tell(DriverMessage::DiskFree);
         }
     }
 

@@ -1,14 +1,14 @@
 //! The one loop: takes what has arrived, lets the member decide, performs its orders.
 //!
-//! The [`Member`] belongs to whoever sits at the driver's seat, nearly always one OS thread; nothing in it waits for
+//! The [`Member`] belongs to the holder of the driver's lock, nearly always one OS thread; nothing in it waits for
 //! anything but the inbox. See "the way of one write" in `ARCHITECTURE.md`.
 
 pub(crate) mod disk;
 pub(crate) mod inbox;
+pub(crate) mod lock;
 mod notices;
 pub(crate) mod outbox;
-mod post;
-pub(crate) mod seat;
+mod replies;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,9 +28,9 @@ use crate::counters::Counters;
 use crate::delays::Cause;
 use crate::disk::Order;
 use crate::driver::disk::DriverDisk;
-use crate::driver::inbox::{Ask, Inbox, Knock, Outcome};
+use crate::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
 use crate::driver::outbox::Outbox;
-use crate::driver::post::Post;
+use crate::driver::replies::Replies;
 use crate::fatal::Exit;
 
 /// Messages of one turn: enough that a batch for the disk is large, few enough that a turn stays
@@ -54,7 +54,7 @@ pub(crate) struct Driver {
     /// [`Moment`] 0.
     epoch: Instant,
     waiting: Waiting,
-    post: Post,
+    post: Replies,
     streams: HashMap<StreamId, mpsc::UnboundedSender<(Header, Batch)>>,
     effects: Effects,
     /// See [`Driver::warning_above`].
@@ -83,7 +83,7 @@ impl Driver {
             auth_shown,
             epoch,
             waiting: Waiting::default(),
-            post: Post::new(),
+            post: Replies::new(),
             streams: HashMap::new(),
             effects: Effects::default(),
             slow_turn: Duration::ZERO,
@@ -91,16 +91,16 @@ impl Driver {
     }
 
     /// Takes the turns that these messages need, at least one; false when one of them says to stop.
-    pub(crate) fn turns(&mut self, knocks: &mut Vec<Knock>) -> bool {
+    pub(crate) fn turns(&mut self, messages: &mut Vec<DriverMessage>) -> bool {
         let began = Instant::now();
         let mut stop = false;
-        let mut left = knocks.drain(..);
+        let mut left = messages.drain(..);
         loop {
             let now = moment(self.epoch);
-            for knock in left.by_ref().take(TURN_INPUTS_MAX) {
+            for message in left.by_ref().take(TURN_INPUTS_MAX) {
                 self.counters.inputs.add(1);
-                stop |= matches!(knock, Knock::Stop);
-                self.tell_member(now, knock);
+                stop |= matches!(message, DriverMessage::Stop);
+                self.tell_member(now, message);
             }
             self.end_turn(now);
             if left.len() == 0 {
@@ -138,9 +138,9 @@ impl Driver {
         }
     }
 
-    fn tell_member(&mut self, now: Moment, knock: Knock) {
-        let input = match knock {
-            Knock::Ask { ask, answer } => {
+    fn tell_member(&mut self, now: Moment, message: DriverMessage) {
+        let input = match message {
+            DriverMessage::Ask { ask, answer } => {
                 let token = self.waiting.add(answer);
                 match ask {
                     Ask::Propose(command) => Input::Propose { token, command },
@@ -162,7 +162,7 @@ impl Driver {
                     },
                 }
             }
-            Knock::OpenStream {
+            DriverMessage::OpenStream {
                 stream,
                 credit,
                 batches,
@@ -173,23 +173,23 @@ impl Driver {
                     event: StreamEvent::Opened { credit },
                 }
             }
-            Knock::Stream { stream, event } => {
+            DriverMessage::Stream { stream, event } => {
                 if matches!(event, StreamEvent::Closed) {
                     self.streams.remove(&stream);
                 }
                 Input::Watch { stream, event }
             }
-            Knock::Synced(number) => {
+            DriverMessage::Synced(number) => {
                 self.disk.note_durable(number);
                 Input::Synced { number }
             }
-            Knock::Peer { from, message } => Input::PeerSaid { from, message },
-            Knock::PeerUnreachable(member) => Input::PeerUnreachable { member },
-            Knock::SnapshotSynced => Input::SnapshotSynced,
-            Knock::SnapshotFailed => Input::SnapshotFailed,
-            Knock::DiskFull => Input::DiskFull,
-            Knock::DiskFree => Input::DiskFree,
-            Knock::Stop => return,
+            DriverMessage::Peer { from, message } => Input::PeerSaid { from, message },
+            DriverMessage::PeerUnreachable(member) => Input::PeerUnreachable { member },
+            DriverMessage::SnapshotSynced => Input::SnapshotSynced,
+            DriverMessage::SnapshotFailed => Input::SnapshotFailed,
+            DriverMessage::DiskFull => Input::DiskFull,
+            DriverMessage::DiskFree => Input::DiskFree,
+            DriverMessage::Stop => return,
         };
         self.member.step(now, input, &mut self.effects);
     }
@@ -347,8 +347,8 @@ impl Driver {
     /// Nothing is taken any more; whoever waits is told so.
     fn answer_stopped(&mut self) {
         let header = self.member.header();
-        for knock in self.inbox.close() {
-            if let Knock::Ask { answer, .. } = knock {
+        for message in self.inbox.close() {
+            if let DriverMessage::Ask { answer, .. } = message {
                 let _ = answer.send((header, Err(Failure::Stopped)));
             }
         }

@@ -26,8 +26,8 @@ pub use store_member::answer::{Consistency, Failure, Header, LeaseLife, MemberIn
 
 use crate::auth::View;
 use crate::counters::Counters;
-use crate::driver::inbox::{Ask, Inbox, Knock, Outcome};
-use crate::driver::seat::Seat;
+use crate::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
+use crate::driver::lock::DriverLock;
 
 /// Responses a watch stream may hold that have not been taken: enough that a stream under load is
 /// refilled before it runs dry, few enough that a client that does not read costs little.
@@ -50,7 +50,7 @@ pub struct Answer<T> {
 #[derive(Clone)]
 pub struct Handle {
     inbox: Arc<Inbox>,
-    seat: Arc<Seat>,
+    driver_lock: Arc<DriverLock>,
     counters: Arc<Counters>,
     /// Last stream number given out.
     streams: Arc<AtomicU64>,
@@ -65,14 +65,14 @@ pub struct Handle {
 impl Handle {
     pub(crate) fn new(
         inbox: Arc<Inbox>,
-        seat: Arc<Seat>,
+        driver_lock: Arc<DriverLock>,
         counters: Arc<Counters>,
         ids: (u64, u64),
         auth: Arc<View>,
     ) -> Self {
         Self {
             inbox,
-            seat,
+            driver_lock,
             counters,
             streams: Arc::default(),
             ids,
@@ -186,7 +186,7 @@ impl Handle {
         let stream = StreamId(self.streams.fetch_add(1, Ordering::Relaxed) + 1);
         // Not tokio's, which takes 3 KiB for each, and most streams are idle.
         let (sender, batches) = mpsc::unbounded();
-        self.inbox.tell(Knock::OpenStream {
+        self.inbox.tell(DriverMessage::OpenStream {
             stream,
             credit: STREAM_CREDIT,
             batches: sender,
@@ -379,7 +379,7 @@ impl Handle {
     /// The one way to the driver.
     async fn leave<P>(&self, ask: Ask, bytes: u64, pick: P) -> Result<Awaited<P>, Failure> {
         let (sender, outcome) = oneshot::channel::<Outcome>();
-        if let Err(failure) = self.seat.ask(ask, bytes, sender).await {
+        if let Err(failure) = self.driver_lock.ask(ask, bytes, sender).await {
             if failure == Failure::TooManyRequests {
                 self.counters.refused_busy.add(1);
             }
@@ -469,7 +469,7 @@ impl WatchStream {
     }
 
     fn tell(&self, event: StreamEvent) {
-        self.inbox.tell(Knock::Stream {
+        self.inbox.tell(DriverMessage::Stream {
             stream: self.stream,
             event,
         });

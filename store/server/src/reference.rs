@@ -1,7 +1,7 @@
 //! What the store takes beside the flags that clap declares, for `muster reference`: routes, methods, groups of its file,
 //! metrics. Made from the tables that answer requests.
 
-use crate::config::{file, later};
+use crate::config::{file, ignored_flags};
 use crate::grpc::method::Method;
 use crate::http;
 
@@ -12,7 +12,7 @@ pub fn entries() -> Vec<(&'static str, String)> {
     let methods = methods.map(|method| format!("grpc /{}/{}", method.service(), method.name()));
     let routes = http::routes().into_iter().chain(methods);
     let groups = file::groups().into_iter();
-    let former = later::FORMER.iter();
+    let former = ignored_flags::FORMER.iter();
     let metrics = http::metrics::names().into_iter();
     routes
         .map(|route| ("route", format!("store {route}")))

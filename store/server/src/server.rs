@@ -26,7 +26,7 @@ use crate::grpc::reflection::Reflection;
 use crate::grpc::snapshot;
 use crate::handle::{Failure, Handle};
 use crate::http::access::Access;
-use crate::http::v2::Books;
+use crate::http::v2::V2Stats;
 use crate::intake::Intake;
 use crate::peers::{Dialer, PeerDoor};
 use crate::port;
@@ -229,8 +229,8 @@ impl Server {
             slow_call: config.slow_call,
             spans,
             keepers: client_tls.iter().chain(&peer_tls).cloned().collect(),
-            doormen: Arc::default(),
-            v2: Books::default(),
+            connection_stats: Arc::default(),
+            v2: V2Stats::default(),
             started: SystemTime::now(),
         });
         let mut tasks = JoinSet::new();

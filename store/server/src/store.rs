@@ -23,9 +23,9 @@ use crate::counters::Counters;
 use crate::disk::log::Log;
 use crate::disk::{DiskQueue, DiskThread};
 use crate::driver::disk::DriverDisk;
-use crate::driver::inbox::{Inbox, Knock};
+use crate::driver::inbox::{DriverMessage, Inbox};
+use crate::driver::lock::DriverLock;
 use crate::driver::outbox::Outbox;
-use crate::driver::seat::Seat;
 use crate::driver::{Driver, moment};
 use crate::fatal::EndsWithThread;
 use crate::handle::Handle;
@@ -366,10 +366,10 @@ impl Store {
             epoch,
         )
         .warning_above(config.slow_turn);
-        let seat = Arc::new(Seat::new(Arc::clone(&inbox), driver));
+        let driver_lock = Arc::new(DriverLock::new(Arc::clone(&inbox), driver));
         let handle = Handle::new(
             Arc::clone(&inbox),
-            Arc::clone(&seat),
+            Arc::clone(&driver_lock),
             counters,
             (identity.cluster, identity.member),
             auth,
@@ -386,7 +386,7 @@ impl Store {
         };
         let threads = vec![
             spawn("store-disk", move || disk_thread.run())?,
-            spawn("store-driver", move || seat.run())?,
+            spawn("store-driver", move || driver_lock.run())?,
         ];
         Ok(Self {
             handle,
@@ -413,7 +413,7 @@ impl Store {
 /// closed would take that for a failing disk.
 impl Drop for Store {
     fn drop(&mut self) {
-        self.inbox.tell(Knock::Stop);
+        self.inbox.tell(DriverMessage::Stop);
         for thread in self.threads.drain(..) {
             // A panic in one has ended the process already.
             let _ = thread.join();

@@ -177,7 +177,7 @@ impl Unit {
             );
             return self.failed(now, step, Fault { message, ..fault });
         }
-        if self.has_company && !self.is_alone && !self.by_hand {
+        if self.is_in_group && !self.is_alone && !self.by_hand {
             return self.comes_alone(now, (bad, good), (step, fault), book);
         }
         fault

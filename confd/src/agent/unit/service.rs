@@ -1,4 +1,4 @@
-//! A resource and the service that confd keeps itself, see `kept.rs`: what of the resource waits for its start.
+//! A resource and the service that confd keeps itself, see `child.rs`: what of the resource waits for its start.
 
 use std::time::Duration;
 

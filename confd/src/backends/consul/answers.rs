@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::backends::ledger::Keys;
+use crate::backends::diff::Keys;
 use crate::backends::trouble::{Reason, Trouble};
 use crate::web::Answer;
 

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use crate::backends::ledger::Keys;
+use crate::backends::diff::Keys;
 
 /// How secrets are kept below a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]

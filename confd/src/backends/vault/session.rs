@@ -14,8 +14,8 @@ use super::answers;
 use super::login::Granted;
 use super::secrets::{Mount, plant, plant_field};
 use crate::backends::complete::Answer;
-use crate::backends::ledger::Keys;
-use crate::backends::reach;
+use crate::backends::diff::Keys;
+use crate::backends::prefix;
 use crate::backends::trouble::{Reason, Trouble};
 use crate::web::{self, Site, Trust};
 
@@ -47,7 +47,7 @@ pub(super) struct Root {
 impl Root {
     pub(super) fn of(range: &KeyRange) -> Self {
         Self {
-            path: reach::root(range),
+            path: prefix::root(range),
             is_only_folder: range.start.ends_with(b"/"),
         }
     }

@@ -17,14 +17,14 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::api::{Api, quoted};
-use super::words::ConsulWords;
+use super::override_store::ConsulOverrides;
 use super::{Options, Refusal, stay_alive};
 use crate::agent::{Input, Token};
 use crate::plan::{Held, Txn, Write};
 use crate::registry::backend::{Backend, Opened, Outcome, Over, Session};
 use crate::registry::identity::{Identity, PREFIX};
-use crate::registry::words::{self, Unread, hidden_keys, listening};
-use crate::registry::{Beats, Upstreams, Words};
+use crate::registry::override_store::{self, Unread, hidden_keys, listening};
+use crate::registry::{OverrideStore, SessionExpiry, Upstreams};
 
 /// Consul takes at most 64 operations in a transaction: two for each write, one for the key that speaks for the node.
 const WRITES_MAX: usize = 31;
@@ -76,7 +76,7 @@ impl ConsulKv {
 
     async fn begin(&mut self) -> Result<Opened, Over> {
         let api = Api::new(&self.options)?;
-        let words = ConsulWords::new(&self.options, false)?;
+        let words = ConsulOverrides::new(&self.options, false)?;
         let presence = key_of(&format!("{PREFIX}{}", self.node_id)).to_owned();
         let found = read(&api, &presence).await?;
         let (earlier, guard) = match &found {
@@ -98,7 +98,7 @@ impl ConsulKv {
         let session = self.session(api, words, id, presence);
         let present = session.speak(&self.own, guard).await?;
         let session = KvSession { present, ..session };
-        let overrides = words::begin(&session.words).await?;
+        let overrides = override_store::begin(&session.words).await?;
         // Without the right to read them nothing is known of its keys: what a container wants is written again, nothing is
         // removed, and the session goes on.
         let mut held = match session.read().await {
@@ -115,7 +115,7 @@ impl ConsulKv {
         })
     }
 
-    fn session(&self, api: Api, words: ConsulWords, id: String, presence: String) -> KvSession {
+    fn session(&self, api: Api, words: ConsulOverrides, id: String, presence: String) -> KvSession {
         KvSession {
             api,
             words,
@@ -187,7 +187,7 @@ impl Backend for ConsulKv {
                 return Ok(BTreeMap::new());
             };
             let presence = key_of(&format!("{PREFIX}{}", self.node_id)).to_owned();
-            let words = ConsulWords::new(&self.options, false)?;
+            let words = ConsulOverrides::new(&self.options, false)?;
             let held = self.session(api, words, id, presence).ours().await?;
             Ok(held
                 .into_iter()
@@ -197,9 +197,9 @@ impl Backend for ConsulKv {
         .boxed()
     }
 
-    fn words(&mut self) -> BoxFuture<'_, Result<Box<dyn Words>, String>> {
-        let words = ConsulWords::new(&self.options, false);
-        let words = words.map(|words| Box::new(words) as Box<dyn Words>);
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>> {
+        let words = ConsulOverrides::new(&self.options, false);
+        let words = words.map(|words| Box::new(words) as Box<dyn OverrideStore>);
         std::future::ready(words).boxed()
     }
 }
@@ -318,7 +318,7 @@ async fn may_read(api: &Api, key: &str) -> Result<bool, String> {
 
 struct KvSession {
     api: Api,
-    words: ConsulWords,
+    words: ConsulOverrides,
     id: String,
     ttl: Duration,
     roots: Vec<String>,
@@ -541,10 +541,10 @@ impl Session for KvSession {
 
     fn hold<'a>(
         &'a self,
-        beats: &'a Beats,
+        expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, String> {
-        let alive = stay_alive(self.ttl, |left| beats.hear(left), || self.sign().boxed());
+        let alive = stay_alive(self.ttl, |left| expiry.hear(left), || self.sign().boxed());
         listening(alive, &self.words, facts).boxed()
     }
 

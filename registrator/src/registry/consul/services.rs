@@ -18,13 +18,13 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::api::{Api, quoted};
-use super::words::ConsulWords;
+use super::override_store::ConsulOverrides;
 use super::{Options, Refusal, stay_alive};
 use crate::agent::{Input, Token};
 use crate::plan::{Held, Txn, Write};
 use crate::registry::backend::{Backend, Opened, Outcome, Over, Session};
-use crate::registry::words::{self, listening};
-use crate::registry::{Beats, Upstreams, Words};
+use crate::registry::override_store::{self, listening};
+use crate::registry::{OverrideStore, SessionExpiry, Upstreams};
 
 /// Meta data that names the agent a service belongs to.
 const OWNER: &str = "muster-agent";
@@ -77,7 +77,7 @@ impl ConsulServices {
     fn session(&self) -> Result<ConsulSession, String> {
         Ok(ConsulSession {
             api: Api::new(&self.options)?,
-            words: ConsulWords::new(&self.options, true)?,
+            words: ConsulOverrides::new(&self.options, true)?,
             owner: Arc::clone(&self.owner),
             ttl: self.ttl,
             known: Arc::clone(&self.known),
@@ -91,7 +91,7 @@ impl Backend for ConsulServices {
     fn open(&mut self) -> BoxFuture<'_, Result<Opened, Over>> {
         async {
             let session = self.session()?;
-            let overrides = words::begin(&session.words).await?;
+            let overrides = override_store::begin(&session.words).await?;
             let held = session.read().await?;
             Ok(Opened {
                 session: Arc::new(session),
@@ -121,16 +121,16 @@ impl Backend for ConsulServices {
         .boxed()
     }
 
-    fn words(&mut self) -> BoxFuture<'_, Result<Box<dyn Words>, String>> {
-        let words = ConsulWords::new(&self.options, true);
-        let words = words.map(|words| Box::new(words) as Box<dyn Words>);
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>> {
+        let words = ConsulOverrides::new(&self.options, true);
+        let words = words.map(|words| Box::new(words) as Box<dyn OverrideStore>);
         std::future::ready(words).boxed()
     }
 }
 
 struct ConsulSession {
     api: Api,
-    words: ConsulWords,
+    words: ConsulOverrides,
     owner: Arc<str>,
     ttl: Duration,
     known: Known,
@@ -412,10 +412,10 @@ impl Session for ConsulSession {
 
     fn hold<'a>(
         &'a self,
-        beats: &'a Beats,
+        expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, String> {
-        let alive = stay_alive(self.ttl, |left| beats.hear(left), || self.sign().boxed());
+        let alive = stay_alive(self.ttl, |left| expiry.hear(left), || self.sign().boxed());
         listening(alive, &self.words, facts).boxed()
     }
 

@@ -3,7 +3,7 @@
 use store_client::failure;
 use tokio::time::timeout;
 
-use super::words::lacks_right;
+use super::override_store::lacks_right;
 use super::{CALL_TIMEOUT, Unread};
 
 pub(super) async fn call<T>(

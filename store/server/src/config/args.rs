@@ -8,8 +8,8 @@ use clap::{CommandFactory as _, Parser};
 
 use super::discovery::DiscoveryArgs;
 use super::duration;
-use super::journal::JournalArgs;
-use super::later::LATER;
+use super::ignored_flags::LATER;
+use super::logging::JournalArgs;
 use super::security::SecurityArgs;
 use super::traces::TracesArgs;
 

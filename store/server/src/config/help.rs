@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use clap::{Arg, CommandFactory as _};
 
 use super::args::Args;
-use super::later::{LATER, Later};
+use super::ignored_flags::{LATER, Later};
 
 /// Ways to start, before the flags.
 const USAGE: &str = "Usage:

@@ -1,7 +1,7 @@
 //! From a command line and an environment, as written for etcd, to [`Args`].
 //!
 //! Takes what Go's flag package takes (one dash or two, `-flag=value`), adds the `ETCD_…` variables
-//! below the flags and the configuration file (`file.rs`) below those, and settles the flags of etcd that this version does not act on (`later.rs`).
+//! below the flags and the configuration file (`file.rs`) below those, and settles the flags of etcd that this version does not act on (`ignored_flags.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -11,7 +11,7 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 
 use super::args::Args;
 use super::error::ConfigError;
-use super::{file, later};
+use super::{file, ignored_flags};
 
 /// etcd's prefix for variables that are flags.
 const PREFIX: &str = "ETCD_";
@@ -179,11 +179,11 @@ fn taken(
     warnings: &mut Vec<String>,
 ) -> Result<Option<(String, String)>, ConfigError> {
     let stable = stable_name(name, warnings);
-    if later::FORMER.contains(&stable) {
-        let today = later::former(stable, value, warnings);
+    if ignored_flags::FORMER.contains(&stable) {
+        let today = ignored_flags::former(stable, value, warnings);
         return Ok(today.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
-    if let Some(later) = later::find(stable) {
+    if let Some(later) = ignored_flags::find(stable) {
         refuse_unless_moot(later, value, &format!("{setting}: {value}"))?;
         return Ok(None);
     }
@@ -220,8 +220,8 @@ fn flags_of_line(
         };
         let stable = stable_name(name, warnings);
         given.insert(stable.to_owned());
-        let is_former = later::FORMER.contains(&stable);
-        let later = later::find(stable);
+        let is_former = ignored_flags::FORMER.contains(&stable);
+        let later = ignored_flags::find(stable);
         if later.is_none() && !is_former {
             line.push(match value {
                 Some(value) => format!("--{stable}={value}").into(),
@@ -231,7 +231,7 @@ fn flags_of_line(
         }
         let value = match value {
             Some(value) => value.to_owned(),
-            None if later.is_some_and(|later| later.switch) || stable == later::DEBUG => {
+            None if later.is_some_and(|later| later.switch) || stable == ignored_flags::DEBUG => {
                 "true".to_owned()
             }
             None => flags
@@ -241,7 +241,7 @@ fn flags_of_line(
         };
         if let Some(later) = later {
             refuse_unless_moot(later, &value, &format!("--{stable}={value}"))?;
-        } else if let Some((name, value)) = later::former(stable, &value, warnings) {
+        } else if let Some((name, value)) = ignored_flags::former(stable, &value, warnings) {
             given.insert(name.to_owned());
             of_former.push(format!("--{name}={value}").into());
         }
@@ -277,11 +277,11 @@ fn flags_of_environment(
             warnings.push(format!(
                 "{variable} is overridden by the flag --{name} and not used"
             ));
-        } else if later::FORMER.contains(&name) {
-            let today = later::former(name, &value, warnings);
+        } else if ignored_flags::FORMER.contains(&name) {
+            let today = ignored_flags::former(name, &value, warnings);
             let today = today.filter(|(name, _)| !given.contains(*name));
             line.extend(today.map(|(name, value)| (variable, name.to_owned(), value.to_owned())));
-        } else if let Some(later) = later::find(name) {
+        } else if let Some(later) = ignored_flags::find(name) {
             refuse_unless_moot(later, &value, &format!("{variable}={value}"))?;
         } else if is_flag(name) {
             let name = name.to_owned();
@@ -293,7 +293,11 @@ fn flags_of_environment(
     Ok(line)
 }
 
-fn refuse_unless_moot(later: &later::Later, value: &str, setting: &str) -> Result<(), ConfigError> {
+fn refuse_unless_moot(
+    later: &ignored_flags::Later,
+    value: &str,
+    setting: &str,
+) -> Result<(), ConfigError> {
     if later.accepts(value) {
         return Ok(());
     }

@@ -13,10 +13,10 @@ pub mod error;
 pub(crate) mod file;
 mod gates;
 pub(crate) mod help;
-pub mod journal;
-pub mod later;
+pub mod ignored_flags;
 pub mod line;
 mod listen;
+pub mod logging;
 pub mod security;
 pub mod traces;
 

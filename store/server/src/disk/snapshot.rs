@@ -14,7 +14,7 @@ use store_wal::{Disk, SnapshotWriter, WalError};
 use crate::counters::Counters;
 use crate::disk::lock;
 use crate::disk::log::Log;
-use crate::driver::inbox::{Inbox, Knock};
+use crate::driver::inbox::{DriverMessage, Inbox};
 use crate::fatal::{EndsWithThread, Exit};
 
 /// Bytes written between two looks at whether to stop: a fraction of a millisecond.
@@ -74,7 +74,7 @@ impl SnapshotTask {
             Ok(thread) => Some(Self { stop, thread }),
             Err(error) => {
                 tracing::warn!("the snapshot is given up: failed to start its thread: {error}");
-                inbox.tell(Knock::SnapshotFailed);
+                inbox.tell(DriverMessage::SnapshotFailed);
                 None
             }
         }
@@ -104,7 +104,7 @@ impl<D: Disk> Work<D> {
         match finished {
             Ok(()) => {
                 self.counters.snapshot.observe(self.began.elapsed());
-                self.inbox.tell(Knock::SnapshotSynced);
+                self.inbox.tell(DriverMessage::SnapshotSynced);
             }
             Err(error) => give_up(&self.inbox, &error),
         }
@@ -122,5 +122,5 @@ fn give_up(inbox: &Inbox, error: &WalError) {
         "the snapshot is given up: failed to {}",
         chain(error)
     );
-    inbox.tell(Knock::SnapshotFailed);
+    inbox.tell(DriverMessage::SnapshotFailed);
 }

@@ -29,7 +29,7 @@ const SYNC_MAX: Duration = Duration::from_millis(2);
 const SMOOTHING: u32 = 16;
 
 /// After a time above the bound, appends the disk thread gets before the driver tries again.
-const PENANCE: u32 = 256;
+const COOLDOWN: u32 = 256;
 
 /// The way to the disk.
 pub(crate) struct DriverDisk {
@@ -41,7 +41,7 @@ pub(crate) struct DriverDisk {
     /// Smoothed time of the driver's own appends.
     took: Duration,
     /// Appends to go before the driver may write again.
-    penance: u32,
+    cooldown: u32,
 }
 
 impl DriverDisk {
@@ -52,7 +52,7 @@ impl DriverDisk {
             ordered: 0,
             durable: 0,
             took: Duration::ZERO,
-            penance: 0,
+            cooldown: 0,
         }
     }
 
@@ -64,11 +64,11 @@ impl DriverDisk {
     /// Gives the orders to the disk thread.
     pub(crate) fn order(&mut self, orders: impl IntoIterator<Item = Order>) {
         let ordered = &mut self.ordered;
-        let penance = &mut self.penance;
+        let cooldown = &mut self.cooldown;
         self.queue.order(orders.into_iter().inspect(|order| {
             if let Order::Append(append) = order {
                 *ordered = append.number;
-                *penance = penance.saturating_sub(1);
+                *cooldown = cooldown.saturating_sub(1);
             }
         }));
     }
@@ -78,7 +78,7 @@ impl DriverDisk {
         let bytes: usize = append.entries.iter().map(|entry| entry.body.len()).sum();
         let small = append.entries.len() <= ENTRIES_MAX && bytes <= BYTES_MAX;
         let idle = self.ordered == self.durable;
-        if !small || !idle || self.penance > 0 || !append.then.is_empty() {
+        if !small || !idle || self.cooldown > 0 || !append.then.is_empty() {
             return Err(append);
         }
         let began = Instant::now();
@@ -86,7 +86,7 @@ impl DriverDisk {
         (self.ordered, self.durable) = (durable.number, durable.number);
         self.took = (self.took * (SMOOTHING - 1) + began.elapsed()) / SMOOTHING;
         if self.took > SYNC_MAX {
-            self.penance = PENANCE;
+            self.cooldown = COOLDOWN;
             self.took = Duration::ZERO;
         }
         Ok(durable)

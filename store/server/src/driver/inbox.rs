@@ -19,7 +19,7 @@ use store_member::peer::PeerMessage;
 use store_watch::batch::{Batch, StreamId};
 use tokio::sync::{Notify, oneshot};
 
-use crate::doze::doze;
+use crate::wait::wait_until;
 
 /// Requests that may wait for the driver's next turn: ten turns of its largest batch, some 100 ms
 /// of work.
@@ -55,7 +55,7 @@ pub(crate) enum Ask {
 
 /// A message for the driver.
 #[derive(Debug)]
-pub(crate) enum Knock {
+pub(crate) enum DriverMessage {
     Ask {
         ask: Ask,
         answer: oneshot::Sender<Outcome>,
@@ -87,7 +87,7 @@ pub(crate) enum Knock {
 
 #[derive(Debug, Default)]
 struct State {
-    queue: Vec<Knock>,
+    queue: Vec<DriverMessage>,
     requests: usize,
     bytes: u64,
     /// Of messages of peers.
@@ -116,12 +116,12 @@ pub(crate) struct Inbox {
 
 impl Inbox {
     /// Leaves a message that is always let in. Dropped when the driver has stopped.
-    pub(crate) fn tell(&self, knock: Knock) {
+    pub(crate) fn tell(&self, message: DriverMessage) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.closed {
             return;
         }
-        state.queue.push(knock);
+        state.queue.push(message);
         self.wake_driver(state);
     }
 
@@ -141,7 +141,7 @@ impl Inbox {
         }
         state.requests += 1;
         state.bytes += bytes;
-        state.queue.push(Knock::Ask { ask, answer });
+        state.queue.push(DriverMessage::Ask { ask, answer });
         self.wake_driver(state);
         Ok(())
     }
@@ -152,13 +152,13 @@ impl Inbox {
             return;
         }
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let knocks = messages
+        let messages = messages
             .drain(..)
-            .map(|message| Knock::Peer { from, message });
+            .map(|message| DriverMessage::Peer { from, message });
         if state.closed {
             return;
         }
-        state.queue.extend(knocks);
+        state.queue.extend(messages);
         state.peer_bytes += bytes;
         self.wake_driver(state);
     }
@@ -200,7 +200,7 @@ impl Inbox {
         state.until = until;
         while state.asleep {
             let expired;
-            (state, expired) = doze(&self.wake, state, until);
+            (state, expired) = wait_until(&self.wake, state, until);
             if expired {
                 state.asleep = false;
             }
@@ -212,7 +212,7 @@ impl Inbox {
     }
 
     /// Swaps all there is into `taken`, which must be empty.
-    pub(crate) fn take(&self, taken: &mut Vec<Knock>) {
+    pub(crate) fn take(&self, taken: &mut Vec<DriverMessage>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.crowd = state.queue.len().max(state.crowd / 2);
         self.lone.store(state.crowd <= 1, Ordering::Relaxed);
@@ -248,7 +248,7 @@ impl Inbox {
     }
 
     /// Takes nothing any more; returns what was left.
-    pub(crate) fn close(&self) -> Vec<Knock> {
+    pub(crate) fn close(&self) -> Vec<DriverMessage> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.closed = true;
         self.peer_room.notify_waiters();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use store_member::answer::MemberInfo;
 use store_member::effects::Envelope;
 
-use crate::driver::inbox::{Inbox, Knock};
+use crate::driver::inbox::{DriverMessage, Inbox};
 use crate::peers::directory::Directory;
 use crate::peers::lanes::Put;
 
@@ -37,7 +37,7 @@ impl Outbox {
             if let Some(peer) = others.get(&to) {
                 sent = true;
                 if peer.lanes.put(message) == Put::Dropped {
-                    self.inbox.tell(Knock::PeerUnreachable(to));
+                    self.inbox.tell(DriverMessage::PeerUnreachable(to));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! The books kept on gRPC calls: what `/metrics` says about them.
+//! The stats kept on gRPC calls: what `/metrics` says about them.
 //!
 //! Plain atomics in a fixed table, one row per method; nothing is allocated or locked per call.
 

@@ -3,7 +3,7 @@
 //! The rules are etcd's. Sizes are bounded by the request limit and the depth by the
 //! decoders' own recursion limits, so recursion here is safe.
 
-pub(crate) mod crowd;
+pub(crate) mod op_limit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -20,7 +20,7 @@ use super::gzip;
 use super::metadata::{self, Wanted};
 use super::method::Method;
 use super::stopwatch::Stopwatch;
-use super::txn::crowd;
+use super::txn::op_limit;
 use crate::api::Api;
 use crate::auth::Admission;
 use crate::body::Body;
@@ -111,7 +111,7 @@ where
     watch.request_read(message.len());
     api.accounts.unary_received(method, message.len());
     if method == Method::Txn {
-        crowd::check(&message, api.limits.txn_ops_max)?;
+        op_limit::check(&message, api.limits.txn_ops_max)?;
     }
     let message = decoded(message)?;
     serve(call.into(), message).await

@@ -14,7 +14,7 @@ use store_transport::tls::Keeper;
 use super::response;
 use crate::api::Api;
 use crate::body::Body;
-use crate::connection::Doormen;
+use crate::connection::ConnectionStats;
 use crate::counters::{Counters, Histogram, Number, PeerCounters, TIME_BUCKETS_US};
 use crate::grpc::account::Accounts;
 use crate::grpc::maintenance::alarm_name;
@@ -32,7 +32,7 @@ struct Numbers<'n> {
     report: Option<&'n StatusReport>,
     auth_revision: u64,
     accounts: &'n Accounts,
-    doormen: &'n Doormen,
+    connection_stats: &'n ConnectionStats,
 }
 
 /// `GET /metrics`.
@@ -44,7 +44,7 @@ pub(super) async fn metrics(api: &Api) -> Response<Body> {
         report: report.as_ref().map(|answer| &answer.body),
         auth_revision: api.handle.auth_view().current().revision(),
         accounts: &api.accounts,
-        doormen: &api.doormen,
+        connection_stats: &api.connection_stats,
     });
     if !api.keepers.is_empty() {
         expiry(&mut page, &api.keepers);
@@ -62,7 +62,7 @@ pub(crate) fn names() -> Vec<String> {
         report: Some(&StatusReport::default()),
         auth_revision: 1,
         accounts: &Accounts::new(true),
-        doormen: &Doormen::default(),
+        connection_stats: &ConnectionStats::default(),
     });
     expiry(&mut page, &[]);
     let text = page.text();
@@ -92,7 +92,7 @@ fn page(numbers: &Numbers<'_>) -> Exposition {
     calls::call_times(&mut page, numbers.accounts);
     calls::chores(&mut page, numbers.accounts);
     calls::checks(&mut page, numbers.accounts);
-    connections(&mut page, numbers.doormen);
+    connections(&mut page, numbers.connection_stats);
     process::process(&mut page);
     page
 }
@@ -113,10 +113,10 @@ fn versions(page: &mut Exposition, member: u64) {
     page.sample(name, &[("server_id", &format!("{member:x}"))], 1);
 }
 
-fn connections(page: &mut Exposition, doormen: &Doormen) {
+fn connections(page: &mut Exposition, connection_stats: &ConnectionStats) {
     use Kind::{Counter, Gauge};
-    let accepted = doormen.accepted.load(Relaxed);
-    let ended = doormen.ended.load(Relaxed);
+    let accepted = connection_stats.accepted.load(Relaxed);
+    let ended = connection_stats.ended.load(Relaxed);
     for (name, kind, help, value) in [
         (
             "muster_client_connections",
@@ -134,13 +134,13 @@ fn connections(page: &mut Exposition, doormen: &Doormen) {
             "muster_client_connections_rejected_total",
             Counter,
             "Connections that were not served: failed handshakes, TLS or none where it had to be the other.",
-            doormen.rejected.load(Relaxed),
+            connection_stats.rejected.load(Relaxed),
         ),
         (
             "muster_client_connections_waited_total",
             Counter,
             "How often a connection had to wait because there were as many as there may be.",
-            doormen.waited.load(Relaxed),
+            connection_stats.waited.load(Relaxed),
         ),
     ] {
         page.single(name, kind, help, value);

@@ -1,12 +1,12 @@
 //! The HTTP API of etcd 2, on the same keys as version 3: what requests mean is `store-v2`'s affair, here they are
-//! performed. `keys.rs` reads and writes, `watch.rs` waits, `cluster.rs` is members and figures, `auth.rs` users and roles, `books.rs` counts, `guest.rs` is
+//! performed. `keys.rs` reads and writes, `watch.rs` waits, `cluster.rs` is members and figures, `auth.rs` users and roles, `stats.rs` counts, `guest.rs` is
 //! who calls.
 
 mod auth;
-mod books;
 mod cluster;
 mod guest;
 mod keys;
+mod stats;
 mod watch;
 
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use store_machine::error::Refusal;
 use store_v2::{Code, Error};
 
-pub(crate) use self::books::Books;
 use self::guest::{Guest, unauthorized};
+pub(crate) use self::stats::V2Stats;
 use super::{JSON, response, text};
 use crate::api::Api;
 use crate::body::Body;

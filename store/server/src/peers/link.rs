@@ -18,7 +18,7 @@ use super::dialer::Dialer;
 use super::frame::Frame;
 use super::hello::{ANSWER_BYTES, Answer, Hello, Refusal, VERSION};
 use crate::config::address::Address;
-use crate::driver::inbox::{Inbox, Knock};
+use crate::driver::inbox::{DriverMessage, Inbox};
 
 /// For name, connection and greeting together.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -105,7 +105,7 @@ impl Link {
                 // The others are done with this member.
                 let message = PeerMessage::Removed;
                 let from = peer.id;
-                self.inbox.tell(Knock::Peer { from, message });
+                self.inbox.tell(DriverMessage::Peer { from, message });
                 return;
             }
             peer.counters.sent_failures.add(1);
@@ -180,7 +180,7 @@ impl Link {
         };
         peer.counters.connected.set(0);
         peer.lanes.set_connected(false);
-        self.inbox.tell(Knock::PeerUnreachable(peer.id));
+        self.inbox.tell(DriverMessage::PeerUnreachable(peer.id));
         LinkError::Lost {
             url: url.to_string(),
             source,

@@ -78,7 +78,7 @@ enum StreamError {
     #[error("read from it")]
     Frame(#[from] FrameError),
     #[error("read from it: it is no known member, and others of that kind take all the memory")]
-    Crowd,
+    OpLimit,
 }
 
 /// Somebody who is not let in.
@@ -288,7 +288,7 @@ impl Reception {
         }
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
         let room = self.unknown.try_acquire_many(units);
-        room.map(Some).map_err(|_| StreamError::Crowd)
+        room.map(Some).map_err(|_| StreamError::OpLimit)
     }
 
     fn turn_away(&self, remote: Remote, stranger: &Stranger) {

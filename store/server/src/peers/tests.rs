@@ -13,7 +13,7 @@ use store_member::peer::PeerMessage;
 use store_transport::tls::{Allowed, CertificateFiles, Keeper, Settings};
 
 use super::*;
-use crate::driver::inbox::Knock;
+use crate::driver::inbox::DriverMessage;
 use crate::driver::outbox::Outbox;
 use crate::peers::message::samples::{append, heartbeat};
 
@@ -110,12 +110,12 @@ impl End {
         let mut heard = Vec::new();
         while !until(&heard) {
             assert!(Instant::now() < deadline, "heard only {heard:?}");
-            let mut knocks = Vec::new();
+            let mut messages = Vec::new();
             self.inbox.wait(Some(deadline));
-            self.inbox.take(&mut knocks);
-            heard.extend(knocks.into_iter().filter_map(|knock| match knock {
-                Knock::Peer { message, .. } => Some(Some(message)),
-                Knock::PeerUnreachable(_) => Some(None),
+            self.inbox.take(&mut messages);
+            heard.extend(messages.into_iter().filter_map(|message| match message {
+                DriverMessage::Peer { message, .. } => Some(Some(message)),
+                DriverMessage::PeerUnreachable(_) => Some(None),
                 _ => None,
             }));
         }
@@ -192,11 +192,11 @@ fn a_peer_that_moves_is_followed_and_one_that_leaves_is_let_go() {
     here.directory.set(&[member(2, &there)], BTreeSet::new());
     here.wait("disconnected or connected again", |_| {
         here.send(2, append(2, 1, 9));
-        let mut knocks = Vec::new();
-        moved.inbox.take(&mut knocks);
-        knocks
+        let mut messages = Vec::new();
+        moved.inbox.take(&mut messages);
+        messages
             .iter()
-            .any(|knock| matches!(knock, Knock::Peer { .. }))
+            .any(|message| matches!(message, DriverMessage::Peer { .. }))
     });
     here.directory.set(&[], BTreeSet::new());
     here.wait("let go", |counters| counters.connected.get() == 0);

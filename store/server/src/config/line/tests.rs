@@ -206,7 +206,7 @@ fn mistakes_are_clap_errors_with_a_suggestion() {
 fn no_flag_is_in_both_lists() {
     for arg in Args::command().get_arguments() {
         if let Some(long) = arg.get_long() {
-            assert!(later::find(long).is_none(), "--{long}");
+            assert!(ignored_flags::find(long).is_none(), "--{long}");
         }
     }
 }

@@ -111,7 +111,7 @@ fn a_slow_disk_is_left_to_the_thread_for_a_while() {
     });
     assert!(disk.append_now(append(1, 1, 1)).is_ok());
     let mut number = 1;
-    for _ in 0..PENANCE {
+    for _ in 0..COOLDOWN {
         number += 1;
         assert!(disk.append_now(append(number, 1, 1)).is_err());
         disk.order([Order::Append(append(number, 1, 1))]);

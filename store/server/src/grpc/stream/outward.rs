@@ -49,7 +49,7 @@ fn write(answer: &impl Answer, out: &mut BytesMut) {
     out[start + 1..][..length.len()].copy_from_slice(&length);
 }
 
-/// The answers of one stream, and the books kept on it.
+/// The answers of one stream, and the stats kept on it.
 pub(crate) struct Outward {
     /// `None` once they have ended.
     answers: Option<Pin<Box<dyn Writes>>>,

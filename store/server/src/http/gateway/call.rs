@@ -27,7 +27,7 @@ use crate::grpc::metadata::{self, Wanted};
 use crate::grpc::method::Method;
 use crate::grpc::services::{Answer, Arrival};
 use crate::grpc::stream::{Messages, led};
-use crate::grpc::txn::crowd;
+use crate::grpc::txn::op_limit;
 use crate::http::{JSON, json, json_held, response};
 use crate::spans::End;
 use crate::upload::Upload;
@@ -101,7 +101,7 @@ impl Arrived {
             return Ok(M::default());
         }
         if self.method == Method::Txn {
-            crowd::check_json(&body, self.api.limits.txn_ops_max)?;
+            op_limit::check_json(&body, self.api.limits.txn_ops_max)?;
         }
         text::message(&body).map_err(malformed)
     }

@@ -10,7 +10,7 @@ use crate::logging::pace::Pace;
 
 /// The numbers of all doors for clients.
 #[derive(Debug, Default)]
-pub(crate) struct Doormen {
+pub(crate) struct ConnectionStats {
     /// Connections that were accepted.
     pub(crate) accepted: AtomicU64,
     /// Those of them that have ended.
@@ -19,12 +19,12 @@ pub(crate) struct Doormen {
     pub(crate) rejected: AtomicU64,
     /// How often a connection had to wait for another to end.
     pub(crate) waited: AtomicU64,
-    /// Whoever knocks in a loop does not fill the disk.
+    /// A client that connects in a loop does not fill the disk.
     pace: Pace,
 }
 
 /// A connection that is open.
-pub(super) struct Stay<'d>(&'d Doormen);
+pub(super) struct Stay<'d>(&'d ConnectionStats);
 
 impl Drop for Stay<'_> {
     fn drop(&mut self) {
@@ -32,7 +32,7 @@ impl Drop for Stay<'_> {
     }
 }
 
-impl Doormen {
+impl ConnectionStats {
     /// A connection opens; it ends with what is returned.
     pub(super) fn enter(&self) -> Stay<'_> {
         self.accepted.fetch_add(1, Relaxed);

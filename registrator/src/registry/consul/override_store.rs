@@ -12,13 +12,13 @@ use registrator_catalog::overrides::{self, Override};
 use super::api::{Api, quoted};
 use super::kv::{Found, below, key_of};
 use super::{Options, services};
-use crate::registry::words::{Unread, Words, ending};
+use crate::registry::override_store::{OverrideStore, Unread, ending};
 
 /// 300 s, Consul's own default for how long a question may wait for a change.
 const WAIT_SECONDS: u64 = 300;
 
 /// Over this way to Consul.
-pub(super) struct ConsulWords {
+pub(super) struct ConsulOverrides {
     api: Api,
     /// Whether registrations are services with Consul's agent rather than keys.
     services: bool,
@@ -26,7 +26,7 @@ pub(super) struct ConsulWords {
     index: AtomicU64,
 }
 
-impl ConsulWords {
+impl ConsulOverrides {
     /// Those of the Consul that `options` name.
     pub(super) fn new(options: &Options, services: bool) -> Result<Self, String> {
         Ok(Self {
@@ -45,7 +45,7 @@ impl ConsulWords {
     }
 }
 
-impl Words for ConsulWords {
+impl OverrideStore for ConsulOverrides {
     fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, Unread>> {
         async {
             let (found, index) = self.list(overrides::PREFIX).await?;

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 /// Waits once for `wake`, at most until the moment given; `None` waits without end. True when the
 /// moment had come before: there was nothing to wait for. May wake for no reason, so look again.
-pub(crate) fn doze<'a, T>(
+pub(crate) fn wait_until<'a, T>(
     wake: &Condvar,
     state: MutexGuard<'a, T>,
     until: Option<Instant>,

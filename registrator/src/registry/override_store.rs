@@ -40,7 +40,7 @@ impl From<Unread> for String {
 }
 
 /// One registry's.
-pub(crate) trait Words: Send + Sync {
+pub(crate) trait OverrideStore: Send + Sync {
     /// All of them with their keys. What proves that they are all stands with each registry.
     fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, Unread>>;
 
@@ -73,7 +73,7 @@ pub(crate) fn now(said: &BTreeMap<String, Vec<u8>>) -> (Overrides, Option<u64>) 
 }
 
 /// What holds now, for the agent.
-pub(super) async fn begin(words: &dyn Words) -> Result<Input, String> {
+pub(super) async fn begin(words: &dyn OverrideStore) -> Result<Input, String> {
     match words.read().await {
         Ok(said) => Ok(Input::Overrides(now(&said).0)),
         Err(Unread::Hidden(why)) => Ok(hidden(why)),
@@ -92,7 +92,7 @@ pub(super) fn hidden(why: String) -> Input {
 }
 
 /// Tells what holds whenever that changes. Ends when the agent does.
-pub(super) async fn follow(words: &dyn Words, facts: &UnboundedSender<Input>) {
+pub(super) async fn follow(words: &dyn OverrideStore, facts: &UnboundedSender<Input>) {
     loop {
         let said = match words.read().await {
             Ok(said) => said,
@@ -146,7 +146,7 @@ fn wall_ms() -> u64 {
 /// Keeps a session `alive` and tells what holds meanwhile; returns why it is over.
 pub(super) async fn listening(
     alive: impl Future<Output = String>,
-    words: &dyn Words,
+    words: &dyn OverrideStore,
     facts: &UnboundedSender<Input>,
 ) -> String {
     let follow = async {

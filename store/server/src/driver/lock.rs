@@ -1,7 +1,7 @@
 //! Who takes a turn: the driver's own thread, or whoever asks when nothing else goes on.
 //!
 //! Waking the thread and being woken by it costs a lone client as much as its sync (some 30 µs each on a virtual
-//! machine). So who brings one request to a driver that sleeps, at a time when requests come one by one, takes the seat
+//! machine). So a task that brings one request to a driver that sleeps, at a time when requests come one by one, takes the lock
 //! and the turn himself. Everybody else leaves his request in the inbox, where the thread finds many at once.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,14 +12,14 @@ use store_member::answer::Failure;
 use tokio::sync::oneshot;
 
 use crate::driver::Driver;
-use crate::driver::inbox::{Ask, Inbox, Knock, Outcome};
+use crate::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
 use crate::fatal::EndsWithThread;
 
 /// Done at once, or after others had the core.
 pub(crate) type Asking<'a> = Either<Ready<Result<(), Failure>>, BoxFuture<'a, Result<(), Failure>>>;
 
-/// The driver's seat; shared by its thread and the handles.
-pub(crate) struct Seat {
+/// The driver's lock; shared by its thread and the handles.
+pub(crate) struct DriverLock {
     inbox: Arc<Inbox>,
     /// `None` once it has stopped: its folder is let go, whoever still holds a handle.
     driver: Mutex<Option<Driver>>,
@@ -27,7 +27,7 @@ pub(crate) struct Seat {
     asked: AtomicU64,
 }
 
-impl Seat {
+impl DriverLock {
     pub(crate) fn new(inbox: Arc<Inbox>, driver: Driver) -> Self {
         Self {
             inbox,
@@ -38,21 +38,21 @@ impl Seat {
 
     /// The driver thread: takes turns until told to stop; then everybody who waits is told so.
     pub(crate) fn run(&self) {
-        let mut knocks = Vec::new();
+        let mut messages = Vec::new();
         loop {
-            let mut seat = self.driver.lock().unwrap_or_else(PoisonError::into_inner);
-            let Some(driver) = seat.as_mut() else {
+            let mut driver_lock = self.driver.lock().unwrap_or_else(PoisonError::into_inner);
+            let Some(driver) = driver_lock.as_mut() else {
                 return;
             };
-            self.inbox.take(&mut knocks);
-            if !driver.turns(&mut knocks) {
-                if let Some(driver) = seat.take() {
+            self.inbox.take(&mut messages);
+            if !driver.turns(&mut messages) {
+                if let Some(driver) = driver_lock.take() {
                     driver.stop();
                 }
                 return;
             }
             let until = driver.wake_at();
-            drop(seat);
+            drop(driver_lock);
             self.inbox.wait(until);
         }
     }
@@ -75,17 +75,17 @@ impl Seat {
         answer: oneshot::Sender<Outcome>,
     ) -> Result<(), Failure> {
         if self.is_alone().await
-            && let Some(mut seat) = self.free()
+            && let Some(mut driver_lock) = self.free()
         {
-            let Some(driver) = seat.as_mut() else {
+            let Some(driver) = driver_lock.as_mut() else {
                 return Err(Failure::Stopped);
             };
             // A runtime would catch the panic of a task and go on with half a turn.
             let guard = EndsWithThread("driver");
-            driver.turns(&mut vec![Knock::Ask { ask, answer }]);
+            driver.turns(&mut vec![DriverMessage::Ask { ask, answer }]);
             drop(guard);
             let until = driver.wake_at();
-            drop(seat);
+            drop(driver_lock);
             self.inbox.wake_by(until);
             return Ok(());
         }
@@ -101,10 +101,10 @@ impl Seat {
         self.asked.load(Ordering::Relaxed) == mine && self.inbox.is_quiet()
     }
 
-    /// The seat, if nobody sits there.
+    /// The lock, if it is free.
     fn free(&self) -> Option<MutexGuard<'_, Option<Driver>>> {
         match self.driver.try_lock() {
-            Ok(seat) => Some(seat),
+            Ok(driver_lock) => Some(driver_lock),
             Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
             Err(TryLockError::WouldBlock) => None,
         }

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use registrator_catalog::overrides::{self, Override};
 use store_client::retry::Meaning;
 
-use crate::registry::words::{Unread, Words};
+use crate::registry::override_store::{OverrideStore, Unread};
 
 /// Whether the store refused for want of a right. A login that has ended is another matter: the next session has a new one.
 pub(super) fn lacks_right(error: &Error) -> bool {
@@ -20,9 +20,9 @@ pub(super) fn lacks_right(error: &Error) -> bool {
 }
 
 /// Over this connection.
-pub(super) struct EtcdWords(pub(super) Client);
+pub(super) struct EtcdOverrides(pub(super) Client);
 
-impl EtcdWords {
+impl EtcdOverrides {
     async fn prefix(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, Unread> {
         let options = GetOptions::new().with_prefix();
         let answer = self.0.kv_client().get(prefix, Some(options)).await;
@@ -57,7 +57,7 @@ impl EtcdWords {
     }
 }
 
-impl Words for EtcdWords {
+impl OverrideStore for EtcdOverrides {
     fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, Unread>> {
         self.prefix(overrides::PREFIX).boxed()
     }

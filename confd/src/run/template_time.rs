@@ -18,9 +18,9 @@ type Texts = BTreeMap<String, (ZonedDateTime, Arc<[u8]>)>;
 
 /// The last text of each resource that shows the time, and its time.
 #[derive(Debug, Default)]
-pub(super) struct Moments(Mutex<Texts>);
+pub(super) struct TemplateTimes(Mutex<Texts>);
 
-impl Moments {
+impl TemplateTimes {
     /// Renders all files of a resource.
     pub(super) fn render(&self, unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
         let name = &unit.resource.name;

@@ -18,12 +18,12 @@ const BUSY: usize = 8;
 type Letter = (oneshot::Sender<Outcome>, Outcome);
 
 /// See above.
-pub(crate) struct Post {
+pub(crate) struct Replies {
     /// `None` for a driver that was started outside of a runtime.
     carrier: Option<UnboundedSender<Vec<Letter>>>,
 }
 
-impl Post {
+impl Replies {
     /// Starts the carrier, who ends with this.
     pub(crate) fn new() -> Self {
         let carrier = Handle::try_current().ok().map(|runtime| {
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     /// Sends so many answers and waits for them; one in three has nobody who waits.
-    fn all_arrive(post: &Post, letters: u64) {
+    fn all_arrive(post: &Replies, letters: u64) {
         let mut awaited = Vec::new();
         let letters = (0..letters).map(|number| {
             let (answer, outcome) = oneshot::channel();
@@ -89,9 +89,9 @@ mod tests {
     #[test]
     fn answers_arrive_with_a_carrier_without_one_and_after_it() {
         let runtime = Runtime::new().unwrap();
-        let (alone, served) = (Post::new(), {
+        let (alone, served) = (Replies::new(), {
             let _inside = runtime.enter();
-            Post::new()
+            Replies::new()
         });
         assert!(alone.carrier.is_none() && served.carrier.is_some());
         for letters in [1, BUSY as u64, 100] {

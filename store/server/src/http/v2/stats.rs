@@ -17,13 +17,13 @@ const KINDS: [&str; 7] = [
 
 /// Requests this process has answered since it started.
 #[derive(Debug, Default)]
-pub(crate) struct Books {
+pub(crate) struct V2Stats {
     /// Done and refused, for each kind.
     kinds: [[AtomicU64; 2]; KINDS.len()],
     pub(super) watchers: AtomicU64,
 }
 
-impl Books {
+impl V2Stats {
     /// Counts one request by its action: `set`, `get`, ….
     pub(super) fn count(&self, action: &str, done: bool) {
         let kind = KINDS.iter().position(|kind| {

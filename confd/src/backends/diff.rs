@@ -14,13 +14,13 @@ pub(super) type Keys = BTreeMap<Bytes, Bytes>;
 
 /// See the module text.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct Differ {
     ranges: Vec<KeyRange>,
     /// What was told last; revision 0 before the first reading.
     held: Snapshot,
 }
 
-impl Ledger {
+impl Differ {
     /// Nothing was told yet. Keys outside of `ranges` never are; marks of what was not read are.
     pub(super) fn new(ranges: Vec<KeyRange>) -> Self {
         Self::since(ranges, None)
@@ -149,19 +149,19 @@ mod tests {
 
     #[test]
     fn the_first_is_told_even_if_there_is_nothing() {
-        let mut ledger = Ledger::new(vec![KeyRange::tree("/k")]);
-        let (listed, snapshot, changes) = parts(ledger.advance(whole(Keys::new())).unwrap());
+        let mut differ = Differ::new(vec![KeyRange::tree("/k")]);
+        let (listed, snapshot, changes) = parts(differ.advance(whole(Keys::new())).unwrap());
         assert!(listed && snapshot.is_empty() && changes.is_empty());
-        assert_eq!(ledger.revision(), 1);
-        assert!(ledger.advance(whole(Keys::new())).is_none());
-        assert_eq!(ledger.revision(), 1);
+        assert_eq!(differ.revision(), 1);
+        assert!(differ.advance(whole(Keys::new())).is_none());
+        assert_eq!(differ.revision(), 1);
         let outside = Keys::from([(Bytes::from("/other"), Bytes::new())]);
-        assert!(ledger.advance(whole(outside)).is_none());
+        assert!(differ.advance(whole(outside)).is_none());
     }
 
     #[test]
     fn a_store_among_others_gives_the_revision() {
-        let mut ledger = Ledger::new(vec![KeyRange::tree("/k"), KeyRange::tree("/own")]);
+        let mut differ = Differ::new(vec![KeyRange::tree("/k"), KeyRange::tree("/own")]);
         let stored = |revision| {
             let entry = Entry {
                 value: Bytes::from("a"),
@@ -171,17 +171,17 @@ mod tests {
             vec![(Bytes::from("/k/1"), entry)]
         };
         let own = |value: u8| Keys::from([(Bytes::from("/own/x"), Bytes::from(vec![value]))]);
-        let (listed, snapshot, changes) = parts(ledger.advance_to(70, stored(7), own(1)).unwrap());
+        let (listed, snapshot, changes) = parts(differ.advance_to(70, stored(7), own(1)).unwrap());
         assert!(listed && changes.len() == 2);
         assert_eq!(snapshot.revision(), 70);
         assert_eq!(snapshot.get(b"/k/1").unwrap().mod_revision, 7);
         assert_eq!(snapshot.get(b"/own/x").unwrap().mod_revision, 70);
-        assert!(ledger.advance_to(70, stored(7), own(1)).is_none());
+        assert!(differ.advance_to(70, stored(7), own(1)).is_none());
         // What others change has no number of its own.
-        let (_, snapshot, changes) = parts(ledger.advance_to(70, stored(7), own(2)).unwrap());
+        let (_, snapshot, changes) = parts(differ.advance_to(70, stored(7), own(2)).unwrap());
         assert_eq!((snapshot.revision(), changes.len()), (70, 1));
         // Something else has moved the store.
-        let (_, snapshot, changes) = parts(ledger.advance_to(71, stored(7), own(2)).unwrap());
+        let (_, snapshot, changes) = parts(differ.advance_to(71, stored(7), own(2)).unwrap());
         assert_eq!((snapshot.revision(), changes.len()), (71, 0));
     }
 
@@ -191,11 +191,11 @@ mod tests {
         fn changes_lead_from_one_reading_to_the_next(
             readings in prop::collection::vec(prop::collection::vec((0..6u8, 0..3u8), 0..6), 1..8)
         ) {
-            let mut ledger = Ledger::new(vec![KeyRange::tree("/k")]);
+            let mut differ = Differ::new(vec![KeyRange::tree("/k")]);
             let mut twin = Keys::new();
             for reading in &readings {
                 let read = keys(reading);
-                if let Some(event) = ledger.advance(whole(read.clone())) {
+                if let Some(event) = differ.advance(whole(read.clone())) {
                     let (_, snapshot, changes) = parts(event);
                     for change in changes {
                         let before = twin.get(&change.key).cloned();

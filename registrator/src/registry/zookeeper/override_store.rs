@@ -11,10 +11,10 @@ use tokio::time::sleep;
 use zookeeper::{Access, Client, Error, Kind, Watch};
 
 use super::{children, nodes, parent, told};
-use crate::registry::words::{AGAIN, Unread, Words, ending};
+use crate::registry::override_store::{AGAIN, OverrideStore, Unread, ending};
 
 /// Over this connection.
-pub(super) struct ZooKeeperWords {
+pub(super) struct ZooKeeperOverrides {
     client: Client,
     /// Who may do what with the nodes it makes.
     access: Access,
@@ -22,7 +22,7 @@ pub(super) struct ZooKeeperWords {
     watcher: Mutex<Option<Watch>>,
 }
 
-impl ZooKeeperWords {
+impl ZooKeeperOverrides {
     pub(super) fn new(client: Client, access: Access) -> Self {
         Self {
             client,
@@ -81,7 +81,7 @@ impl ZooKeeperWords {
     }
 }
 
-impl Words for ZooKeeperWords {
+impl OverrideStore for ZooKeeperOverrides {
     fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, Unread>> {
         async {
             self.all().await.map_err(|error| match error {
