@@ -36,7 +36,8 @@ pub use self::durations::Durations;
 use self::groups::{Groups, Reload};
 pub use self::report::{Phase, Report, Routing, Step};
 use self::unit::{Next, Unit};
-use crate::plan::{Book, ContentHash, Generation};
+use crate::hash::ContentHash;
+use crate::plan::{Book, Generation};
 use crate::reads::ReadSet;
 use crate::resource::Resource;
 

@@ -22,26 +22,59 @@ mod contract_tests;
 #[cfg(test)]
 mod played;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use store_client::connect;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::sync::watch;
 
 pub use self::consul::Consul;
 pub use self::discovered::Discovered;
 pub use self::env::Environment;
+pub(crate) use self::env::environment;
 pub use self::file::{FileFault, Files};
-use self::overlays::Overlays;
+pub(crate) use self::overlays::Overlays;
 pub use self::redis::Redis;
 pub use self::store::Store;
 pub use self::vault::{Login, Vault};
 pub use self::zookeeper::ZooKeeper;
-use crate::agent::Fault;
-use crate::confdir::Units;
-use crate::config::{BackendKind, Config};
-use crate::resource::{Layer, Resource};
+
+/// Where keys come from.
+#[derive(Debug, Clone)]
+pub enum BackendKind {
+    /// A store.
+    Store(connect::Options),
+    /// The environment.
+    Environment,
+    /// Files of YAML.
+    Files(Files),
+    /// Consul's key-value store.
+    Consul(Consul),
+    /// Redis.
+    Redis(Redis),
+    /// Vault.
+    Vault(Vault),
+    /// `ZooKeeper`.
+    ZooKeeper(ZooKeeper),
+    /// One of these with servers that SRV records name.
+    Discovered(Discovered),
+}
+
+impl BackendKind {
+    /// As `--backend` names it.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Store(_) => "etcd",
+            Self::Environment => "env",
+            Self::Files(_) => "file",
+            Self::Consul(_) => "consul",
+            Self::Redis(_) => "redis",
+            Self::Vault(_) => "vault",
+            Self::ZooKeeper(_) => "zookeeper",
+            Self::Discovered(found) => found.kind,
+        }
+    }
+}
 
 /// The backend of a kind.
 pub(crate) fn of(kind: &BackendKind) -> Box<dyn Backend> {
@@ -49,7 +82,7 @@ pub(crate) fn of(kind: &BackendKind) -> Box<dyn Backend> {
         BackendKind::Store(connect) => Box::new(Store {
             connect: connect.clone(),
         }),
-        BackendKind::Environment => Box::new(Environment::new(crate::run::environment())),
+        BackendKind::Environment => Box::new(Environment::new(environment())),
         BackendKind::Files(files) => Box::new(files.clone()),
         BackendKind::Consul(consul) => Box::new(consul.clone()),
         BackendKind::Redis(redis) => Box::new(redis.clone()),
@@ -57,58 +90,6 @@ pub(crate) fn of(kind: &BackendKind) -> Box<dyn Backend> {
         BackendKind::ZooKeeper(zookeeper) => Box::new(zookeeper.clone()),
         BackendKind::Discovered(discovered) => Box::new(discovered.clone()),
     }
-}
-
-/// Turns resources into faults whose own backends cannot be.
-pub(crate) fn refuse(config: &Config, units: &mut Units) {
-    for unit in units.values_mut() {
-        let Ok(good) = unit else { continue };
-        let notes = good.resource.layers.iter();
-        let notes: Vec<String> = notes.flat_map(|layer| config.notes_on(layer)).collect();
-        if !notes.is_empty() {
-            Arc::make_mut(&mut good.resource).warnings.extend(notes);
-        }
-        let fault = good.resource.layers.iter().find_map(|layer| {
-            let error = config.layer(layer).err()?;
-            Some(Fault {
-                message: format!("resource {}: {error}", good.resource.name),
-                hint: error.hint(),
-            })
-        });
-        if let Some(fault) = fault {
-            *unit = Err(fault);
-        }
-    }
-}
-
-/// Opens what resources see: `rest`, and on top of each other what they name themselves.
-pub(crate) fn open<'a>(
-    rest: &Arc<dyn Backend>,
-    config: &Config,
-    resources: impl Iterator<Item = &'a Resource>,
-    ranges: Vec<KeyRange>,
-    seed: u64,
-) -> Box<dyn Source> {
-    let (mut spaces, mut backends) = (BTreeMap::new(), BTreeMap::new());
-    for resource in resources.filter(|resource| !resource.layers.is_empty()) {
-        let names: Vec<String> = resource.layers.iter().map(Layer::name).collect();
-        for (layer, name) in resource.layers.iter().zip(&names) {
-            // One that cannot be is the resource's fault, which then is not among these.
-            if let Ok(kind) = config.layer(layer) {
-                backends.insert(name.clone(), of(&kind));
-            }
-        }
-        spaces.insert(resource.space(), names);
-    }
-    if spaces.is_empty() {
-        return rest.open(ranges, seed);
-    }
-    let overlays = Overlays {
-        rest: rest.clone(),
-        backends,
-        spaces,
-    };
-    overlays.open(ranges, seed)
 }
 
 /// A kind of source.

@@ -10,7 +10,7 @@ use crate::agent::{Fault, Loaded};
 use crate::defaults::Defaults;
 use crate::engine::{self, CompileOptions, Sources, Template};
 use crate::format::Format;
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 use crate::resource::{self, Resource};
 
 /// Largest template or resource file. 16 MiB: anything larger is not one.

@@ -10,6 +10,7 @@ mod file;
 mod front;
 mod redis_address;
 mod report;
+mod request;
 mod resources;
 mod schema;
 
@@ -29,16 +30,17 @@ pub use self::exec::Exec;
 use self::file::File;
 pub(crate) use self::file::takes;
 pub use self::front::FrontArgs;
+pub use self::request::{Request, Verb};
 use self::resources::time;
 pub(crate) use self::schema::schema;
-use crate::backends::{Consul, Discovered, Files, Redis, Vault, ZooKeeper};
+pub use crate::backends::BackendKind;
+use crate::backends::Files;
 use crate::defaults::Defaults;
 use crate::dialect;
 use crate::front::{Front, Wish};
 use crate::glob::Glob;
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 use crate::resource;
-use crate::verb::{Request, Verb};
 
 /// Where the store is looked for unless told otherwise.
 pub const ENDPOINTS_DEFAULT: &str = "http://127.0.0.1:2379";
@@ -213,43 +215,6 @@ pub struct Args {
     /// text or json [default: text]
     #[arg(long, value_name = "FORMAT", env = "CONFD_LOG_FORMAT")]
     pub log_format: Option<String>,
-}
-
-/// Where keys come from.
-#[derive(Debug, Clone)]
-pub enum BackendKind {
-    /// A store.
-    Store(connect::Options),
-    /// The environment.
-    Environment,
-    /// Files of YAML.
-    Files(Files),
-    /// Consul's key-value store.
-    Consul(Consul),
-    /// Redis.
-    Redis(Redis),
-    /// Vault.
-    Vault(Vault),
-    /// `ZooKeeper`.
-    ZooKeeper(ZooKeeper),
-    /// One of these with servers that SRV records name.
-    Discovered(Discovered),
-}
-
-impl BackendKind {
-    /// As `--backend` names it.
-    pub(crate) fn name(&self) -> &'static str {
-        match self {
-            Self::Store(_) => "etcd",
-            Self::Environment => "env",
-            Self::Files(_) => "file",
-            Self::Consul(_) => "consul",
-            Self::Redis(_) => "redis",
-            Self::Vault(_) => "vault",
-            Self::ZooKeeper(_) => "zookeeper",
-            Self::Discovered(found) => found.kind,
-        }
-    }
 }
 
 /// A checked configuration.

@@ -182,7 +182,7 @@ pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
     let mut within = Vec::new();
     let mut words = words.into_iter();
     let mut is_first = true;
-    let ours = <crate::Args as clap::Args>::augment_args(clap::Command::new("confd"));
+    let ours = <crate::config::Args as clap::Args>::augment_args(clap::Command::new("confd"));
     while let Some(mut word) = words.next() {
         if word == "-n" {
             word = "--node".into();

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use store_client::mirror::{KeyRange, Snapshot};
 
 use crate::guard::Guard;
-use crate::plan::{Book, ContentHash, Owner};
+use crate::hash::ContentHash;
+use crate::plan::{Book, Owner};
 use crate::resource::{OnMissing, Resource};
 use crate::tree::{Reader, Scope};
 

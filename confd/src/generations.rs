@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 
 /// Copies in a directory, or in memory where there is none to write to.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 
 /// What was opened, by the hash of key file and message: each costs GnuPG a tenth of a second. Also what must not be shown.
 static OPENED: Mutex<BTreeMap<ContentHash, String>> = Mutex::new(BTreeMap::new());

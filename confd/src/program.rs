@@ -12,13 +12,14 @@ use tokio::sync::mpsc;
 
 use crate::child::Settings;
 use crate::confdir;
+use crate::config::Verb;
 use crate::config::{Args, Config};
 use crate::front::place::{clear, with_front};
 use crate::run::{self, Agent};
 use crate::status::Status;
 use crate::supervisor::{Change, Order, supervise};
 use crate::systemd;
-use crate::verb::{self, Verb};
+use crate::verb;
 
 /// It could not start.
 const FAILED: u8 = 1;

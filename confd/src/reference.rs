@@ -9,9 +9,9 @@ use serde_json::{Map, Value, json};
 
 use crate::api::ROUTES;
 use crate::config;
+use crate::config::Verb;
 use crate::dialect::{FLAGS, SUBCOMMANDS, Takes};
 use crate::status::Status;
-use crate::verb::Verb;
 use crate::{engine, resource};
 
 /// Every entry, as its kind and its text.

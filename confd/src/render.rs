@@ -7,13 +7,9 @@ use store_client::mirror::Snapshot;
 
 use crate::agent::{Fault, Output};
 use crate::engine::{Globals, Template};
-use crate::plan::ContentHash;
+use crate::hash::{ContentHash, HASH_PLACE};
 use crate::resource::{MissingKeys, Resource};
 use crate::tree::Reader;
-
-/// What `config_hash()` leaves in the text until that is whole. No text has it by chance, or from a key: NUL is no
-/// character of a configuration.
-pub(crate) const HASH_PLACE: &str = "\0config hash\0";
 
 /// Digits of a hash in a file: 128 bits, enough that no two files have the same.
 const HASH_DIGITS: usize = 32;

@@ -26,7 +26,8 @@ use crate::defaults::Defaults;
 use crate::engine::EngineName;
 use crate::format::Format;
 use crate::guard::Guard;
-use crate::plan::{ContentHash, Owner};
+use crate::hash::ContentHash;
+use crate::plan::Owner;
 use crate::reload::Driver;
 use crate::tree::Scope;
 

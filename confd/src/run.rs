@@ -33,7 +33,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-pub(crate) use self::host::{environment, globals, unix_time};
+pub(crate) use self::host::{globals, unix_time};
 use self::host::{hostname, seed};
 use self::instances::Instances;
 use self::jobs::{Answer, Jobs};
@@ -46,6 +46,7 @@ use crate::backends::{self, Backend, Source};
 use crate::confdir::{self, Units};
 use crate::config::Config;
 use crate::generations::Generations;
+use crate::layers;
 use crate::state::StateFile;
 use crate::status::Status;
 use crate::supervisor::Change;
@@ -260,7 +261,7 @@ pub(crate) fn load(config: &Config) -> Result<Units, confdir::ConfdirError> {
     if let Some(only) = &config.only {
         confdir::only_of(&mut units, only);
     }
-    backends::refuse(config, &mut units);
+    layers::refuse(config, &mut units);
     let child = config.child.as_ref();
     if let Some(file) = child.and_then(|child| child.env_file.as_ref()) {
         confdir::hold_environment(&mut units, file);
@@ -569,7 +570,7 @@ impl Runner {
             let resources = self.jobs.units().map(|unit| &*unit.resource);
             let resources = resources.chain(self.instances.bases());
             let chance = seed(self.started_unix);
-            let source = backends::open(
+            let source = layers::open(
                 &self.backend,
                 &self.config,
                 resources,

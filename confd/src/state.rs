@@ -72,7 +72,7 @@ impl StateFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::ContentHash;
+    use crate::hash::ContentHash;
 
     #[test]
     fn the_newest_book_stays() {

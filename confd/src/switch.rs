@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::{Attributes, Disk, Stat};
 use crate::files::{self, FileError, Staged};
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 use crate::resource::Resource;
 
 /// One file on its way.

@@ -9,6 +9,7 @@ mod error;
 mod file;
 mod fork;
 mod uri;
+pub(crate) mod verbs;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -22,7 +23,7 @@ use store_transport::dial::Target;
 
 use access::{credentials, tls};
 pub use args::Args;
-pub(crate) use deciding::{Deciding, apply};
+pub(crate) use deciding::apply;
 pub use engine::{DOCKER_HOST_DEFAULT, EngineAt, EngineTls};
 pub use error::ConfigError;
 pub(crate) use file::NAMES as FILE_KEYS;

@@ -11,7 +11,7 @@ mod transport;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bollard::Docker;
 use bollard::exec::StartExecResults;
@@ -25,6 +25,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::{Input, Inspected, Summary, Token};
+use crate::clock::{rand_seed, wall_nanos};
 use crate::config::{Config, EngineTls};
 use crate::container::{Container, NetworkMode};
 use crate::go_tags::{self, GoTags};
@@ -506,18 +507,4 @@ async fn poll_some<F: Future>(future: std::pin::Pin<&mut Option<F>>) -> F::Outpu
 /// The error with its causes, each said once.
 fn one_line(error: &dyn std::error::Error) -> String {
     diagnostics::chain(error).replace('\n', " ")
-}
-
-/// Nanoseconds since 1970.
-pub(crate) fn wall_nanos() -> i64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
-}
-
-/// A seed that differs between agents started at the same time.
-pub(crate) fn rand_seed() -> u64 {
-    let pid = u64::from(std::process::id());
-    u64::try_from(wall_nanos()).unwrap_or(0) ^ (pid << 40)
 }

@@ -9,6 +9,7 @@ pub mod address;
 pub mod agent;
 mod api;
 pub mod check;
+mod clock;
 pub mod config;
 pub mod container;
 pub mod desired;
@@ -41,8 +42,9 @@ mod verb;
 pub mod work;
 
 pub use config::{Args, Config, ConfigError, StopPolicy};
-pub use run::{Agent, StartError, main};
+pub use run::{Agent, StartError};
 pub use status::Status;
 pub use verb::address::explain as explain_address;
 pub use verb::declared as declared_verb;
+pub use verb::main;
 pub use verb::of_clients as with_client_variables;

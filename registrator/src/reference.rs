@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use crate::api::ROUTES;
 use crate::config::FILE_KEYS;
+use crate::config::verbs::VERBS;
 use crate::metrics::metrics;
 use crate::scheme::{OF_CHECK, OF_CONTAINER, OF_PORT, PREFIX};
 use crate::status::Status;
 use crate::template::{COMPOSE, SWARM};
 use crate::upstream::{SWITCHES, VALUES};
-use crate::verb::VERBS;
 
 /// Labels and variables of gliderlabs registrator. Any other name below `SERVICE_` becomes an attribute of the record;
 /// those of checks are what a registry in Consul reads.

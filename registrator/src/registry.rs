@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::agent::{Input, Token};
-use crate::docker::rand_seed;
+use crate::clock::rand_seed;
 use crate::plan::Txn;
 pub(crate) use announce::Announce;
 pub(crate) use backend::Backend;

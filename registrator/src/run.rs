@@ -16,9 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::agent::{Agent as Machine, Effect, Input, Level, Now, Settings};
 use crate::api::{self, Ask};
+use crate::clock::{rand_seed, wall_nanos};
 use crate::config::{self, Args, Config, StopPolicy};
 use crate::desired::{HostAddresses, Preference, Rules};
-use crate::docker::{Engine, rand_seed, wall_nanos};
+use crate::docker::Engine;
 use crate::file_sd;
 use crate::host;
 use crate::journal::Journal;
@@ -30,7 +31,6 @@ use crate::registry::{
 };
 use crate::status::{Fault, Status};
 use crate::systemd;
-use crate::verb;
 use crate::work::Work;
 
 /// 20 ms between two pictures: people and tests see a change at once, and a thousand changes in a
@@ -504,10 +504,7 @@ async fn until(then: Option<Instant>) {
 /// The program: runs until SIGTERM or Ctrl-C, then stops by its policy; a second one ends it at once.
 /// Exit codes: 0 stopped as asked, 1 could not start, 2 wrong configuration, 130 forced by a second signal.
 #[must_use]
-pub fn main(args: &Args) -> ExitCode {
-    if let Some(status) = verb::run(args) {
-        return status;
-    }
+pub(crate) fn main(args: &Args) -> ExitCode {
     let config = match Config::resolve(args) {
         Ok(config) => config,
         Err(error) => return fail(2, &error, error.hint()),

@@ -13,6 +13,7 @@ mod show;
 
 use std::process::ExitCode;
 
+use crate::config::verbs::{VERBS, verbs};
 use crate::config::{Args, Config, ConfigError};
 
 /// Done.
@@ -21,67 +22,6 @@ const DONE: u8 = 0;
 const FAILED: u8 = 1;
 /// `plan`: something would change. Wrong usage has the same status, as everywhere.
 const WOULD_CHANGE: u8 = 2;
-
-/// Every verb, with its operands and what it does.
-pub(crate) const VERBS: [(&str, &str, &str); 13] = [
-    (
-        "explain",
-        "<container>",
-        "why a container is registered as it is, or is not",
-    ),
-    (
-        "plan",
-        "",
-        "what an agent would change in the store now; exit status 2 when something",
-    ),
-    (
-        "check-migration",
-        "",
-        "what another registrator has registered here, and what this one would write, change and remove; exit status 2 when something",
-    ),
-    ("list", "", "what the store holds of this node"),
-    (
-        "lint",
-        "<compose file or container>",
-        "what is wrong with labels; exit status 1 when something",
-    ),
-    (
-        "events",
-        "",
-        "what happens on the engine, as the agent understands it",
-    ),
-    (
-        "doctor",
-        "",
-        "whether engine, store and addresses are as they should be",
-    ),
-    (
-        "drain",
-        "<target>",
-        "take out of traffic; --wait, --then stop, --for, --reason",
-    ),
-    (
-        "undrain",
-        "<target>",
-        "take a drain, maintenance and weight back",
-    ),
-    (
-        "maintenance",
-        "<target>",
-        "mark as being worked on; --for, --reason",
-    ),
-    (
-        "weight",
-        "<target> <0-65535>",
-        "change its share of traffic; --for, --reason",
-    ),
-    (
-        "overrides",
-        "",
-        "every drain, maintenance and weight there is",
-    ),
-    ("run", "", "the agent itself, as without a verb"),
-];
 
 /// Flags that every verb heeds, by their ids.
 const OF_ALL: [&str; 10] = [
@@ -143,8 +83,14 @@ fn sentence(text: &str) -> String {
 /// What a verb gives back.
 type Done = Result<u8, String>;
 
+/// The program: a verb, or else the agent.
+#[must_use]
+pub fn main(args: &Args) -> ExitCode {
+    run(args).unwrap_or_else(|| crate::run::main(args))
+}
+
 /// Runs the verb among the arguments; `None` when the agent itself was asked for.
-pub(crate) fn run(args: &Args) -> Option<ExitCode> {
+fn run(args: &Args) -> Option<ExitCode> {
     let (verb, operands) = args.verb.split_first()?;
     if verb == "run" && operands.is_empty() {
         return None;
@@ -243,19 +189,6 @@ fn help(word: &str) -> String {
         Some((_, name)) => format!("did you mean {name}?"),
         None => verbs(),
     }
-}
-
-/// All verbs, for `--help`.
-pub(crate) fn verbs() -> String {
-    let mut text = "verbs:".to_owned();
-    for (name, operands, does) in VERBS {
-        let call = format!("{name} {operands}");
-        text.push_str(&format!("\n  {call:<36} {does}"));
-    }
-    text.push_str(
-        "\nA target is a container of this node (see --node), or service/<name>, or node/<name>.",
-    );
-    text
 }
 
 fn fail(status: u8, why: &str, hint: Option<String>) -> ExitCode {

@@ -14,15 +14,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::follow::{RETRY, running};
 use super::trouble::Reason;
-use super::{Backend, Source};
-use crate::config::{BackendKind, ConfigError};
+use super::{Backend, BackendKind, Source};
 
 /// How long a store may be away before its records are looked at again. 5 s: a restart takes less, and a name server bears a
 /// question every 5 s.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What a backend is made of, once its servers are known.
-pub(crate) type Make = dyn Fn(&[Found]) -> Result<BackendKind, ConfigError> + Send + Sync;
+pub(crate) type Make = dyn Fn(&[Found]) -> Result<BackendKind, String> + Send + Sync;
 
 /// See the module text.
 #[derive(Clone)]
@@ -84,7 +83,7 @@ async fn follow(
             if open.as_ref().is_some_and(|(known, _)| *known == found) {
                 return Ok(());
             }
-            let kind = (wanted.make)(&found).map_err(|error| chain(&error))?;
+            let kind = (wanted.make)(&found)?;
             let urls: Vec<String> = found.iter().map(Found::address).collect();
             tracing::info!("servers by their records: {}", urls.join(", "));
             open = Some((found, super::of(&kind).open(ranges.clone(), seed)));

@@ -71,6 +71,13 @@ impl Source for Listing {
     }
 }
 
+/// The variables of this process.
+pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
+    // Variables that are not text cannot be shown by a template.
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

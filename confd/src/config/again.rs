@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::file::default_path;
 use super::{Args, CONFDIR_DEFAULT, Config, ConfigError, File};
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 
 /// The command line, to read the configuration file again by.
 #[derive(Clone)]

@@ -56,6 +56,7 @@ impl Args {
                 ..args.clone()
             };
             args.with_servers(&file, &backend)
+                .map_err(|error| diagnostics::chain(&error))
         };
         Ok(Some(Discovered {
             kind: if is_store { "etcd" } else { own },

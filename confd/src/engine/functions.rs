@@ -351,7 +351,7 @@ fn interface_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 
 fn config_hash(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("config_hash", &kwargs, &[])?;
-    Ok(Value::from(crate::render::HASH_PLACE))
+    Ok(Value::from(crate::hash::HASH_PLACE))
 }
 
 fn revision(kwargs: Kwargs, _: &State) -> TeraResult<Value> {

@@ -3,7 +3,7 @@
 
 use regex::Regex;
 
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 
 /// Largest text a template makes out of a number and a small one, in bytes. 16 MiB, as the largest template.
 pub(super) const TEXT_BYTES_MAX: usize = 16 << 20;

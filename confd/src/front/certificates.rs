@@ -11,7 +11,7 @@ use store_transport::tls::certificate::Certificate;
 use store_transport::tls::rustls::pki_types::pem::PemObject as _;
 use store_transport::tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 
 /// Levels of folders below the given one. 2: certbot has a folder for each name.
 const DEPTH_MAX: usize = 2;

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use super::{Front, Proxy, Wish};
 use crate::accounts;
 use crate::config::Config;
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 use crate::resource::Account;
 
 /// The web's port.

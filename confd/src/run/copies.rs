@@ -7,7 +7,7 @@ use crate::agent::Fault;
 use crate::bundle::bundle;
 use crate::disk::Disk;
 use crate::generations::Generations;
-use crate::plan::ContentHash;
+use crate::hash::ContentHash;
 use crate::resource::Resource;
 
 /// Whether older content may be put back for it, if only by hand. A file that no service runs on may change all the time, and

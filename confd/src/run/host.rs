@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::backends::environment;
 use crate::config::Config;
 use crate::engine::Globals;
 use crate::outside;
@@ -18,12 +19,6 @@ pub(crate) fn globals(config: &Config) -> Globals {
         }),
         ..Globals::default()
     }
-}
-
-pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
-    // Variables that are not text cannot be shown by a template.
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 pub(super) fn hostname() -> String {

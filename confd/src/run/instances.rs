@@ -7,7 +7,8 @@ use store_client::mirror::{KeyRange, Snapshot};
 
 use crate::confdir::{self, Unit, Units};
 use crate::each::{self, One};
-use crate::plan::{Book, ContentHash};
+use crate::hash::ContentHash;
+use crate::plan::Book;
 use crate::resource::Resource;
 
 /// All resources as they were loaded, and what was made of them last.

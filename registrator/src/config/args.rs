@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 /// Flags of `muster registrator`.
 #[derive(Clone, Debug, Default, clap::Args)]
-#[command(after_help = crate::verb::verbs())]
+#[command(after_help = super::verbs::verbs())]
 pub struct Args {
     /// What to do instead of running the agent; see below
     #[arg(value_name = "VERB")]

@@ -1,6 +1,7 @@
 //! What the agent says about itself in the store, on its own lease beside the registrations: made of its picture, written
 //! when something changed, and seldom enough to cost nothing (see `store_client::announce::Pace`).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use registrator_catalog::agent::{self, Agent, Registrator};
@@ -10,8 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::agent::Input;
-use crate::config::Deciding;
-use crate::docker::wall_nanos;
+use crate::clock::wall_nanos;
 use crate::status::Status;
 
 /// What is said, and when.
@@ -24,12 +24,16 @@ pub(crate) struct Announce {
     revision: i64,
     /// Whether nothing is to be said, or must not be.
     silent: bool,
-    settings: Deciding,
+    settings: BTreeMap<String, String>,
 }
 
 impl Announce {
     /// About this agent; `wanted` is false where nothing is to be said.
-    pub(crate) fn new(status: watch::Receiver<Status>, wanted: bool, settings: Deciding) -> Self {
+    pub(crate) fn new(
+        status: watch::Receiver<Status>,
+        wanted: bool,
+        settings: BTreeMap<String, String>,
+    ) -> Self {
         let since = u64::try_from(wall_nanos() / 1_000_000).unwrap_or(0);
         Self {
             status,

@@ -17,10 +17,10 @@ use tokio::time::timeout;
 
 use super::look::{Look, override_store, store};
 use super::{DONE, Done, FAILED, answer, beside, fail, front_ends, show};
+use crate::clock::wall_nanos;
 use crate::config::{Args, Config};
 use crate::container::Container;
 use crate::desired::{Evaluation, Outcome};
-use crate::docker::wall_nanos;
 use crate::probe;
 use crate::routes::Claims;
 use crate::routes::trace::{Trace, request};

@@ -10,10 +10,11 @@ use registrator_catalog::timestamp;
 use store_client::connect::Connector;
 
 use crate::check::{Check, Finding, Findings};
+use crate::clock::wall_nanos;
 use crate::config::{Config, Registry};
 use crate::container::{Container, NetworkMode, Run};
 use crate::desired::{Evaluation, Moment, Rules, evaluate_at, labelled_ports};
-use crate::docker::{Engine, wall_nanos};
+use crate::docker::Engine;
 use crate::registry::override_store::now;
 use crate::registry::{Backend, LockTable, OverrideStore};
 use crate::run::{backend, rules};

@@ -8,7 +8,6 @@ mod jwt;
 mod password;
 pub(crate) mod rule;
 mod simple;
-mod view;
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -22,7 +21,6 @@ pub use jwt::JwtError;
 use jwt::JwtTokens;
 pub(crate) use password::{HashError, Passwords};
 use simple::SimpleTokens;
-pub(crate) use view::View;
 
 use crate::caller::Caller;
 use crate::config::auth::{AuthConfig, TokenConfig};

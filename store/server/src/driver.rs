@@ -23,7 +23,7 @@ use store_member::{Member, Moment};
 use store_watch::batch::{Batch, StreamId};
 use tokio::sync::oneshot;
 
-use crate::auth::View;
+use crate::auth_view::View;
 use crate::counters::Counters;
 use crate::delays::Cause;
 use crate::disk::Order;

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 
 pub use store_member::answer::{Consistency, Failure, Header, LeaseLife, MemberInfo, StatusReport};
 
-use crate::auth::View;
+use crate::auth_view::View;
 use crate::counters::Counters;
 use crate::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
 use crate::driver::lock::DriverLock;

@@ -7,6 +7,7 @@
 mod absence;
 mod api;
 pub mod auth;
+mod auth_view;
 mod body;
 mod call;
 mod caller;

@@ -17,7 +17,7 @@ use store_member::answer::MemberInfo;
 use store_member::{Config, Member};
 use store_wal::{Disk, RealDisk, Wal, WalConfig};
 
-use crate::auth::View;
+use crate::auth_view::View;
 use crate::config::cluster::ClusterState;
 use crate::counters::Counters;
 use crate::disk::log::Log;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::{At, Next, Unit};
 use crate::agent::{Fault, Step};
-use crate::plan::{Book, ContentHash, Generation};
+use crate::hash::ContentHash;
+use crate::plan::{Book, Generation};
 
 impl Unit {
     pub(in crate::agent) fn group(&self) -> Option<&str> {

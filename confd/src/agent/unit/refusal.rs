@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::{At, Next, Unit};
 use crate::agent::{Effect, Fault, Step};
-use crate::plan::{Book, ContentHash, Generation};
+use crate::hash::ContentHash;
+use crate::plan::{Book, Generation};
 
 fn put_back_effect(good: Generation, book: Option<Arc<Book>>) -> Order {
     let content = good.hash;

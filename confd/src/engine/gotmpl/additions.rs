@@ -25,9 +25,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("hostname", NONE, |_| {
         with_frame(|frame| string(frame.globals.hostname.as_str())).ok_or_else(outside)
     }),
-    function("configHash", NONE, |_| {
-        Ok(string(crate::render::HASH_PLACE))
-    }),
+    function("configHash", NONE, |_| Ok(string(crate::hash::HASH_PLACE))),
     function("lookupIfaceIPV4", STRING, |args| {
         interface(args, IpAddr::is_ipv4)
     }),

@@ -16,7 +16,7 @@ use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::time::{sleep, timeout};
 
 use super::{Options, RateLimit};
-use crate::docker::rand_seed;
+use crate::clock::rand_seed;
 use crate::registry::CALL_TIMEOUT;
 
 /// 8 connections wait for the next request; more are closed after theirs.

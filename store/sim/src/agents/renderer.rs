@@ -17,7 +17,8 @@ use confd::agent::{Done, Effect, Fault as Reason, Input, Machine, Options, Repla
 use confd::confdir::Unit;
 use confd::engine::Globals;
 use confd::files::{self, Staged, Staging};
-use confd::plan::{Book, ContentHash};
+use confd::hash::ContentHash;
+use confd::plan::Book;
 use confd::render::render;
 use store_client::mirror::Snapshot;
 use store_member::answer::{Body, Failure};

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use confd::confdir::Unit;
 use confd::defaults::Defaults;
 use confd::engine::{CompileOptions, Engine, Sources, Tera};
-use confd::plan::ContentHash;
+use confd::hash::ContentHash;
 use confd::resource;
 use confd::tree::Scope;
 use store_client::mirror::KeyRange;
