@@ -107,7 +107,7 @@ pub(crate) fn translated(arguments: &mut Vec<OsString>) -> Vec<String> {
     if arguments.get(1).is_none_or(|part| part != "confd") {
         return Vec::new();
     }
-    let translated = confd::dialect::translate(arguments.split_off(2));
+    let translated = confd::settings::dialect::translate(arguments.split_off(2));
     if called(arguments) == Some("confd") {
         arguments.push("--as-original".into());
     }

@@ -114,7 +114,7 @@ fn entries() -> Vec<(&'static str, String)> {
     all.extend(store_server::reference::entries());
     all.extend(store_proxy::entries());
     all.extend(registrator::reference::entries());
-    all.extend(confd::reference::entries());
+    all.extend(confd::cli::reference::entries());
     all.extend(dns::reference::entries());
     for (status, _) in STATUSES {
         all.push(("status", format!("muster {status}")));

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use confd::backends::Environment;
-use confd::engine::{self, CompileOptions, Globals, Sources};
-use confd::tree::{Reader, Scope};
+use confd::render::engine::{self, CompileOptions, Globals, Sources};
+use confd::render::tree::{Reader, Scope};
 use confd::{Agent, Config, Status};
 use store_client::mirror::{Entry, Snapshot};
 

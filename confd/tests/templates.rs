@@ -11,9 +11,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use confd::engine::{self, CompileOptions, Globals, Rendered, Sources};
-use confd::resource::{self, Resource};
-use confd::tree::{Reader, Scope};
+use confd::decide::resource::{self, Resource};
+use confd::render::engine::{self, CompileOptions, Globals, Rendered, Sources};
+use confd::render::tree::{Reader, Scope};
 use end_to_end::authority::{Authority, Holder};
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::string::string_regex;
@@ -178,7 +178,7 @@ impl Shipped {
         let file = format!("{name}.yaml");
         let text = std::fs::read_to_string(folder.join(&file)).unwrap();
         let resource =
-            resource::parse(&file, &text, &confd::defaults::Defaults::default()).unwrap();
+            resource::parse(&file, &text, &confd::decide::defaults::Defaults::default()).unwrap();
         assert_eq!(resource.warnings, Vec::<String>::new());
         let sources = files(&folder, ".tera")
             .into_iter()

@@ -284,7 +284,7 @@ fn confd(
         key: args.key.clone(),
         confdir: Some(args.confdir.clone()),
         state_dir: Some(data_dir.join("confd")),
-        front: confd::config::FrontArgs {
+        front: confd::settings::config::FrontArgs {
             proxy: args.proxy.clone(),
             proxy_listen: args.proxy_listen.clone(),
             proxy_certs: args.proxy_certs.clone(),
@@ -296,7 +296,12 @@ fn confd(
         .map_err(|error| Failure::misuse(&error).maybe_hint(error.hint().or_else(help)))?;
     let config =
         confd::with_front(config).map_err(|error| Failure::of(&error).maybe_hint(error.hint()))?;
-    notes.extend(config.front.as_ref().map(confd::front::Front::told));
+    notes.extend(
+        config
+            .front
+            .as_ref()
+            .map(confd::settings::front::Front::told),
+    );
     Ok(Some(config))
 }
 

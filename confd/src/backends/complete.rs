@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::diff::Keys;
 use super::trouble::{Reason, Trouble};
-use crate::tree;
+use crate::render::tree;
 
 /// What a source has said about one part of its keys.
 #[derive(Debug, Clone)]

@@ -29,7 +29,7 @@ use super::diff::Keys;
 use super::follow::{Reader, Trouble, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, prefix};
-use crate::web::{self, Site, Trust};
+use crate::system::web::{self, Site, Trust};
 
 /// 10 s: a server with a leader answers within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -15,9 +15,9 @@ use tokio::runtime::Runtime;
 
 use super::played::{Played, Reply, Request};
 use super::{Backend as _, Consul};
-use crate::config::Args;
-use crate::run::Agent;
-use crate::web::{self, Trust};
+use crate::daemon::run::Agent;
+use crate::settings::config::Args;
+use crate::system::web::{self, Trust};
 
 #[derive(clap::Parser)]
 struct Program {

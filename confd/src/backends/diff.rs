@@ -7,7 +7,7 @@ use bytes::Bytes;
 use store_client::mirror::{Cause, Change, Entry, Event, KeyRange, Snapshot};
 
 use super::complete::Complete;
-use crate::tree;
+use crate::render::tree;
 
 /// Keys and values as they were read.
 pub(super) type Keys = BTreeMap<Bytes, Bytes>;

@@ -20,8 +20,8 @@ use super::diff::Keys;
 use super::follow::{Reader, Trouble, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, written};
-use crate::file_watch::{self, FileWatcher, LOOK_AGAIN};
-use crate::glob::Glob;
+use crate::render::glob::Glob;
+use crate::system::file_watch::{self, FileWatcher, LOOK_AGAIN};
 
 /// Levels of directories and of nested names; what lies deeper is a loop or a mistake.
 const DEPTH_MAX: usize = 32;

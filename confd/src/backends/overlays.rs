@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 use super::diff::{Differ, Keys};
 use super::follow::running;
 use super::{Backend, Source};
-use crate::tree::UNREAD;
+use crate::render::tree::UNREAD;
 
 /// Backends by name, and which of them each space shows.
 pub(crate) struct Overlays {

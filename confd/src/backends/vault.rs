@@ -25,7 +25,7 @@ use super::complete::{Answer, Part};
 use super::follow::{Reader, Trouble, follow};
 use super::trouble::Reason;
 use super::{Backend, Source};
-use crate::web::{Site, Trust};
+use crate::system::web::{Site, Trust};
 
 /// 1 min between logins that do not help.
 const LOGIN_AGAIN: Duration = Duration::from_secs(60);

@@ -1,10 +1,10 @@
 //! What confd does with what it has read.
 
 use bytes::Bytes;
-use confd::defaults::Defaults;
-use confd::engine::{CompileOptions, Globals, for_file};
-use confd::render::render;
-use confd::resource::parse;
+use confd::decide::defaults::Defaults;
+use confd::decide::output::render;
+use confd::decide::resource::parse;
+use confd::render::engine::{CompileOptions, Globals, for_file};
 use store_client::mirror::{Entry, Snapshot};
 
 use super::Path;

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::backends::diff::Keys;
 use crate::backends::trouble::{Reason, Trouble};
-use crate::web::Answer;
+use crate::system::web::Answer;
 
 /// Keys below a beginning, at an index.
 #[derive(Debug, Clone)]

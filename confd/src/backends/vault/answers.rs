@@ -5,7 +5,7 @@
 use serde_json::Value;
 
 use crate::backends::trouble::{Reason, Trouble};
-use crate::web::Answer;
+use crate::system::web::Answer;
 
 /// What the server gives; `None` where there is nothing.
 pub(super) fn judged(answer: &Answer, name: &str, path: &str) -> Result<Option<Value>, Trouble> {

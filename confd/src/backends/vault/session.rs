@@ -17,7 +17,7 @@ use crate::backends::complete::Answer;
 use crate::backends::diff::Keys;
 use crate::backends::prefix;
 use crate::backends::trouble::{Reason, Trouble};
-use crate::web::{self, Site, Trust};
+use crate::system::web::{self, Site, Trust};
 
 /// 10 s: a server that is unsealed answers within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The shell around a confd machine: what `confd/src/run.rs` and `run/jobs.rs` do, over files in memory and
+//! The shell around a confd machine: what `confd/src/daemon/run.rs` and `run/jobs.rs` do, over files in memory and
 //! simulated services, killed between any two steps and within them. What brings the keys is in
 //! `renderer/feed.rs`.
 
@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use confd::agent::{Done, Effect, Fault as Reason, Input, Machine, Options, Replaced};
-use confd::confdir::Unit;
-use confd::engine::Globals;
-use confd::files::{self, Staged, Staging};
-use confd::hash::ContentHash;
-use confd::plan::Book;
-use confd::render::render;
+use confd::decide::agent::{Done, Effect, Fault as Reason, Input, Machine, Options, Replaced};
+use confd::decide::output::render;
+use confd::decide::plan::Book;
+use confd::deliver::files::{self, Staged, Staging};
+use confd::render::engine::Globals;
+use confd::render::hash::ContentHash;
+use confd::settings::confdir::Unit;
 use store_client::mirror::Snapshot;
 use store_member::answer::{Body, Failure};
 use store_watch::batch::{Batch, StreamId};
@@ -231,7 +231,7 @@ impl Renderer {
 
     fn load(&mut self, desk: &mut Desk<'_>) {
         let loaded = resources::edition(self.edition).iter().map(|(name, unit)| {
-            let loaded = Ok(confd::agent::Loaded::from(unit));
+            let loaded = Ok(confd::decide::agent::Loaded::from(unit));
             ((*name).to_owned(), loaded)
         });
         let input = Input::Resources(loaded.collect());

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use confd::disk::{Attributes, Disk, Kind, Stat};
+use confd::deliver::disk::{Attributes, Disk, Kind, Stat};
 
 #[derive(Debug, Default)]
 struct State {

@@ -236,7 +236,7 @@ impl Renderer {
                 if feed.doubtful {
                     feed.doubted.insert(snapshot.revision());
                 }
-                self.step(desk, confd::agent::Input::Store(event));
+                self.step(desk, confd::decide::agent::Input::Store(event));
             }
         }
     }

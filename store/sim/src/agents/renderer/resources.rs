@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use confd::confdir::Unit;
-use confd::defaults::Defaults;
-use confd::engine::{CompileOptions, Engine, Sources, Tera};
-use confd::hash::ContentHash;
-use confd::resource;
-use confd::tree::Scope;
+use confd::decide::defaults::Defaults;
+use confd::decide::resource;
+use confd::render::engine::{CompileOptions, Engine, Sources, Tera};
+use confd::render::hash::ContentHash;
+use confd::render::tree::Scope;
+use confd::settings::confdir::Unit;
 use store_client::mirror::KeyRange;
 
 /// Where all destinations are.

@@ -1,0 +1,195 @@
+//! `confd diff`: what the next pass would change in each file, as a unified difference without secrets, or as JSON.
+
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use store_client::mirror::Snapshot;
+
+use super::{FAILED, PENDING};
+use crate::daemon::run;
+use crate::daemon::run::preview::{coloured, has_colours, secrets};
+use crate::decide::agent::Fault;
+use crate::deliver::disk::OsDisk;
+use crate::deliver::files;
+use crate::deliver::state::StateFile;
+use crate::render::engine::Globals;
+use crate::settings::confdir::Unit;
+use crate::settings::config::Config;
+
+/// What would become of a file.
+#[derive(Debug, Serialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+pub(super) enum Outcome {
+    Same,
+    Changes {
+        difference: String,
+    },
+    Waits {
+        key: String,
+    },
+    Fault {
+        message: String,
+        hint: Option<String>,
+    },
+}
+
+/// The name of a resource, its file, and what would become of that.
+pub(super) type Found = (String, Option<PathBuf>, Outcome);
+
+/// A file as programs are told of it.
+#[derive(Serialize)]
+struct Row<'a> {
+    resource: &'a str,
+    dest: Option<&'a Path>,
+    #[serde(flatten)]
+    outcome: &'a Outcome,
+}
+
+/// Shows all differences.
+pub(super) async fn run(config: &Config, json: bool) -> Result<u8, Fault> {
+    let found = outcomes(config).await?;
+    if json {
+        let rows = found.iter().map(|(resource, dest, outcome)| Row {
+            resource,
+            dest: dest.as_deref(),
+            outcome,
+        });
+        let text = serde_json::to_string_pretty(&rows.collect::<Vec<_>>());
+        super::say(&(text.unwrap_or_default() + "\n"));
+    } else {
+        for (name, _, outcome) in &found {
+            show(config, name, outcome);
+        }
+    }
+    Ok(status(&found))
+}
+
+/// Something that would change counts more than a fault.
+pub(super) fn status(found: &[Found]) -> u8 {
+    let any = |is: fn(&Outcome) -> bool| found.iter().any(|(_, _, outcome)| is(outcome));
+    match () {
+        () if any(|outcome| matches!(outcome, Outcome::Changes { .. })) => PENDING,
+        () if any(|outcome| matches!(outcome, Outcome::Fault { .. })) => FAILED,
+        () => 0,
+    }
+}
+
+pub(super) async fn outcomes(config: &Config) -> Result<Vec<Found>, Fault> {
+    let units = super::single(super::units(config)?);
+    let snapshot = super::snapshot(config, &units).await?;
+    // Whose files are left over stands in the book.
+    let book = StateFile::read(config.state_dir.as_deref()).unwrap_or_else(|error| {
+        super::remark(&format!(
+            "files of names that are gone are left out: the state directory cannot be read: {error}"
+        ));
+        Default::default()
+    });
+    let units = super::expanded(units, &snapshot, &book);
+    let globals = run::globals(config);
+    let found = units.into_iter().map(|(name, unit)| {
+        let dest = unit.as_ref().ok().map(|unit| unit.resource.dest.clone());
+        let outcome = unit.and_then(|unit| of(&unit, &snapshot, &globals));
+        let fault = |Fault { message, hint }| Outcome::Fault { message, hint };
+        (name, dest, outcome.unwrap_or_else(fault))
+    });
+    Ok(found.collect())
+}
+
+fn of(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Result<Outcome, Fault> {
+    let resource = &unit.resource;
+    let text = match resource.gone {
+        true => Default::default(),
+        false => {
+            let output = super::rendered(unit, snapshot, globals);
+            if let Some(key) = output.waits_for {
+                return Ok(Outcome::Waits { key });
+            }
+            output.result?
+        }
+    };
+    let mut difference = files::difference(&OsDisk, resource, &text)?;
+    if resource.is_removed() {
+        difference = match files::is_gone(&OsDisk, &resource.dest)? {
+            true => None,
+            false => {
+                let lines = difference.unwrap_or_default();
+                Some(format!("{lines}{} is removed\n", resource.dest.display()))
+            }
+        };
+    }
+    let hidden = secrets(unit, snapshot);
+    Ok(difference.map_or(Outcome::Same, |text| Outcome::Changes {
+        difference: hidden.hide_in_difference(&text),
+    }))
+}
+
+fn show(config: &Config, name: &str, outcome: &Outcome) {
+    match outcome {
+        Outcome::Same => {}
+        Outcome::Changes { difference } => super::say(&coloured(difference, has_colours())),
+        Outcome::Waits { key } => {
+            super::remark(&format!(
+                "{name} waits: key {key} does not exist, the file stays as it is"
+            ));
+        }
+        Outcome::Fault { message, hint } => super::complain(
+            config,
+            &Fault {
+                message: format!("{name}: {message}"),
+                hint: hint.clone(),
+            },
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decide::plan::Owner;
+    use crate::settings::config::BackendKind;
+
+    #[tokio::test]
+    async fn files_that_go_wait_or_fail_are_told_apart() {
+        let home = tempfile::tempdir().unwrap();
+        for folder in ["conf.d", "templates"] {
+            std::fs::create_dir(home.path().join(folder)).unwrap();
+        }
+        let write = |name: &str, text: &str| std::fs::write(home.path().join(name), text).unwrap();
+        let dest = home.path().join("site-old");
+        write("site-old", "port 1\n");
+        write("templates/a.tera", "{{ getv(key='/no/such') }}");
+        let here = home.path().display();
+        let late = format!("src: a.tera\ndest: {here}/late\nkeys: [/]\n");
+        write("conf.d/bad.yaml", &late.replace("late", "bad"));
+        write("conf.d/late.yaml", &format!("{late}missing_keys: keep\n"));
+        let sites = format!(
+            "src: a.tera\ndest: {here}/site-{{{{name}}}}\nfor_each: /no/sites\nkeys: [/]\n"
+        );
+        write("conf.d/sites.yaml", &sites);
+        let mut config = Config::new(Vec::new(), home.path().to_owned());
+        config.backend = BackendKind::Environment;
+        config.state_dir = Some(home.path().join("state"));
+        let (state, mut book) = StateFile::open(config.state_dir.clone()).unwrap();
+        let owner = Owner {
+            resource: "sites".to_owned(),
+            name: "old".to_owned(),
+        };
+        book.own(&dest, &owner);
+        state.save(&book).unwrap();
+        let found = outcomes(&config).await.unwrap();
+        let [(_, _, bad), (_, _, late), (name, _, old)] = &found[..] else {
+            panic!("{found:?}");
+        };
+        assert!(matches!(bad, Outcome::Fault { .. }), "{bad:?}");
+        assert!(matches!(late, Outcome::Waits { key } if key == "/no/such"));
+        let Outcome::Changes { difference } = old else {
+            panic!("{old:?}");
+        };
+        assert_eq!(name, "sites/old");
+        assert!(difference.contains("-port 1\n") && difference.ends_with("site-old is removed\n"));
+        for (range, expected) in [(0..3, PENDING), (0..2, FAILED), (1..2, 0)] {
+            assert_eq!(status(&found[range]), expected);
+        }
+        assert!(dest.exists());
+    }
+}

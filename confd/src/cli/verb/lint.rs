@@ -1,0 +1,93 @@
+//! `confd lint`: what is wrong or doubtful about resources and templates, found without keys.
+
+use std::fmt::Write as _;
+
+use rustix::fs::statfs;
+
+use super::FAILED;
+use super::excerpt::excerpt;
+use super::rendering::calls_of;
+use crate::decide::agent::Fault;
+use crate::decide::each;
+use crate::decide::resource::Resource;
+use crate::render::calls::Call;
+use crate::render::explain::{remarks, secret};
+use crate::settings::config::Config;
+
+/// Says what it finds, a line each.
+pub(super) fn run(config: &Config) -> Result<u8, Fault> {
+    let units = super::single(super::units(config)?);
+    let (mut faults, mut doubts) = (0, 0);
+    let mut out = String::new();
+    let mut line = |name: &str, fault: bool, text: &str| {
+        let word = if fault { "fault" } else { "doubt" };
+        *(if fault { &mut faults } else { &mut doubts }) += 1;
+        let place = excerpt(&config.confdir, text).filter(|_| fault);
+        // Writing to a string does not fail.
+        let _ = write!(out, "{name}: {word}: {text}\n{}", place.unwrap_or_default());
+    };
+    for (name, unit) in &units {
+        let unit = match unit {
+            Ok(unit) => unit,
+            Err(fault) => {
+                line(name, true, &fault.message);
+                if let Some(hint) = &fault.hint {
+                    line(name, false, hint);
+                }
+                continue;
+            }
+        };
+        for warning in &unit.resource.warnings {
+            line(name, false, warning);
+        }
+        // Of those with a file for each name one is looked at: all are alike.
+        let sample = unit
+            .resource
+            .for_each
+            .as_ref()
+            .map(|_| each::sample(&unit.resource));
+        let keys = &sample.as_ref().unwrap_or(&unit.resource).keys;
+        let calls = calls_of(&config.confdir, unit);
+        for (fault, text) in remarks(&calls, keys) {
+            line(name, fault, &text);
+        }
+        if let Some(doubt) = secret_doubt(&calls, &unit.resource) {
+            line(name, false, &doubt);
+        }
+        if unit.resource.is_told() && unit.resource.check_cmd.is_none() {
+            let text = "is reloaded but not checked: what the service cannot read is noticed late";
+            line(name, false, text);
+        }
+    }
+    let _ = writeln!(
+        out,
+        "{} resources: {faults} faults, {doubts} doubts",
+        units.len()
+    );
+    super::say(&out);
+    Ok(if faults == 0 { 0 } else { FAILED })
+}
+
+/// `TMPFS_MAGIC` and `RAMFS_MAGIC` of the kernel's `magic.h`.
+const IN_MEMORY: [i64; 2] = [0x0102_1994, 0x8584_58f6];
+
+/// What of a file with a secret in it leaves that to people or disks that need not have it.
+fn secret_doubt(calls: &[Call], resource: &Resource) -> Option<String> {
+    let call = secret(calls)?;
+    let dest = resource.dest.display();
+    let place = format!("{}:{}: {}", call.file, call.line, call.function);
+    // Without one a new file may be read by everybody.
+    if resource.mode.is_none_or(|mode| mode & 0o007 != 0) {
+        return Some(format!(
+            "{place} reads a secret, and others may read {dest}: give it a mode like \"0600\""
+        ));
+    }
+    let folder = resource.dest.ancestors().skip(1);
+    let kind = folder
+        .filter_map(|folder| statfs(folder).ok())
+        .next()?
+        .f_type;
+    (!IN_MEMORY.contains(&kind)).then(|| {
+        format!("{place} reads a secret, which stays on the disk in {dest}; below /run it would go with the machine")
+    })
+}

@@ -1,0 +1,138 @@
+//! `confd check-migration DIR`: an existing configuration directory, rendered with the keys there are now and compared with the
+//! files in place, as one table. Runs no command and changes nothing.
+
+use std::collections::BTreeMap;
+
+use super::difference::{self, Outcome};
+use crate::decide::agent::Fault;
+use crate::settings::config::Config;
+
+/// Longest piece of a changed line that is shown.
+const SHOWN_CHARS_MAX: usize = 60;
+
+/// A line of the table: resource, file, what would become of it, and why.
+type Row = [String; 4];
+
+/// Shows the table; the status is that of `diff`.
+pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
+    let warnings: BTreeMap<String, Vec<String>> = super::single(super::units(config)?)
+        .into_iter()
+        .filter_map(|(name, unit)| Some((name, unit.ok()?.resource.warnings.clone())))
+        .collect();
+    let found = difference::outcomes(config).await?;
+    let settings = config.notes.iter();
+    let mut rows: Vec<Row> = settings
+        .map(|note| ["confd.toml", "", "ignored", note].map(str::to_owned))
+        .collect();
+    for (name, dest, outcome) in &found {
+        let exists = dest.as_ref().is_some_and(|dest| dest.exists());
+        let (result, why) = told(outcome, exists);
+        let said = warnings.get(name).into_iter().flatten().cloned();
+        let why: Vec<String> = why.into_iter().chain(said).collect();
+        let dest = dest.as_ref().map(|dest| dest.display().to_string());
+        rows.push([
+            name.clone(),
+            dest.unwrap_or_default(),
+            result.to_owned(),
+            why.join("; "),
+        ]);
+    }
+    let same = found
+        .iter()
+        .filter(|(_, _, outcome)| matches!(outcome, Outcome::Same));
+    let end = format!(
+        "{} of {} files stay as they are. Nothing was changed, no command was run.\n",
+        same.count(),
+        found.len()
+    );
+    super::say(&(table(&rows) + &end));
+    Ok(difference::status(&found))
+}
+
+/// What would become of a file in a word or two, and why.
+fn told(outcome: &Outcome, exists: bool) -> (&'static str, Option<String>) {
+    match outcome {
+        Outcome::Same => ("same", None),
+        Outcome::Changes { .. } if !exists => ("new", Some("there is no such file yet".to_owned())),
+        Outcome::Changes { difference } => ("changes", Some(summary(difference))),
+        Outcome::Waits { key } => ("stays", Some(format!("key {key} does not exist"))),
+        Outcome::Fault { message, hint } => {
+            let hint = hint
+                .as_ref()
+                .map_or_else(String::new, |hint| format!(" ({hint})"));
+            ("fails", Some(format!("{message}{hint}")))
+        }
+    }
+}
+
+/// How many lines go and come, and the first of each; what is no line of the file stands as it is.
+fn summary(difference: &str) -> String {
+    let lines = || {
+        let lines = difference.lines();
+        lines.filter(|line| {
+            !["---", "+++", "@@"]
+                .iter()
+                .any(|head| line.starts_with(head))
+        })
+    };
+    let mut parts = Vec::new();
+    for (sign, what) in [('-', "goes"), ('+', "comes")] {
+        let mut changed = lines().filter_map(|line| line.strip_prefix(sign));
+        if let Some(first) = changed.next() {
+            let first: String = first.trim().chars().take(SHOWN_CHARS_MAX).collect();
+            let more = match changed.count() {
+                0 => String::new(),
+                more => format!(" and {more} more"),
+            };
+            parts.push(format!("{first:?}{more} {what}"));
+        }
+    }
+    let others = lines().filter(|line| !line.starts_with(['-', '+', ' ', '\\']));
+    parts.extend(others.filter(|line| !line.is_empty()).map(str::to_owned));
+    parts.join(", ")
+}
+
+fn table(rows: &[Row]) -> String {
+    let head = ["resource", "file", "result", "why"].map(str::to_owned);
+    let all: Vec<&Row> = std::iter::once(&head).chain(rows).collect();
+    let width = |column: usize| {
+        let widths = all.iter().map(|row| row[column].chars().count());
+        widths.max().unwrap_or_default()
+    };
+    let widths = [width(0), width(1), width(2)];
+    let lines = all.iter().map(|[name, file, result, why]| {
+        let [a, b, c] = widths;
+        let line = format!("{name:<a$}  {file:<b$}  {result:<c$}  {why}");
+        line.trim_end().to_owned() + "\n"
+    });
+    lines.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_difference_in_one_line() {
+        for (difference, told) in [
+            (
+                "--- /a\n+++ /a (rendered)\n@@ -1,2 +1,3 @@\n same\n-port 1\n+port 2\n+port 3\n",
+                "\"port 1\" goes, \"port 2\" and 1 more comes",
+            ),
+            ("mode 0600 -> 0644\n", "mode 0600 -> 0644"),
+        ] {
+            assert_eq!(summary(difference), told);
+        }
+    }
+
+    #[test]
+    fn columns_are_as_wide_as_their_widest() {
+        let rows = [
+            ["a", "/etc/a", "same", ""],
+            ["nginx", "/n", "changes", "why"],
+        ];
+        let rows = rows.map(|row| row.map(str::to_owned));
+        let wanted = "resource  file    result   why\na         /etc/a  same\nnginx     /n      changes  why\n";
+        assert_eq!(table(&rows), wanted);
+    }
+}

@@ -1,0 +1,224 @@
+//! `confd render`: what a resource renders to, and with `--explain` which key, at which revision, asked for by which line,
+//! and how the running agent stands with it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use store_client::mirror::Snapshot;
+
+use super::FAILED;
+use crate::daemon::run;
+use crate::daemon::run::preview::secrets;
+use crate::decide::agent::{Fault, Output};
+use crate::decide::plan::Book;
+use crate::deliver::drivers;
+use crate::render::calls::{Call, calls};
+use crate::render::engine::EngineName;
+use crate::render::explain;
+use crate::settings::confdir::{Unit, Units};
+use crate::settings::config::Config;
+
+/// Prints each resource that is asked for.
+pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
+    let units = super::units(config)?;
+    let sets = sets(&units);
+    let units = super::single(units);
+    let snapshot = super::snapshot(config, &units).await?;
+    let units = super::expanded(units, &snapshot, &Book::default());
+    let globals = run::globals(config);
+    let status = match config.listen.filter(|_| explained) {
+        Some(address) => drivers::fetch(&format!("http://{address}/status")).await,
+        None => Err(Fault {
+            message: "nobody was asked".to_owned(),
+            hint: Some("--listen ADDRESS names the agent that runs".to_owned()),
+        }),
+    };
+    let mut faults = 0;
+    for (name, unit) in &units {
+        let unit = match unit {
+            Ok(unit) => unit,
+            Err(fault) => {
+                faults += 1;
+                super::complain(config, fault);
+                continue;
+            }
+        };
+        let output = super::rendered(unit, &snapshot, &globals);
+        faults += usize::from(output.result.is_err());
+        if explained {
+            let text = explanation(config, unit, &output, &snapshot);
+            super::say(&format!(
+                "{text}{}\n",
+                standing(sets.get(name).unwrap_or(name), &status)
+            ));
+        }
+        match &output.result {
+            // With an explanation it is looked at by people; without, it may be somebody's file.
+            Ok(text) if explained => {
+                let text = String::from_utf8_lossy(text);
+                super::say(&secrets(unit, &snapshot).hide(&text));
+            }
+            Ok(text) => super::say_bytes(text),
+            Err(fault) => super::complain(config, fault),
+        }
+    }
+    Ok(if faults == 0 { 0 } else { FAILED })
+}
+
+/// The set of each file that is one's, by which the agent knows it.
+fn sets(units: &Units) -> BTreeMap<String, String> {
+    let good = units
+        .iter()
+        .filter_map(|(name, unit)| Some((name, unit.as_ref().ok()?)));
+    let files = good.flat_map(|(set, unit)| {
+        let files = unit.files.iter();
+        files.map(|file| (file.resource.name.clone(), set.clone()))
+    });
+    files.collect()
+}
+
+/// The calls in the template of a resource and what it includes.
+pub(super) fn calls_of(confdir: &Path, unit: &Unit) -> Vec<Call> {
+    let read = |name: &String| {
+        let text = std::fs::read_to_string(confdir.join("templates").join(name)).ok()?;
+        Some((name.clone(), text))
+    };
+    let sources: BTreeMap<String, String> = unit.template.files().iter().filter_map(read).collect();
+    let engine = EngineName::of(&unit.resource.src, unit.resource.engine);
+    calls(
+        engine,
+        sources
+            .iter()
+            .map(|(name, text)| (name.as_str(), text.as_str())),
+    )
+}
+
+fn explanation(config: &Config, unit: &Unit, output: &Output, snapshot: &Snapshot) -> String {
+    let calls = calls_of(&config.confdir, unit);
+    let hidden = secrets(unit, snapshot);
+    let rows = explain::rows(
+        &output.reads,
+        &calls,
+        snapshot,
+        &super::scope(unit),
+        &hidden,
+    );
+    let mut cells = vec![["key", "value", "revision", "asked for", "read by"].map(str::to_owned)];
+    for row in rows {
+        cells.push([
+            row.key.clone().unwrap_or_else(|| "(none)".to_owned()),
+            row.value,
+            match row.key {
+                Some(_) => row.revision.to_string(),
+                None => String::new(),
+            },
+            row.asked,
+            row.lines.join(", "),
+        ]);
+    }
+    let mut text = format!(
+        "{}: {} from {} at revision {}\n",
+        unit.resource.name,
+        unit.resource.dest.display(),
+        unit.resource.src,
+        snapshot.revision()
+    );
+    let width = |column: usize| {
+        let widths = cells.iter().map(|row| row[column].chars().count());
+        widths.max().unwrap_or_default()
+    };
+    let widths: Vec<usize> = (0..5).map(width).collect();
+    for row in &cells {
+        let padded = row.iter().zip(&widths);
+        let line: Vec<String> = padded
+            .map(|(cell, width)| format!("{cell:<width$}"))
+            .collect();
+        text.push_str(&format!("  {}\n", line.join("  ").trim_end()));
+    }
+    for note in &output.notes {
+        text.push_str(&format!("  note: {note}\n"));
+    }
+    text
+}
+
+/// How the running agent stands with a resource, by its status.
+fn standing(name: &str, status: &Result<String, Fault>) -> String {
+    let status = match status {
+        Ok(text) => serde_json::from_str::<serde_json::Value>(text).unwrap_or_default(),
+        Err(fault) => {
+            let hint = fault.hint.as_deref().unwrap_or_default();
+            return format!("  agent: not known, {}; {hint}", fault.message);
+        }
+    };
+    let resources = status["resources"].as_array();
+    let found = resources.and_then(|all| all.iter().find(|one| one["name"] == name));
+    let Some(found) = found else {
+        return format!("  agent: has no resource {name}");
+    };
+    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+    let mut out = format!(
+        "  agent: {}, right up to revision {}\n  last pass: {}",
+        text(&found["state"]),
+        found["revision"],
+        text(&found["because"])
+    );
+    if let Some(stale) = found["stale"].as_object() {
+        out.push_str(&format!(
+            "\n  stale: {} failed: {}",
+            text(&stale["step"]),
+            text(&stale["message"])
+        ));
+    }
+    if let Some(fault) = found["load_fault"].as_object() {
+        out.push_str(&format!(
+            "\n  newer version not used: {}",
+            text(&fault["message"])
+        ));
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_known_by_their_set_and_read_in_their_language() {
+        let home = tempfile::tempdir().unwrap();
+        for folder in ["conf.d", "templates"] {
+            std::fs::create_dir(home.path().join(folder)).unwrap();
+        }
+        let set = "keys: [/]\nengine: gotmpl\nfiles: [{src: a.conf, dest: /a}, {src: a.conf, dest: /b}]\n";
+        std::fs::write(home.path().join("conf.d/web.yaml"), set).unwrap();
+        std::fs::write(home.path().join("templates/a.conf"), "{{getv \"/a\"}}").unwrap();
+        let units = crate::settings::confdir::load(home.path(), &Default::default()).unwrap();
+        let sets = sets(&units);
+        for (name, unit) in crate::cli::verb::single(units) {
+            assert_eq!(sets[&name], "web", "{name}");
+            let calls = calls_of(home.path(), &unit.unwrap());
+            assert_eq!(calls[0].path.as_deref(), Some("/a"), "{name}");
+        }
+        assert_eq!(sets.len(), 2);
+    }
+
+    #[test]
+    fn the_agent_s_word_is_told() {
+        let status = serde_json::json!({"resources": [{
+            "name": "web", "state": "retrying", "revision": 7, "because": "/a changed at revision 9",
+            "stale": {"step": "check", "message": "check_cmd failed"},
+        }]});
+        assert_eq!(
+            standing("web", &Ok(status.to_string())),
+            "  agent: retrying, right up to revision 7\n  last pass: /a changed at revision 9\n  stale: check failed: check_cmd failed"
+        );
+        assert_eq!(
+            standing("x", &Ok("{}".to_owned())),
+            "  agent: has no resource x"
+        );
+        let fault = Fault {
+            message: "no answer".to_owned(),
+            hint: None,
+        };
+        assert!(standing("web", &Err(fault)).contains("not known, no answer"));
+    }
+}

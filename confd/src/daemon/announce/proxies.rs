@@ -1,0 +1,105 @@
+//! What confd announces about the proxies that it configures: where they are reached, and which drained instances still have
+//! requests in flight. `muster routes`, `muster explain` and `muster drain` read it.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+use registrator_catalog::agent::Proxy;
+use store_client::endpoint::Endpoint;
+
+use crate::daemon::status::Status;
+use crate::decide::agent::Routing;
+use crate::deliver::drivers;
+use crate::settings::front::{self, Front};
+
+/// The proxies of one confd.
+#[derive(Default)]
+pub(super) struct Proxies {
+    /// The one that confd has started.
+    own: Proxy,
+    /// By the name of the resource.
+    pub(super) all: BTreeMap<String, Proxy>,
+}
+
+impl Proxies {
+    pub(super) async fn new(front: Option<Front>, store: Option<Endpoint>) -> Self {
+        let (Some(front), Some(store)) = (front, store) else {
+            return Self::default();
+        };
+        let own = address_towards(&store).await;
+        let reached = |listen: SocketAddr| match own {
+            Some(own) if listen.ip().is_unspecified() => SocketAddr::new(own, listen.port()),
+            _ => listen,
+        };
+        let own = Proxy {
+            http: Some(reached(front.listen)),
+            https: front.tls.map(|(listen, _)| reached(listen)),
+            ..Proxy::default()
+        };
+        Self {
+            own,
+            all: BTreeMap::new(),
+        }
+    }
+
+    /// Follows the status, and counts the requests of drained instances until each has none.
+    pub(super) async fn update(&mut self, routings: Vec<(String, Routing)>) {
+        let mut before = std::mem::take(&mut self.all);
+        for (name, routing) in routings {
+            let mut proxy = before.remove(&name).unwrap_or_else(|| match name.as_str() {
+                front::NAME => self.own.clone(),
+                _ => Proxy::default(),
+            });
+            proxy.registry.clone_from(&routing.read.registry);
+            let drained = &routing.read.drained;
+            proxy.drained.retain(|address, _| drained.contains(address));
+            let is_open = |address: &&SocketAddr| {
+                proxy
+                    .drained
+                    .get(address)
+                    .map_or(routing.is_applied, |count| *count > 0)
+            };
+            let open: Vec<SocketAddr> = drained.iter().filter(is_open).copied().collect();
+            if !open.is_empty() {
+                let counts = drivers::in_flight(routing.driver.as_ref(), &open).await;
+                // A proxy that does not answer may still have a request.
+                let counts = counts.unwrap_or_else(|_| vec![1; open.len()]);
+                proxy.drained.extend(open.into_iter().zip(counts));
+            }
+            self.all.insert(name, proxy);
+        }
+    }
+
+    /// Whether a drained instance has requests in flight.
+    pub(super) fn are_busy(&self) -> bool {
+        let mut counts = self.all.values().flat_map(|proxy| proxy.drained.values());
+        counts.any(|count| *count > 0)
+    }
+}
+
+/// The resources that read routes, by name.
+pub(super) fn routings(status: &Status) -> Vec<(String, Routing)> {
+    let all = status.resources.iter();
+    all.filter_map(|one| {
+        one.routing
+            .clone()
+            .map(|routing| (one.name.clone(), routing))
+    })
+    .collect()
+}
+
+/// This host's address on the way to the store; `None` if the store is reached over loopback.
+async fn address_towards(store: &Endpoint) -> Option<IpAddr> {
+    let store = tokio::net::lookup_host(store.authority())
+        .await
+        .ok()?
+        .next()?;
+    let any: IpAddr = match store {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    // Connecting a UDP socket looks up the route and sends nothing.
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(store).ok()?;
+    Some(socket.local_addr().ok()?.ip()).filter(|own| !own.is_loopback())
+}

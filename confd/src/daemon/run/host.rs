@@ -1,0 +1,41 @@
+//! The machine that the agent runs on: what templates see of it, its name and its clock.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::backends::environment;
+use crate::render::engine::Globals;
+use crate::settings::config::Config;
+use crate::system::outside;
+
+/// What templates can see of this machine.
+pub(crate) fn globals(config: &Config) -> Globals {
+    Globals {
+        env: Arc::new(environment().collect()),
+        hostname: hostname(),
+        now: jiff::ZonedDateTime::now(),
+        outside: Arc::new(outside::Machine {
+            keyring: config.secret_keyring.clone(),
+        }),
+        ..Globals::default()
+    }
+}
+
+pub(super) fn hostname() -> String {
+    rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned()
+}
+
+pub(crate) fn unix_time() -> Duration {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+}
+
+/// Differs between processes on one host and between hosts; nothing depends on its quality.
+pub(super) fn seed(started: Duration) -> u64 {
+    let nanos = u64::try_from(started.as_nanos()).unwrap_or(started.as_secs());
+    nanos ^ (u64::from(std::process::id()) << 32)
+}

@@ -1,0 +1,123 @@
+//! What others see of the running agent: its status, made anew now and then.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Runner;
+use crate::daemon::status::{self, Status};
+use crate::decide::agent::{Fault, Phase, Report};
+use crate::decide::resource::Resource;
+
+/// Of changed keys alone others hear at most so often while all is well. 50 ms: at once for a person, and with a thousand
+/// changes per second it is one in fifty of them, each of which cost more to tell of than to take in.
+const TELL_EVERY: Duration = Duration::from_millis(50);
+
+impl Runner {
+    /// Tells how the agent is doing, or when it will be time to.
+    pub(super) fn publish_now_or_at(&mut self, is_news: bool) -> Option<Instant> {
+        let due = self.told + TELL_EVERY;
+        let is_waited_for = is_news || !self.tell.borrow().ready || self.finished().is_some();
+        if is_waited_for || due <= Instant::now() {
+            self.publish();
+            return None;
+        }
+        Some(due)
+    }
+
+    /// As the machine says, but never before the names are known that resources are made for.
+    fn finished(&self) -> Option<bool> {
+        self.machine.finished().filter(|_| self.is_named())
+    }
+
+    /// Whether it is known for which names there are resources.
+    pub(super) fn is_named(&self) -> bool {
+        self.unnamed().next().is_none()
+    }
+
+    /// Resources that make a file for each name, whose names were not read yet.
+    fn unnamed(&self) -> impl Iterator<Item = &Resource> {
+        let snapshot = self.machine.snapshot();
+        let is_read =
+            move |base: &Resource| snapshot.is_some_and(|keys| base.scope().is_read(keys));
+        self.instances.bases().filter(move |base| !is_read(base))
+    }
+
+    pub(super) fn publish(&mut self) {
+        self.told = Instant::now();
+        let feed = self.source_status.borrow_and_update().clone();
+        let waiting = |base: &Resource| status::Resource {
+            name: base.name.clone(),
+            state: Phase::Waiting.word(),
+            dest: base.dest.display().to_string(),
+            ..status::Resource::default()
+        };
+        let reports = self.machine.reports().into_iter();
+        let resources: Vec<_> = reports
+            .map(|(name, report)| self.resource(name, report))
+            .chain(self.unnamed().map(waiting))
+            .collect();
+        let status = Status {
+            ready: self.machine.revision().is_some()
+                && resources
+                    .iter()
+                    .all(|resource| resource.succeeded_unix_ms.is_some()),
+            source: status::Source::of(
+                self.config.backend.name(),
+                feed,
+                self.machine.revision().unwrap_or_default(),
+            ),
+            resources,
+            problems: self
+                .problems
+                .iter()
+                .cloned()
+                .chain(self.unsettled.clone())
+                .chain(self.jobs.problem())
+                .collect(),
+            finished: self.finished(),
+        };
+        self.tell.send_if_modified(|old| {
+            let changed = *old != status;
+            *old = status;
+            changed
+        });
+    }
+
+    fn resource(&self, name: String, report: Report) -> status::Resource {
+        let unix_ms =
+            |at: Duration| u64::try_from((self.started_unix + at).as_millis()).unwrap_or(u64::MAX);
+        let problem = |fault: Fault| status::Problem {
+            message: fault.message,
+            hint: fault.hint,
+        };
+        status::Resource {
+            name,
+            state: report.phase.word(),
+            dest: report.dest.unwrap_or_default().display().to_string(),
+            revision: report.revision,
+            succeeded_unix_ms: report.succeeded.map(unix_ms),
+            stale: report.stale.map(|(step, fault, since)| status::Stale {
+                step: step.word(),
+                problem: problem(fault),
+                since_unix_ms: unix_ms(since),
+            }),
+            load_fault: report.load_fault.map(problem),
+            because: report.because,
+            attempts: report.attempts,
+            applied: report.applied,
+            reloaded: report.reloaded,
+            generation: report.generation,
+            passes: report.counts.passes,
+            replaced: report.counts.replaced,
+            reloads: report.counts.reloaded,
+            failed: report.counts.failed,
+            joined: report.counts.joined,
+            rolled_back: report.counts.rolled_back,
+            reload_times: report.counts.reloads,
+            notes: report.notes,
+            routing: report.routing,
+            would_change: report.would_change,
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Keeps secrets out of what is told of faults: a template's message may show a value, and a command may say whatever it read.
+
+use store_client::mirror::Snapshot;
+
+use super::preview::secrets;
+use crate::decide::agent::{Done, Fault, Output};
+use crate::settings::confdir::Unit;
+
+/// The fault of a step, if it has one.
+fn fault(done: &mut Done) -> Option<&mut Fault> {
+    match done {
+        Done::Rendered(Output { result, .. }) => result.as_mut().err(),
+        Done::Staged(result) | Done::Restored(result) | Done::Compared(result) => {
+            result.as_mut().err()
+        }
+        Done::Checked(result) | Done::Reloaded(result) | Done::Verified(result) => {
+            result.as_mut().err()
+        }
+        Done::Replaced(result) => result.as_mut().err(),
+        Done::RenderedOlder(_, fault) => Some(fault),
+        Done::Started => None,
+    }
+}
+
+/// Hides what is secret among the keys of a resource, as they are now, in a fault and in what its command said.
+pub(super) fn hide(done: &mut Done, said: &mut String, unit: &Unit, keys: Option<&Snapshot>) {
+    let Some(fault) = fault(done) else { return };
+    let Some(keys) = keys else { return };
+    hide_in(fault, unit, keys);
+    *said = secrets(unit, keys).hide_values(said);
+}
+
+/// The same in a fault alone.
+pub(crate) fn hide_in(fault: &mut Fault, unit: &Unit, keys: &Snapshot) {
+    let secrets = secrets(unit, keys);
+    fault.message = secrets.hide_values(&fault.message);
+    fault.hint = fault.hint.as_deref().map(|hint| secrets.hide_values(hint));
+}

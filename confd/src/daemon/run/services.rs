@@ -1,0 +1,209 @@
+//! What a pass has to do with the service behind a file: check the staged file, tell it of the new one, see that it took it.
+
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+
+use crate::decide::agent::Fault;
+use crate::decide::output::is_hash;
+use crate::decide::resource::Resource;
+use crate::deliver::command::{self, CommandError, Places};
+use crate::deliver::drivers;
+use crate::deliver::files::Staged;
+use crate::deliver::supervisor::Change;
+use crate::deliver::switch;
+
+/// What a step came to, and what a failed command said.
+pub(crate) type Outcome = (Result<(), Fault>, String);
+
+async fn run(what: &'static str, command: &str, limit: Duration) -> Outcome {
+    let result = command::run(what, command, limit).await;
+    let said = result.as_ref().err().map(CommandError::output);
+    let output = said.unwrap_or_default().to_owned();
+    (result.map_err(Fault::from), output)
+}
+
+const DONE: Outcome = (Ok(()), String::new());
+
+/// Runs `check_cmd` on what is staged: that of each file, and that of the set.
+pub(crate) async fn check(resource: &Resource, staged: &[Staged]) -> Outcome {
+    if !resource.is_set() {
+        let staged = staged.first().map(|one| one.path.as_path());
+        return check_one(resource, staged.unwrap_or(&resource.dest), None).await;
+    }
+    let folder = switch::folder(resource);
+    let outcome = match lay_out(resource, staged, &folder) {
+        Ok(()) => check_set(resource, staged, &folder).await,
+        Err(error) => {
+            let fault = Fault {
+                message: format!("lay out the set in {}: {error}", folder.display()),
+                hint: None,
+            };
+            (Err(fault), String::new())
+        }
+    };
+    // What stays is taken away before the next check.
+    let _ = std::fs::remove_dir_all(&folder);
+    outcome
+}
+
+async fn check_one(resource: &Resource, staged: &Path, set: Option<&Path>) -> Outcome {
+    let Some(command) = &resource.check_cmd else {
+        return DONE;
+    };
+    let mut places = Places {
+        src: staged,
+        dest: &resource.dest,
+        set,
+        wrap: None,
+    };
+    let wrap = match &resource.check_wrap {
+        None => None,
+        Some(text) => match wrap(&resource.dest, &places.in_text(text)) {
+            Ok(wrap) => Some(wrap),
+            Err(fault) => return (Err(fault), String::new()),
+        },
+    };
+    places.wrap = wrap.as_ref().map(|wrap| wrap.0.as_path());
+    let command = places.in_command(command);
+    run("check_cmd", &command, resource.check_cmd_timeout).await
+}
+
+/// A file for a check; goes with the value.
+struct Wrap(PathBuf);
+
+impl Drop for Wrap {
+    fn drop(&mut self) {
+        // What stays is written over by the next check.
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// Writes the configuration that takes in a staged file, beside the destination: what it names relative to itself is found.
+fn wrap(dest: &Path, text: &str) -> Result<Wrap, Fault> {
+    let name = dest.file_name().unwrap_or_default().to_string_lossy();
+    let path = dest.with_file_name(format!(".{name}.wrap"));
+    let written = std::fs::remove_file(&path)
+        .or_else(|error| match error.kind() {
+            ErrorKind::NotFound => Ok(()),
+            _ => Err(error),
+        })
+        // It may hold what the file holds, and must not be a link that somebody has put there.
+        .and_then(|()| {
+            let mut options = std::fs::OpenOptions::new();
+            options.write(true).create_new(true).mode(0o600).open(&path)
+        })
+        .and_then(|mut file| file.write_all(text.as_bytes()));
+    match written {
+        Ok(()) => Ok(Wrap(path)),
+        Err(error) => Err(Fault {
+            message: format!("write check_wrap to {}: {error}", path.display()),
+            hint: None,
+        }),
+    }
+}
+
+async fn check_set(resource: &Resource, staged: &[Staged], folder: &Path) -> Outcome {
+    for part in resource.files.iter().chain([resource]) {
+        let outcome = check_one(part, wanted(part, staged), Some(folder)).await;
+        if outcome.0.is_err() {
+            return outcome;
+        }
+    }
+    DONE
+}
+
+/// The staged file, or the one in place if that is as it shall be.
+fn wanted<'a>(part: &'a Resource, staged: &'a [Staged]) -> &'a Path {
+    let found = staged.iter().find(|one| one.dest == part.dest);
+    found.map_or(&part.dest, |one| &one.path)
+}
+
+/// Makes a folder in which each file of a set stands where it will stand below the root, as a link to what it will be.
+fn lay_out(resource: &Resource, staged: &[Staged], folder: &Path) -> std::io::Result<()> {
+    match std::fs::remove_dir_all(folder) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    for part in &resource.files {
+        let place = folder.join(part.dest.strip_prefix("/").unwrap_or(&part.dest));
+        std::fs::create_dir_all(place.parent().unwrap_or(folder))?;
+        std::os::unix::fs::symlink(wanted(part, staged), place)?;
+    }
+    Ok(())
+}
+
+/// Tells the service; `running` is the content it is proven to run on.
+pub(crate) async fn reload(resource: &Resource, running: Option<Arc<[u8]>>) -> Outcome {
+    match (&resource.reload, &resource.reload_cmd) {
+        (Some(driver), _) => {
+            let result = drivers::reload(resource, driver, running).await;
+            (result, String::new())
+        }
+        (None, Some(command)) => {
+            // The staged file is in place by now, so both names mean the destination.
+            let command = command::expand(command, &resource.dest, &resource.dest);
+            run("reload_cmd", &command, resource.reload_cmd_timeout).await
+        }
+        (None, None) => DONE,
+    }
+}
+
+/// Has the service that confd keeps started, or told of what is in place.
+pub(crate) async fn tell_kept(kept: mpsc::Sender<Change>, limit: Duration) -> Outcome {
+    let (answer, told) = oneshot::channel();
+    let telling = async {
+        // Fails only if nobody keeps it any more, which then nobody answers either.
+        let _ = kept.send(answer).await;
+        told.await
+    };
+    match tokio::time::timeout(limit, telling).await {
+        Ok(Ok(Ok(()))) => DONE,
+        Ok(Ok(Err(message))) => {
+            let hint = Some("see the file that --exec-env names".to_owned());
+            (Err(Fault { message, hint }), String::new())
+        }
+        _ => {
+            let fault = Fault {
+                message: "the service of --exec does not run".to_owned(),
+                hint: Some("it ends by itself: see what it says".to_owned()),
+            };
+            (Err(fault), String::new())
+        }
+    }
+}
+
+/// Whether what a service says of its configuration stands in a file of the resource.
+fn stands_there(resource: &Resource, answer: &str) -> bool {
+    let hash = answer.trim();
+    is_hash(hash)
+        && resource.parts().iter().any(|part| {
+            let text = std::fs::read_to_string(&part.dest);
+            text.is_ok_and(|text| text.contains(hash))
+        })
+}
+
+/// Sees that the service runs on what is in place.
+pub(crate) async fn verify(resource: &Resource) -> Outcome {
+    if let Some(command) = &resource.verify_cmd {
+        let command = command::expand(command, &resource.dest, &resource.dest);
+        let outcome = run("verify_cmd", &command, resource.reload_cmd_timeout).await;
+        if outcome.0.is_err() {
+            return outcome;
+        }
+    }
+    let asked = async {
+        if let Some(url) = &resource.verify_url {
+            drivers::verify(resource, url, |_| true).await?;
+        }
+        if let Some(url) = &resource.verify_hash {
+            drivers::verify(resource, url, |answer| stands_there(resource, answer)).await?;
+        }
+        Ok::<(), Fault>(())
+    };
+    (asked.await, String::new())
+}

@@ -1,0 +1,177 @@
+//! What a pass does with the text of a resource until its files are in place: of a single file, or of a set, whose files
+//! are rendered, staged and put in place together.
+
+use std::sync::Arc;
+
+use diagnostics::chain;
+use store_client::mirror::Snapshot;
+
+use super::copies::guarded;
+use crate::decide::agent::{Fault, Output};
+use crate::decide::bundle;
+use crate::decide::output::render;
+use crate::decide::resource::Resource;
+use crate::deliver::disk::Disk;
+use crate::deliver::files::{self, FileError, Staged, Staging};
+use crate::deliver::switch::{self, Found};
+use crate::render::engine::Globals;
+use crate::settings::confdir::Unit;
+
+/// Renders all files from one snapshot. There is no text unless there is one of each.
+pub(crate) fn render_all(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
+    if unit.files.is_empty() {
+        return render(&unit.resource, &*unit.template, snapshot.clone(), globals);
+    }
+    let mut whole = Output {
+        result: Ok(Arc::default()),
+        reads: Default::default(),
+        notes: Vec::new(),
+        waits_for: None,
+    };
+    let mut texts: Vec<Arc<[u8]>> = Vec::new();
+    for part in &unit.files {
+        let output = render(&part.resource, &*part.template, snapshot.clone(), globals);
+        // All of it, whether or not there is a text: what one file has read wakes the set.
+        whole.reads.join(output.reads);
+        whole.notes.extend(output.notes);
+        whole.waits_for = whole.waits_for.or(output.waits_for);
+        match output.result {
+            Ok(text) => texts.push(text),
+            Err(fault) if whole.result.is_ok() => whole.result = Err(fault),
+            Err(_) => {}
+        }
+    }
+    if whole.result.is_ok() {
+        let dests = unit.files.iter().map(|part| part.resource.dest.as_path());
+        let texts = texts.iter().map(|text| Some(&**text));
+        whole.result = Ok(bundle::bundle(dests.zip(texts)).into_bytes().into());
+    }
+    whole
+}
+
+/// A file that is to stay as it is until a key exists must stand there. Without one the missing key is a fault, which is
+/// looked at again by itself: somebody else may put the file there.
+pub(super) fn keeping(disk: &dyn Disk, resource: &Resource, mut output: Output) -> Output {
+    let is_missing = |part: &Resource| matches!(files::is_gone(disk, &part.dest), Ok(true));
+    if output.waits_for.is_some() && resource.parts().iter().any(is_missing) {
+        output.waits_for = None;
+        output.reads.machine();
+    }
+    output
+}
+
+/// Makes up for a life that ended while it put the files of a set in place: a few small files, once.
+pub(super) fn heal(disk: &dyn Disk, resource: &Resource) {
+    let resource_name = &resource.name;
+    match switch::heal(disk, resource) {
+        Ok(Found::Nothing) => {}
+        Ok(Found::New) => tracing::warn!(
+            resource = resource_name,
+            "an earlier life ended between two files of the set: all new ones are in place now"
+        ),
+        Ok(Found::Old) => tracing::warn!(
+            resource = resource_name,
+            "an earlier life ended between two files of the set: all old ones are in place again"
+        ),
+        Err(error) => tracing::error!(
+            resource = resource_name,
+            error = %chain(&error),
+            "the files of the set may be of different times"
+        ),
+    }
+}
+
+fn no_content() -> Fault {
+    Fault {
+        message: "this is the content of other files".to_owned(),
+        hint: None,
+    }
+}
+
+/// Stages the files that are not as they shall be; none of them if one cannot be. A guard is asked first, unless what is
+/// lost was accepted.
+pub(crate) fn stage(
+    disk: &dyn Disk,
+    resource: &Resource,
+    text: &[u8],
+    is_guarded: bool,
+) -> Result<Vec<Staged>, Fault> {
+    let parts = bundle::split(resource, text).ok_or_else(no_content)?;
+    if resource.is_set() {
+        switch::heal(disk, resource)?;
+    }
+    let mut staged = Vec::new();
+    for (part, text) in parts {
+        // What is not to stand there is only ever gone back to, see `restore`.
+        let text = text.unwrap_or_default();
+        let one = match is_guarded {
+            true => guarded(disk, resource, part, &text),
+            false => Ok(()),
+        };
+        let one = one.and_then(|()| Ok(files::stage(disk, part, &text)?));
+        match one {
+            Ok(Staging::Same) => {}
+            Ok(Staging::Staged(one)) => staged.push(one),
+            Err(fault) => {
+                staged.iter().for_each(|one| files::discard(disk, one));
+                return Err(fault);
+            }
+        }
+    }
+    Ok(staged)
+}
+
+/// Puts what was staged in place: all of it, or nothing.
+///
+/// # Errors
+/// As [`files::replace`] and [`switch::all`].
+pub(crate) fn replace(
+    disk: &dyn Disk,
+    resource: &Resource,
+    staged: &[Staged],
+) -> Result<Vec<String>, FileError> {
+    match staged {
+        _ if resource.is_set() => switch::all(disk, resource, staged),
+        [one] => files::replace(disk, one),
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// Puts older content in place, of a text of the whole; true if all of it stood there already.
+pub(crate) fn restore(
+    disk: &dyn Disk,
+    resource: &Resource,
+    content: &[u8],
+    before: impl FnOnce(),
+) -> Result<bool, Fault> {
+    if !resource.is_set() {
+        return match files::stage(disk, resource, content)? {
+            Staging::Same => Ok(true),
+            Staging::Staged(staged) => {
+                before();
+                Ok(files::replace(disk, &staged).map(|_| false)?)
+            }
+        };
+    }
+    switch::heal(disk, resource)?;
+    let (mut staged, mut unwanted) = (Vec::new(), Vec::new());
+    for (part, text) in bundle::split(resource, content).ok_or_else(no_content)? {
+        match text {
+            Some(text) => match files::stage(disk, part, &text)? {
+                Staging::Same => {}
+                Staging::Staged(one) => staged.push(one),
+            },
+            None if files::is_gone(disk, &part.dest)? => {}
+            None => unwanted.push(&part.dest),
+        }
+    }
+    if staged.is_empty() && unwanted.is_empty() {
+        return Ok(true);
+    }
+    before();
+    switch::all(disk, resource, &staged)?;
+    for dest in unwanted {
+        files::remove(disk, dest)?;
+    }
+    Ok(false)
+}

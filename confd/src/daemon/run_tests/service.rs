@@ -1,0 +1,91 @@
+//! A service that confd keeps: started when its files are in place, and told of what changes.
+
+use super::names::sites;
+use super::*;
+use crate::decide::child::Settings;
+use crate::deliver::supervisor::{Order, supervise};
+
+/// Keeps a service that has read what stands in `running`: it copies the files in `out` at its start and at SIGUSR2.
+async fn keep_service(home: &Home) -> (Agent, mpsc::Sender<Order>) {
+    let script = "cd \"$1\"; read_all() { cat out/* > running; }\n\
+                  trap read_all USR2\ntrap 'exit 0' TERM\nsleep 0.1; read_all\nwhile :; do sleep 0.02; done\n";
+    home.write("service", script);
+    let settings = Settings {
+        command: format!(
+            "/bin/sh {} {}",
+            home.path("service").display(),
+            home.path("").display()
+        ),
+        change: Some("USR2"),
+        end: "TERM",
+        patience: LONG,
+        env_file: None,
+        only: None,
+    };
+    let (change, changes) = mpsc::channel(1);
+    let (order, orders) = mpsc::channel(1);
+    tokio::spawn(supervise(settings, changes, orders));
+    let backend = Box::new(home.memory.clone());
+    let agent = Agent::start_for(home.config(), backend, Some(change)).await;
+    (agent.unwrap(), order)
+}
+
+#[tokio::test]
+async fn a_kept_service_is_started_and_told_before_it_is_asked() {
+    let home = Home::new();
+    let proof = format!(
+        "verify_cmd: for i in $(seq 200); do cat {out}/* | cmp -s - {running} && exit; sleep 0.05; done; exit 1\n",
+        out = home.path("out").display(),
+        running = home.path("running").display(),
+    );
+    for (name, extra) in [("web", proof.as_str()), ("users", "")] {
+        home.template(name, "{{ getv(key='/a') }}");
+        home.resource(name, extra);
+    }
+    home.memory.put(&[("/a", "1")]);
+    let (agent, order) = keep_service(&home).await;
+    wait_for(&agent, "start", |status| status.ready).await;
+    assert_eq!(home.read("running"), "11");
+    home.memory.put(&[("/a", "2")]);
+    let status = wait_for(&agent, "change", |status| {
+        resource(status, "web").reloads == 1 && resource(status, "web").state == "current"
+    })
+    .await;
+    assert_eq!(home.read("running"), "22");
+    assert_eq!(resource(&status, "web").rolled_back, 0);
+    order.send(Order::Stop).await.unwrap();
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn a_kept_service_is_told_when_one_name_goes_and_another_comes() {
+    let home = Home::new();
+    sites(&home, "");
+    let text = std::fs::read_to_string(home.path("confd/conf.d/sites.yaml")).unwrap();
+    let text: Vec<&str> = text
+        .lines()
+        .filter(|line| !line.starts_with("reload_cmd"))
+        .collect();
+    home.write("confd/conf.d/sites.yaml", &text.join("\n"));
+    home.memory
+        .put(&[("/sites/a/port", "1"), ("/sites/b/port", "2")]);
+    let (agent, order) = keep_service(&home).await;
+    wait_for(&agent, "start", |status| status.ready).await;
+    home.memory.keys.send_modify(|(revision, keys)| {
+        *revision += 1;
+        keys.remove("/sites/a/port");
+        keys.insert("/sites/c/port".to_owned(), "3".to_owned());
+    });
+    let told = async {
+        while home.read("running") != "b=2c=3" {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    assert!(
+        tokio::time::timeout(LONG, told).await.is_ok(),
+        "{}",
+        home.read("running")
+    );
+    order.send(Order::Stop).await.unwrap();
+    agent.stop().await;
+}

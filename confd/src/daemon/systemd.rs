@@ -1,0 +1,23 @@
+//! What systemd is told about the agent.
+
+use crate::daemon::run::Agent;
+use crate::daemon::status::Status;
+
+/// Runs until it is dropped.
+pub(crate) async fn keep(agent: &Agent) {
+    diagnostics::systemd::keep(agent.status(), line, || agent.answers()).await;
+}
+
+/// The agent as one line.
+fn line(status: &Status) -> String {
+    let stale = status
+        .resources
+        .iter()
+        .filter(|resource| resource.stale.is_some());
+    match (&status.source.error, stale.count()) {
+        (Some(error), _) => format!("no connection to the store: {error}"),
+        (None, 0) if status.ready => format!("{} files current", status.resources.len()),
+        (None, 0) => "waiting for keys".to_owned(),
+        (None, stale) => format!("{stale} of {} files stale", status.resources.len()),
+    }
+}

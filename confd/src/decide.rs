@@ -1,0 +1,15 @@
+//! Pure: Resources, and the state machine that decides when each is rendered, checked, replaced and reloaded.
+
+pub mod agent;
+pub mod bundle;
+pub mod child;
+pub mod defaults;
+pub mod each;
+pub(crate) mod env_file;
+pub mod format;
+pub mod guard;
+pub mod output;
+pub mod plan;
+pub(crate) mod quiet;
+pub mod reload;
+pub mod resource;

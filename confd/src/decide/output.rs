@@ -1,0 +1,171 @@
+//! Pure: One render of one resource: a window on a snapshot, its compiled template, and the format that the text must
+//! have.
+
+use std::sync::Arc;
+
+use store_client::mirror::Snapshot;
+
+use crate::decide::agent::{Fault, Output};
+use crate::decide::resource::{MissingKeys, Resource};
+use crate::render::engine::{Globals, Template};
+use crate::render::hash::{ContentHash, HASH_PLACE};
+use crate::render::tree::Reader;
+
+/// Digits of a hash in a file: 128 bits, enough that no two files have the same.
+const HASH_DIGITS: usize = 32;
+
+/// Puts the hash of the text where the template wants it: whatever else changes in the file, the hash does.
+fn hashed(text: Vec<u8>) -> Vec<u8> {
+    // The place begins with a zero byte, which hardly any file has and which is quick to look for.
+    if !text.contains(&0) {
+        return text;
+    }
+    let place = HASH_PLACE.as_bytes();
+    let find = |text: &[u8]| text.windows(place.len()).position(|part| part == place);
+    let Some(mut next) = find(&text) else {
+        return text;
+    };
+    let hash = ContentHash::of(&text).to_string();
+    let (mut out, mut rest) = (Vec::with_capacity(text.len()), &text[..]);
+    loop {
+        out.extend(&rest[..next]);
+        out.extend(hash[..HASH_DIGITS].bytes());
+        rest = &rest[next + place.len()..];
+        match find(rest) {
+            Some(found) => next = found,
+            None => break,
+        }
+    }
+    out.extend(rest);
+    out
+}
+
+/// Whether this looks like a hash in a file.
+pub(crate) fn is_hash(text: &str) -> bool {
+    text.len() == HASH_DIGITS && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+/// Renders a resource from a snapshot; `globals` are those of the machine, without the resource's `vars`.
+pub fn render(
+    resource: &Resource,
+    template: &dyn Template,
+    snapshot: Snapshot,
+    globals: &Globals,
+) -> Output {
+    let scope = resource.scope();
+    let unlisted = scope.unlisted(&snapshot);
+    let reader = Reader::new(snapshot, scope).with_default(resource.missing_keys.value());
+    let globals = Globals {
+        vars: resource.vars.clone(),
+        ..globals.clone()
+    };
+    let mut rendered = template.render(reader, &globals);
+    let mut result = rendered.result.map(hashed).map_err(Fault::from);
+    if let Some(path) = unlisted
+        .iter()
+        .find(|path| rendered.reads.looks_below(path))
+    {
+        // Tried again like a render that asked the machine: the right may arrive without any key.
+        rendered.reads.machine();
+        result = Err(Fault {
+            message: format!(
+                "template {} reads below {path}, which may not be listed",
+                resource.src
+            ),
+            hint: Some("give the token the right to list it, or use --accept-partial".to_owned()),
+        });
+    }
+    let result = result.and_then(|text| {
+        match resource
+            .output_format
+            .map(|format| format.check_bytes(&text))
+        {
+            Some(Err(message)) => Err(Fault {
+                message: format!("template {}: {message}", resource.src),
+                hint: None,
+            }),
+            _ => Ok(Arc::from(text)),
+        }
+    });
+    Output {
+        result,
+        reads: rendered.reads,
+        notes: rendered.notes,
+        waits_for: rendered
+            .absent
+            .filter(|_| resource.missing_keys == MissingKeys::Keep),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decide::defaults::Defaults;
+    use crate::decide::resource::parse;
+    use crate::render::engine::{CompileOptions, for_file};
+
+    #[test]
+    fn a_hash_stands_for_the_text_around_it() {
+        let of = |tera: &str, go: &str| {
+            String::from_utf8(rendered("", tera, go).result.unwrap().to_vec()).unwrap()
+        };
+        let one = of("a {{ config_hash() }}\n", "a {{configHash}}\n");
+        let hash = one.trim_start_matches("a ").trim_end();
+        assert!(is_hash(hash), "{one}");
+        let other = of("b {{ config_hash() }}\n", "b {{configHash}}\n");
+        assert!(!other.contains(hash) && !is_hash("x") && !is_hash(&"x".repeat(32)));
+        assert_eq!(of("a\n", "a\n"), "a\n");
+    }
+
+    /// What a template without a single key comes to under this policy, in both languages.
+    fn rendered(policy: &str, tera: &str, go: &str) -> Output {
+        let render = |src: &str, text: &str| {
+            let resource = format!("src: {src}\ndest: /d\nkeys: [/]\n{policy}\n");
+            let resource = parse("r.yaml", &resource, &Defaults::default()).unwrap();
+            let sources = [(src.to_owned(), text.as_bytes().to_vec())].into();
+            let options = CompileOptions { trim_blocks: true };
+            let template = for_file(src, None).compile(src, &sources, &options);
+            let snapshot = Snapshot::from_entries(1, Vec::new());
+            render(
+                &resource,
+                &*template.unwrap(),
+                snapshot,
+                &Globals::default(),
+            )
+        };
+        let (one, other) = (render("t.tera", tera), render("t.tmpl", go));
+        assert_eq!(one.result.as_ref().ok(), other.result.as_ref().ok());
+        assert_eq!(one.waits_for, other.waits_for);
+        one
+    }
+
+    #[test]
+    fn what_a_missing_key_comes_to() {
+        let read = ("{{ getv(key='/k') }}", "{{getv \"/k\"}}");
+        let own = (
+            "{{ getv(key='/k', default='own') }}",
+            "{{getv \"/k\" \"own\"}}",
+        );
+        let broken = (
+            "{{ getv(key='/k', default='x') | must_int }}",
+            "{{mustInt (getv \"/k\" \"x\") 1 2}}",
+        );
+        for (policy, (tera, go), text, waits) in [
+            ("missing_keys: error", read, None, None),
+            ("missing_keys: keep", read, None, Some("/k")),
+            ("missing_keys: {default: none}", read, Some("none"), None),
+            ("missing_keys: {default: none}", own, Some("own"), None),
+            ("missing_keys: keep", own, Some("own"), None),
+            // Another fault is one, whatever keys are missing.
+            ("missing_keys: keep", broken, None, None),
+        ] {
+            let output = rendered(policy, tera, go);
+            assert_eq!(
+                output.result.ok().as_deref(),
+                text.map(str::as_bytes),
+                "{policy} {tera}"
+            );
+            assert_eq!(output.waits_for.as_deref(), waits, "{policy} {tera}");
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Pure: The resources of one file: one as a rule, several where `template` is a list (`[[template]]`). Each of several is a
+//! resource by itself, with faults of its own; they share the file and its section for a backend.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::{Resource, ResourceError, document, of_document, stem};
+use crate::decide::defaults::Defaults;
+
+/// Most resources in one file. Each looks at the whole text for its lines.
+const RESOURCES_MAX: usize = 1000;
+
+/// One of the resources of a file.
+#[derive(Debug)]
+pub struct Part {
+    /// The file without its ending; of several, followed by the name of the file each keeps, or by its number.
+    pub name: String,
+    /// What it was read from.
+    pub said: String,
+    /// The resource, or what is wrong with it.
+    pub resource: Result<Resource, ResourceError>,
+}
+
+/// Reads one resource file; what it does not say, the defaults do.
+///
+/// # Errors
+/// The file cannot be read as a list of resources at all.
+pub fn parse_all(file: &str, text: &str, defaults: &Defaults) -> Result<Vec<Part>, ResourceError> {
+    let mut document = document(file, text)?;
+    let list = document
+        .get_mut("template")
+        .filter(|inner| inner.is_array());
+    let Some(Value::Array(tables)) = list.map(Value::take) else {
+        return Ok(vec![Part {
+            name: stem(file).to_owned(),
+            said: text.to_owned(),
+            resource: of_document(file, text, document, defaults),
+        }]);
+    };
+    if tables.is_empty() || tables.len() > RESOURCES_MAX {
+        let problem = format!(
+            "\"template\" lists {} resources, not 1 to {RESOURCES_MAX}",
+            tables.len()
+        );
+        return Err(ResourceError::new(file, problem)
+            .hinted("for_each makes a file for each name below a path"));
+    }
+    let texts = sections(text, tables.len());
+    let mut parts: Vec<Part> = Vec::new();
+    for (at, (table, text)) in tables.into_iter().zip(texts).enumerate() {
+        let name = name(file, &table, at, &parts);
+        let mut own = document.clone();
+        own["template"] = table;
+        let said = own.to_string();
+        let resource = of_document(file, &text, own, defaults);
+        parts.push(Part {
+            resource: resource.map(|resource| named(resource, &name)),
+            name,
+            said,
+        });
+    }
+    Ok(parts)
+}
+
+/// After the file it keeps, which is what people look for; after its place in the list if that is several files, or taken.
+fn name(file: &str, table: &Value, at: usize, before: &[Part]) -> String {
+    let dest = table.get("dest").and_then(Value::as_str);
+    let kept = dest.filter(|dest| !dest.contains("{{"));
+    let kept = kept.and_then(|dest| Path::new(dest).file_name()?.to_str());
+    let by_file = kept.map(|kept| format!("{}/{kept}", stem(file)));
+    by_file
+        .filter(|name| before.iter().all(|part| part.name != *name))
+        .unwrap_or_else(|| format!("{}/{}", stem(file), at + 1))
+}
+
+fn named(mut resource: Resource, name: &str) -> Resource {
+    for part in &mut resource.files {
+        let file = part.dest.file_name().unwrap_or_default().to_string_lossy();
+        part.name = format!("{name}/{file}");
+    }
+    resource.name = name.to_owned();
+    resource
+}
+
+/// The lines of each resource in its own text, at the places where they stand in the file; all lines for each where that
+/// cannot be told, as in YAML.
+fn sections(text: &str, count: usize) -> Vec<String> {
+    let begins = |line: &str| line.trim_start().starts_with("[[template]]");
+    if text.lines().filter(|line| begins(line)).count() != count {
+        return vec![text.to_owned(); count];
+    }
+    let mut sections = vec![String::new(); count];
+    let mut begun = 0;
+    for (at, line) in text.lines().enumerate() {
+        if begins(line) {
+            // The lines of those before it.
+            sections[begun] = "\n".repeat(at);
+            begun += 1;
+        }
+        if let Some(section) = begun.checked_sub(1).and_then(|at| sections.get_mut(at)) {
+            section.push_str(line);
+            section.push('\n');
+        }
+    }
+    sections
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_several_resources_with_their_own_faults() {
+        let text = "[[template]]\nsrc = \"a.tmpl\"\ndest = \"/etc/a.conf\"\nkeys = [\"/a\"]\n\
+            [[template]]\nsrc = \"b.tmpl\"\ndest = \"/srv/a.conf\"\nkeys = [\"/b\"]\n[template.vars]\nport = 1\n\n\
+            [[template]]\nsrc = \"c.tmpl\"\ndest = \"/etc/c.conf\"\nkeys = 5\n\
+            [backend]\nbackend = \"env\"\n";
+        let parts = parse_all("sub/web.toml", text, &Defaults::default()).unwrap();
+        let shown: Vec<String> = parts
+            .iter()
+            .map(|part| match &part.resource {
+                Ok(resource) => {
+                    assert_eq!((&resource.name, resource.layers.len()), (&part.name, 1));
+                    format!("{}: {}", part.name, resource.src)
+                }
+                Err(error) => format!("{}: {error}", part.name),
+            })
+            .collect();
+        assert_eq!(shown[..2], ["sub/web/a.conf: a.tmpl", "sub/web/2: b.tmpl"]);
+        assert!(
+            shown[2].starts_with("sub/web/c.conf: resource sub/web.toml:15"),
+            "{shown:?}"
+        );
+        assert_ne!(parts[0].said, parts[1].said);
+        let yaml = "template:\n- {src: a.tera, dest: /a, keys: [/]}\n- files: [{src: b.tera, dest: /b}]\n  keys: [/]\n";
+        let parts = parse_all("web.yaml", yaml, &Defaults::default()).unwrap();
+        let set = parts[1].resource.as_ref().unwrap();
+        assert_eq!(
+            (parts[0].name.as_str(), set.files[0].name.as_str()),
+            ("web/a", "web/2/b")
+        );
+        let one = parse_all(
+            "a.yaml",
+            "src: a\ndest: /a\nkeys: [/]\n",
+            &Defaults::default(),
+        );
+        assert_eq!(one.unwrap()[0].name, "a");
+        assert!(parse_all("a.yaml", "template: []\n", &Defaults::default()).is_err());
+    }
+}

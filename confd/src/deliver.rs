@@ -1,0 +1,12 @@
+//! Puts files in place, runs checks, reloads services, and stores what was applied.
+
+pub(crate) mod accounts;
+pub mod command;
+pub mod disk;
+pub(crate) mod drivers;
+pub(crate) mod faults;
+pub mod files;
+pub(crate) mod generations;
+pub(crate) mod state;
+pub(crate) mod supervisor;
+pub mod switch;

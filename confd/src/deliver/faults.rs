@@ -1,0 +1,45 @@
+//! Errors as one line for people: the operation, then its causes, each said once.
+
+use diagnostics::chain;
+
+use crate::decide::agent::Fault;
+use crate::decide::resource::ResourceError;
+use crate::deliver::command::CommandError;
+use crate::deliver::files::FileError;
+use crate::render::engine::TemplateError;
+
+impl From<FileError> for Fault {
+    fn from(error: FileError) -> Self {
+        Self {
+            message: chain(&error),
+            hint: error.hint(),
+        }
+    }
+}
+
+impl From<CommandError> for Fault {
+    fn from(error: CommandError) -> Self {
+        Self {
+            message: chain(&error),
+            hint: error.hint(),
+        }
+    }
+}
+
+impl From<TemplateError> for Fault {
+    fn from(error: TemplateError) -> Self {
+        Self {
+            message: chain(&error),
+            hint: error.hint(),
+        }
+    }
+}
+
+impl From<ResourceError> for Fault {
+    fn from(error: ResourceError) -> Self {
+        Self {
+            message: chain(&error),
+            hint: error.hint(),
+        }
+    }
+}

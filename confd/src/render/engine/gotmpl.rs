@@ -1,0 +1,208 @@
+//! Pure: The engine for Go templates, so that the templates of existing confd set-ups run as they are: the language is
+//! `confd-gotemplate`'s, executed without data, with confd's functions in `functions.rs` and those of its fork in
+//! `additions.rs`.
+
+mod additions;
+mod arguments;
+mod functions;
+mod json;
+mod quotes;
+mod time;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, LazyLock};
+
+use confd_gotemplate::{Failure, Fault, Function, Functions, Type, Value};
+
+use self::arguments::{Arguments, outside};
+use super::frame::Slot;
+use super::{CompileOptions, Engine, Globals, Rendered, Sources, Template, TemplateError};
+use crate::render::tree::Reader;
+
+/// Levels of `include`, as in confd's fork.
+const INCLUDE_DEPTH_MAX: usize = 10;
+
+/// See the module text.
+#[derive(Debug, Clone, Copy)]
+pub struct GoTemplates;
+
+struct Compiled {
+    name: String,
+    files: Arc<Files>,
+    names: BTreeSet<String>,
+}
+
+type Files = BTreeMap<String, confd_gotemplate::Template>;
+
+impl Engine for GoTemplates {
+    fn compile(
+        &self,
+        name: &str,
+        sources: &Sources,
+        _: &CompileOptions,
+    ) -> Result<Box<dyn Template>, TemplateError> {
+        let mut files = Files::new();
+        let mut wanted = vec![(name.to_owned(), name.to_owned())];
+        while let Some((name, asked_by)) = wanted.pop() {
+            if files.contains_key(&name) {
+                continue;
+            }
+            let Some(text) = sources.get(&name) else {
+                return Err(TemplateError::of_file(
+                    &asked_by,
+                    format!("template {name:?} does not exist"),
+                )
+                .with_hint("templates are looked up below the template directory"));
+            };
+            let file = confd_gotemplate::Template::parse(&name, text, FUNCTIONS.clone())
+                .map_err(unparsed)?;
+            let includes = file
+                .calls()
+                .iter()
+                .filter(|call| call.function == "include");
+            let includes = includes.filter_map(|call| call.argument.clone());
+            wanted.extend(includes.map(|inner| (inner, name.clone())));
+            files.insert(name, file);
+        }
+        Ok(Box::new(Compiled {
+            name: name.to_owned(),
+            names: files.keys().cloned().collect(),
+            files: Arc::new(files),
+        }))
+    }
+}
+
+/// A fault with its place, whose columns count from 1 here.
+fn located(fault: Fault) -> TemplateError {
+    TemplateError {
+        place: format!("{}:{}:{}", fault.file, fault.line, fault.column + 1),
+        message: fault.message,
+        hint: fault.hint,
+    }
+}
+
+fn unparsed(fault: Fault) -> TemplateError {
+    let near = fault
+        .unknown_function
+        .as_deref()
+        .and_then(|unknown| crate::render::spelling::nearest(unknown, names().into_iter()));
+    let error = located(fault);
+    match near {
+        Some(near) => error.with_hint(format!("did you mean {near:?}?")),
+        None => error,
+    }
+}
+
+/// The names that a template may call.
+pub(super) fn names() -> Vec<&'static str> {
+    let ours = FUNCTIONS.keys().map(String::as_str);
+    ours.chain(confd_gotemplate::Template::builtins()).collect()
+}
+
+/// Every function of a template, ready to be called.
+static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| {
+    let tables = functions::FUNCTIONS
+        .iter()
+        .chain(additions::FUNCTIONS)
+        .chain(quotes::FUNCTIONS);
+    let mut all: Functions = tables
+        .map(|function| (function.name.to_owned(), callable(*function)))
+        .collect();
+    let include = Function::new(&[Type::String, Type::Any], include);
+    all.insert("include".to_owned(), include.variadic());
+    Arc::new(all)
+});
+
+fn callable(function: arguments::Function) -> Function {
+    let body = move |values: &[Value]| (function.call)(&Arguments::new(values));
+    let callable = Function::new(function.parameters, body);
+    match function.is_variadic {
+        true => callable.variadic(),
+        false => callable,
+    }
+}
+
+/// How far the render on this thread is.
+struct Progress {
+    files: Arc<Files>,
+    /// The file being rendered last, those that include it before.
+    open: Vec<String>,
+    /// What went wrong in an included file. Errors travel outwards, so the first one is the cause.
+    failed: Option<Fault>,
+}
+
+thread_local! {
+    static PROGRESS: RefCell<Option<Progress>> = const { RefCell::new(None) };
+}
+
+fn include(values: &[Value]) -> Result<Value, Failure> {
+    let arguments = Arguments::new(values);
+    let name = &*arguments.text(0)?;
+    if values.len() > 2 {
+        return Err(Failure::new("include takes a name and one value"));
+    }
+    let files = PROGRESS.with_borrow_mut(|progress| {
+        let progress = progress.as_mut().ok_or_else(outside)?;
+        if !progress.files.contains_key(name) {
+            return Err(arguments::hinted(
+                format!("template {name:?} is not known"),
+                "names of included templates must stand in the template as texts",
+            ));
+        }
+        if progress.open.iter().any(|open| open == name) {
+            return Err(Failure::new(format!("template {name:?} includes itself")));
+        }
+        if progress.open.len() > INCLUDE_DEPTH_MAX {
+            return Err(Failure::new(format!(
+                "includes go deeper than {INCLUDE_DEPTH_MAX} levels"
+            )));
+        }
+        progress.open.push(name.to_owned());
+        Ok(progress.files.clone())
+    })?;
+    let result = execute(&files, name, arguments.value(1).clone());
+    PROGRESS.with_borrow_mut(|progress| {
+        if let Some(progress) = progress {
+            progress.open.pop();
+            if let Err(fault) = &result {
+                progress.failed.get_or_insert_with(|| fault.clone());
+            }
+        }
+    });
+    result
+        .map(Value::from)
+        .map_err(|fault| Failure::new(fault.message))
+}
+
+fn execute(files: &Files, name: &str, data: Value) -> Result<Vec<u8>, Fault> {
+    match files.get(name) {
+        Some(file) => file.render(data),
+        // Every file that is named here was compiled.
+        None => Ok(Vec::new()),
+    }
+}
+
+impl Template for Compiled {
+    fn render(&self, reader: Reader, globals: &Globals) -> Rendered {
+        let slot = Slot::fill(reader, globals.clone());
+        PROGRESS.set(Some(Progress {
+            files: self.files.clone(),
+            open: vec![self.name.clone()],
+            failed: None,
+        }));
+        let result = execute(&self.files, &self.name, Value::Nil);
+        let failed = PROGRESS.take().and_then(|progress| progress.failed);
+        let seen = slot.empty();
+        let result = result.map_err(|fault| located(failed.unwrap_or(fault)));
+        Rendered::new(result, seen)
+    }
+
+    fn files(&self) -> &BTreeSet<String> {
+        &self.names
+    }
+}
+
+#[cfg(test)]
+#[path = "gotmpl_tests.rs"]
+mod tests;

@@ -1,0 +1,181 @@
+//! Pure: The functions that confd's fork has beside the original's: defaults, JSON, text, regular expressions, maps.
+
+use std::net::IpAddr;
+
+use confd_gotemplate::{Failure, List, Type, Value, quote, shown};
+use regex::Regex;
+
+use super::super::frame::with_frame;
+use super::super::routes::{Entry, routes};
+use super::super::text::{self, TEXT_BYTES_MAX};
+use super::arguments::{Arguments, Function, function, outside, string, variadic};
+use super::functions::map;
+use super::json;
+
+type Result<T = Value> = std::result::Result<T, Failure>;
+
+const NONE: &[Type] = &[];
+const ANY: &[Type] = &[Type::Any];
+const STRING: &[Type] = &[Type::String];
+const STRINGS: &[Type] = &[Type::String, Type::String];
+const NUMBER_AND_STRING: &[Type] = &[Type::Int, Type::String];
+
+/// All of them but `include`, which is the engine's own.
+pub(super) const FUNCTIONS: &[Function] = &[
+    function("hostname", NONE, |_| {
+        with_frame(|frame| string(frame.globals.hostname.as_str())).ok_or_else(outside)
+    }),
+    function("configHash", NONE, |_| {
+        Ok(string(crate::render::hash::HASH_PLACE))
+    }),
+    function("lookupIfaceIPV4", STRING, |args| {
+        interface(args, IpAddr::is_ipv4)
+    }),
+    function("lookupIfaceIPV6", STRING, |args| {
+        interface(args, IpAddr::is_ipv6)
+    }),
+    function("default", &[Type::Any, Type::Any], |args| {
+        let chosen = if args.value(1).is_true() { 1 } else { 0 };
+        Ok(args.value(chosen).clone())
+    }),
+    function("ternary", &[Type::Any, Type::Any, Type::Bool], |args| {
+        let chosen = if args.bool(2)? { 0 } else { 1 };
+        Ok(args.value(chosen).clone())
+    }),
+    variadic("coalesce", ANY, |args| {
+        let found = args.all().iter().find(|value| value.is_true());
+        Ok(found.cloned().unwrap_or(Value::Nil))
+    }),
+    function("empty", ANY, |args| {
+        Ok(Value::Bool(!args.value(0).is_true()))
+    }),
+    function("toJson", ANY, |args| {
+        json::written(args.value(0), false).map(string)
+    }),
+    function("toPrettyJson", ANY, |args| {
+        json::written(args.value(0), true).map(string)
+    }),
+    function("fromJson", STRING, |args| json::parsed(args.bytes(0)?)),
+    function("indent", NUMBER_AND_STRING, |args| {
+        indented(args.int(0)?, &args.text(1)?).map(string)
+    }),
+    function("nindent", NUMBER_AND_STRING, |args| {
+        let text = indented(args.int(0)?, &args.text(1)?)?;
+        Ok(string(format!("\n{text}")))
+    }),
+    function("quote", ANY, |args| Ok(quote(&shown(args.value(0))).into())),
+    function("squote", ANY, |args| {
+        let text = args.shown(0);
+        Ok(string(format!("'{}'", text.replace('\'', "''"))))
+    }),
+    function("regexMatch", STRINGS, |args| {
+        Ok(Value::Bool(regex(&args.text(0)?)?.is_match(&args.text(1)?)))
+    }),
+    function("regexFind", STRINGS, |args| {
+        let (regex, text) = (regex(&args.text(0)?)?, args.text(1)?);
+        let found = regex.find(&text);
+        Ok(string(found.map_or("", |found| found.as_str())))
+    }),
+    function(
+        "regexReplaceAll",
+        &[Type::String, Type::String, Type::String],
+        |args| {
+            let (regex, text) = (regex(&args.text(0)?)?, args.text(1)?);
+            Ok(string(regex.replace_all(&text, &*args.text(2)?)))
+        },
+    ),
+    function("trimPrefix", STRINGS, |args| {
+        let text = args.bytes(0)?;
+        Ok(text.strip_prefix(args.bytes(1)?).unwrap_or(text).into())
+    }),
+    function("repeat", NUMBER_AND_STRING, repeat),
+    function("nospace", STRING, |args| {
+        Ok(string(text::without_space(&args.text(0)?)))
+    }),
+    function("snakecase", STRING, |args| {
+        Ok(string(text::words(&args.text(0)?).join("_")))
+    }),
+    function("kebabcase", STRING, |args| {
+        Ok(string(text::words(&args.text(0)?).join("-")))
+    }),
+    function("camelcase", STRING, |args| {
+        Ok(string(text::camel(&args.text(0)?)))
+    }),
+    variadic("dict", ANY, map),
+    variadic("list", ANY, |args| Ok(Value::list(args.all()))),
+    function("hasKey", &[Type::Any, Type::String], |args| {
+        let key = args.bytes(1)?;
+        let map = args.map(0)?;
+        Ok(Value::Bool(map.iter().any(|(name, _)| **name == *key)))
+    }),
+    function("keys", ANY, |args| {
+        Ok(Value::texts(args.map(0)?.into_iter().map(|(key, _)| key)))
+    }),
+    function("values", ANY, |args| {
+        let values = args.map(0)?.into_iter().map(|(_, value)| value.clone());
+        Ok(Value::list(values.collect::<Vec<_>>()))
+    }),
+    function("append", &[Type::Any, Type::Any], |args| {
+        let mut items = args.list(0)?.items().to_vec();
+        items.push(args.value(1).clone());
+        Ok(Value::List(List::new(&Type::Any, items)))
+    }),
+    variadic("pluck", &[Type::String, Type::Any], |args| {
+        let key = args.bytes(0)?;
+        let mut found = Vec::new();
+        for at in 1..args.all().len() {
+            let map = args.map(at).unwrap_or_default();
+            let value = map.into_iter().find(|(name, _)| **name == *key);
+            found.extend(value.map(|(_, value)| value.clone()));
+        }
+        Ok(Value::list(found))
+    }),
+    variadic("routes", STRING, |args| {
+        let root = args.text_or_none(0)?;
+        let root = root.as_deref().unwrap_or("/services");
+        let found = with_frame(|frame| routes(&mut frame.reader, root, &[], false));
+        let found = found.ok_or_else(outside)?;
+        Ok(json::value_of(found.iter().map(Entry::to_json).collect()))
+    }),
+    function("sha256sum", STRING, |args| {
+        Ok(string(text::sha256(&args.text(0)?)))
+    }),
+];
+
+/// The first address of an interface of one of the two versions; nothing if there is none.
+fn interface(args: &Arguments<'_>, wanted: fn(&IpAddr) -> bool) -> Result {
+    let name = &args.text(0)?;
+    let found = with_frame(|frame| frame.outside().interface(name)).ok_or_else(outside)?;
+    let found = found.iter().find(|ip| wanted(ip));
+    Ok(string(found.map(ToString::to_string).unwrap_or_default()))
+}
+
+fn regex(pattern: &str) -> Result<Regex> {
+    text::regex(pattern).map_err(Failure::new)
+}
+
+fn repeat(args: &Arguments<'_>) -> Result {
+    let text = args.text(1)?;
+    text::repeated(&text, args.int(0)?)
+        .map(string)
+        .map_err(Failure::new)
+}
+
+/// Spaces in front of every line.
+fn indented(spaces: i64, text: &str) -> Result<String> {
+    if text.is_empty() {
+        return Ok(String::new());
+    }
+    let spaces = usize::try_from(spaces).unwrap_or(0);
+    let lines = text.matches('\n').count() + 1;
+    if lines.saturating_mul(spaces) > TEXT_BYTES_MAX {
+        return Err(Failure::new(format!(
+            "the text would be longer than {TEXT_BYTES_MAX} bytes"
+        )));
+    }
+    let spaces = " ".repeat(spaces);
+    Ok(format!(
+        "{spaces}{}",
+        text.replace('\n', &format!("\n{spaces}"))
+    ))
+}

@@ -1,0 +1,413 @@
+//! Pure: The functions of the original confd, edge cases included. Keys are read through the render's window, which
+//! records them.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use confd_gotemplate::{Failure, Layout, List, Map, Struct, Type, Value, Width, quote, shown};
+
+use super::super::frame::with_frame;
+use super::super::outside::{Service, sorted_services, srv_name};
+use super::super::text;
+use super::arguments::{Arguments, Function, function, hinted, outside, string, texts, variadic};
+use super::{json, time};
+use crate::render::tree::{Pair, ReadError, Reader};
+
+type Result<T = Value> = std::result::Result<T, Failure>;
+
+/// Longest list `seq` makes. A million: more is a mistake, and would fill the memory.
+const SEQUENCE_MAX: i64 = 1_000_000;
+
+/// A key and its value, under the name that the original's type has in `%T` and `%#v`.
+const PAIR: Layout = Layout {
+    name: "memkv.KVPair",
+    fields: &["Key", "Value"],
+};
+const SRV: Layout = Layout {
+    name: "net.SRV",
+    fields: &["Target", "Port", "Priority", "Weight"],
+};
+
+const NONE: &[Type] = &[];
+const ANY: &[Type] = &[Type::Any];
+const STRING: &[Type] = &[Type::String];
+const STRINGS: &[Type] = &[Type::String, Type::String];
+const INTS: &[Type] = &[Type::Int, Type::Int];
+
+/// All of them.
+pub(super) const FUNCTIONS: &[Function] = &[
+    function("exists", STRING, |args| {
+        let key = &args.text(0)?;
+        read(|reader| Ok(Value::Bool(reader.exists(key))))
+    }),
+    function("get", STRING, |args| {
+        let key = &args.text(0)?;
+        read(|reader| reader.get(key).map(pair_value))
+    }),
+    variadic("getv", STRINGS, getv),
+    function("gets", STRING, |args| {
+        let pattern = &args.text(0)?;
+        let pairs = read(|reader| reader.gets(pattern))?;
+        Ok(pairs_value(pairs))
+    }),
+    function("getvs", STRING, |args| {
+        let pattern = &args.text(0)?;
+        let values = read(|reader| reader.getvs(pattern))?;
+        Ok(Value::texts(values))
+    }),
+    function("ls", STRING, |args| {
+        let path = &args.text(0)?;
+        let names = read(|reader| match is_root(path) {
+            true => Ok(reader.leaves()),
+            false => Ok(reader.ls(path)),
+        });
+        names.map(texts)
+    }),
+    function("lsdir", STRING, |args| {
+        let path = &args.text(0)?;
+        let names = read(|reader| match is_root(path) {
+            true => Ok(Vec::new()),
+            false => Ok(reader.lsdir(path)),
+        });
+        names.map(texts)
+    }),
+    function("cget", STRING, |args| {
+        let key = &args.text(0)?;
+        opened_pair(read(|reader| reader.get(key))?).map(pair_value)
+    }),
+    function("cgets", STRING, |args| {
+        let pattern = &args.text(0)?;
+        let pairs = read(|reader| reader.gets(pattern))?;
+        let pairs: Result<Vec<Pair>> = pairs.into_iter().map(opened_pair).collect();
+        pairs.map(pairs_value)
+    }),
+    function("cgetv", STRING, |args| {
+        let key = &args.text(0)?;
+        opened(&read(|reader| reader.get(key))?.value).map(string)
+    }),
+    function("cgetvs", STRING, |args| {
+        let pattern = &args.text(0)?;
+        // In the order of the sealed values, as the original.
+        let values = read(|reader| reader.getvs(pattern))?;
+        let values: Result<Vec<String>> = values.iter().map(|value| opened(value)).collect();
+        values.map(texts)
+    }),
+    function("base", STRING, |args| {
+        Ok(string(text::base(&args.text(0)?)))
+    }),
+    function("dir", STRING, |args| Ok(string(text::dir(&args.text(0)?)))),
+    function("split", STRINGS, |args| {
+        Ok(texts(text::split(&args.text(0)?, &args.text(1)?)))
+    }),
+    function("join", &[Type::Any, Type::String], |args| {
+        let list = args.list(0)?;
+        let texts: Vec<Vec<u8>> = list.items().iter().map(shown).collect();
+        Ok(texts.join(args.bytes(1)?).into())
+    }),
+    function("toUpper", STRING, |args| {
+        Ok(string(mapped(&args.text(0)?, |char| {
+            single(char, char.to_uppercase())
+        })))
+    }),
+    function("toLower", STRING, |args| {
+        Ok(string(mapped(&args.text(0)?, |char| {
+            single(char, char.to_lowercase())
+        })))
+    }),
+    function("contains", STRINGS, |args| {
+        Ok(Value::Bool(args.text(0)?.contains(&*args.text(1)?)))
+    }),
+    function(
+        "replace",
+        &[Type::String, Type::String, Type::String, Type::Int],
+        replace,
+    ),
+    function("trimSuffix", STRINGS, |args| {
+        let text = args.bytes(0)?;
+        Ok(text.strip_suffix(args.bytes(1)?).unwrap_or(text).into())
+    }),
+    function("json", STRING, |args| {
+        parsed(
+            args.bytes(0)?,
+            Value::Map(Map::nil(&Type::Any)),
+            "map[string]interface {}",
+        )
+    }),
+    function("jsonArray", STRING, |args| {
+        parsed(
+            args.bytes(0)?,
+            Value::List(List::nil(&Type::Any)),
+            "[]interface {}",
+        )
+    }),
+    variadic("map", ANY, map),
+    variadic("getenv", STRINGS, getenv),
+    function("datetime", NONE, |_| {
+        with_frame(|frame| {
+            frame.reader.time();
+            time::value(frame.globals.now.clone())
+        })
+        .ok_or_else(outside)
+    }),
+    function("parseBool", STRING, |args| {
+        let flag = text::parse_bool(&args.text(0)?).map(Value::Bool);
+        flag.ok_or_else(|| unparsed("ParseBool", args))
+    }),
+    function("base64Encode", STRING, |args| {
+        Ok(string(BASE64.encode(args.bytes(0)?)))
+    }),
+    function("base64Decode", STRING, base64_decode),
+    function("fileExists", STRING, |args| {
+        let path = &args.text(0)?;
+        with_frame(|frame| Value::Bool(frame.outside().file_exists(path))).ok_or_else(outside)
+    }),
+    function("lookupIP", STRING, |args| lookup(args, |_| true)),
+    function("lookupIPV4", STRING, |args| {
+        lookup(args, |ip| ip.contains('.'))
+    }),
+    function("lookupIPV6", STRING, |args| {
+        lookup(args, |ip| ip.contains(':'))
+    }),
+    function(
+        "lookupSRV",
+        &[Type::String, Type::String, Type::String],
+        services,
+    ),
+    function("reverse", ANY, |args| {
+        Ok(match args.value(0) {
+            Value::List(list) => {
+                let items: Vec<Value> = list.items().iter().rev().cloned().collect();
+                Value::List(List::new(list.element(), items))
+            }
+            other => other.clone(),
+        })
+    }),
+    function("sortByLength", ANY, |args| {
+        sorted_by_length(args, |value| Some(value))
+    }),
+    function("sortKVByLength", ANY, |args| {
+        sorted_by_length(args, |value| match value {
+            Value::Struct(pair) => pair.get("Key"),
+            _ => None,
+        })
+    }),
+    function("add", INTS, |args| {
+        Ok(Value::Int(args.int(0)?.wrapping_add(args.int(1)?)))
+    }),
+    function("sub", INTS, |args| {
+        Ok(Value::Int(args.int(0)?.wrapping_sub(args.int(1)?)))
+    }),
+    function("mul", INTS, |args| {
+        Ok(Value::Int(args.int(0)?.wrapping_mul(args.int(1)?)))
+    }),
+    function("div", INTS, |args| divided(args, i64::wrapping_div)),
+    function("mod", INTS, |args| divided(args, i64::wrapping_rem)),
+    function("seq", INTS, seq),
+    function("atoi", STRING, |args| {
+        let number = args.text(0)?.parse().map(Value::Int);
+        number.map_err(|_| unparsed("Atoi", args))
+    }),
+];
+
+/// The original lists keys right below the root only, and no folders there.
+fn is_root(path: &str) -> bool {
+    path.starts_with('/') && path.trim_matches('/').is_empty()
+}
+
+fn unparsed(function: &str, args: &Arguments<'_>) -> Failure {
+    let text = quote(args.bytes(0).unwrap_or_default());
+    Failure::new(format!(
+        "strconv.{function}: parsing {text}: invalid syntax"
+    ))
+}
+
+/// Each character by itself, as Go maps them: none becomes two.
+fn mapped(text: &str, map: impl Fn(char) -> char) -> String {
+    text.chars().map(map).collect()
+}
+
+fn single(char: char, mut mapped: impl Iterator<Item = char>) -> char {
+    match (mapped.next(), mapped.next()) {
+        (Some(one), None) => one,
+        _ => char,
+    }
+}
+
+fn read<T>(call: impl FnOnce(&mut Reader) -> std::result::Result<T, ReadError>) -> Result<T> {
+    with_frame(|frame| call(&mut frame.reader))
+        .ok_or_else(outside)?
+        .map_err(|error| unread(&error))
+}
+
+/// In the original's words, which people have looked up before.
+fn unread(error: &ReadError) -> Failure {
+    match error {
+        ReadError::Absent { key } => hinted(
+            format!("key does not exist: {key}"),
+            "getv \"/key\" \"default\" gives a value for an absent key",
+        ),
+        ReadError::Binary { .. } => Failure::new(error.to_string()),
+        ReadError::Pattern(_) => hinted(
+            format!("syntax error in pattern: {error}"),
+            "patterns know * ? [a-z] [^a-z] and \\ before any of them",
+        ),
+    }
+}
+
+fn pair_value(pair: Pair) -> Value {
+    Value::Struct(Struct::new(
+        &PAIR,
+        [string(pair.key), (&*pair.value).into()],
+    ))
+}
+
+fn pairs_value(pairs: Vec<Pair>) -> Value {
+    let pairs: Vec<Value> = pairs.into_iter().map(pair_value).collect();
+    Value::List(List::new(&Type::Struct(&PAIR), pairs))
+}
+
+fn getv(args: &Arguments<'_>) -> Result {
+    let (key, default) = (args.text(0)?, args.text_or_none(1)?);
+    read(|reader| match default {
+        None => reader.get(&key).map(|pair| (&*pair.value).into()),
+        Some(default) => {
+            let found = reader.find(&key);
+            Ok(found.map_or_else(|| string(default), |pair| (&*pair.value).into()))
+        }
+    })
+}
+
+/// A value that was sealed for a PGP key.
+fn opened(sealed: &[u8]) -> Result<String> {
+    let sealed = String::from_utf8_lossy(sealed);
+    let opened = with_frame(|frame| frame.outside().open(&sealed));
+    opened
+        .ok_or_else(outside)?
+        .map_err(|why| hinted(why, "--secret-keyring names the file of keys"))
+}
+
+fn opened_pair(pair: Pair) -> Result<Pair> {
+    let value = opened(&pair.value)?.into();
+    Ok(Pair { value, ..pair })
+}
+
+fn replace(args: &Arguments<'_>) -> Result {
+    let (text, old, new, count) = (args.text(0)?, args.text(1)?, args.text(2)?, args.int(3)?);
+    Ok(string(match usize::try_from(count) {
+        Ok(count) => text.replacen(&*old, &new, count),
+        Err(_) => text.replace(&*old, &new),
+    }))
+}
+
+/// JSON of one kind; null is an empty one, as Go's typed nil.
+fn parsed(text: &[u8], empty: Value, go_type: &str) -> Result {
+    let value = json::parsed(text)?;
+    let kind = json::kind(&value);
+    match (&value, &empty) {
+        (Value::Nil, _) => Ok(empty),
+        (Value::Map(_), Value::Map(_)) | (Value::List(_), Value::List(_)) => Ok(value),
+        _ => Err(Failure::new(format!(
+            "json: cannot unmarshal {kind} into Go value of type {go_type}"
+        ))),
+    }
+}
+
+pub(super) fn map(args: &Arguments<'_>) -> Result {
+    if !args.all().len().is_multiple_of(2) {
+        return Err(hinted("invalid map call", "each key needs a value"));
+    }
+    let mut map = BTreeMap::new();
+    for pair in args.all().chunks_exact(2) {
+        let Value::String(key) = &pair[0] else {
+            return Err(Failure::new("map keys must be strings"));
+        };
+        map.insert(key.clone(), pair[1].clone());
+    }
+    Ok(Value::map(map))
+}
+
+fn getenv(args: &Arguments<'_>) -> Result {
+    let (name, default) = (args.text(0)?, args.text_or_none(1)?);
+    let default = default.as_deref().unwrap_or_default();
+    with_frame(|frame| {
+        let value = frame.globals.env.get(&*name).map(String::as_str);
+        // As confd: set to nothing is not set.
+        string(value.filter(|value| !value.is_empty()).unwrap_or(default))
+    })
+    .ok_or_else(outside)
+}
+
+fn base64_decode(args: &Arguments<'_>) -> Result {
+    // Go skips line breaks, which files of keys are full of.
+    let text = args.bytes(0)?.iter().copied();
+    let text: Vec<u8> = text.filter(|byte| !b"\r\n".contains(byte)).collect();
+    let bytes = BASE64.decode(text);
+    let bytes = bytes.map_err(|error| Failure::new(format!("illegal base64 data: {error}")))?;
+    Ok(bytes.into())
+}
+
+/// Records as Go's `net.SRV`.
+fn services(args: &Arguments<'_>) -> Result {
+    let record = srv_name(&args.text(0)?, &args.text(1)?, &args.text(2)?);
+    let found = with_frame(|frame| sorted_services(frame.outside().services(&record)))
+        .ok_or_else(outside)?;
+    let number = |number: u16| Value::Sized(Width::Uint16, number.into());
+    let value = |one: Service| {
+        let fields = [
+            string(one.target),
+            number(one.port),
+            number(one.priority),
+            number(one.weight),
+        ];
+        Value::Struct(Struct::new(&SRV, fields).pointer())
+    };
+    let found: Vec<Value> = found.into_iter().map(value).collect();
+    Ok(Value::List(List::new(&Type::Pointer(&SRV), found)))
+}
+
+/// Sorted texts; none where nothing was found.
+fn lookup(args: &Arguments<'_>, keep: fn(&String) -> bool) -> Result {
+    let host = &args.text(0)?;
+    let found = with_frame(|frame| frame.outside().addresses(host)).ok_or_else(outside)?;
+    let mut found: Vec<String> = found.iter().map(ToString::to_string).filter(keep).collect();
+    found.sort();
+    found.dedup();
+    Ok(texts(found))
+}
+
+fn sorted_by_length(args: &Arguments<'_>, text: fn(&Value) -> Option<&Value>) -> Result {
+    let list = args.list(0)?;
+    let length = |value: &Value| match text(value) {
+        Some(Value::String(text)) => Some(text.len()),
+        _ => None,
+    };
+    let mut items = list.items().to_vec();
+    items.sort_by(|a, b| match (length(a), length(b)) {
+        (Some(a), Some(b)) => a.cmp(&b),
+        _ => Ordering::Equal,
+    });
+    Ok(Value::List(List::new(list.element(), items)))
+}
+
+fn divided(args: &Arguments<'_>, divide: fn(i64, i64) -> i64) -> Result {
+    match args.int(1)? {
+        0 => Err(Failure::new("runtime error: integer divide by zero")),
+        by => Ok(Value::Int(divide(args.int(0)?, by))),
+    }
+}
+
+fn seq(args: &Arguments<'_>) -> Result {
+    let (first, last) = (args.int(0)?, args.int(1)?);
+    if last.saturating_sub(first) >= SEQUENCE_MAX {
+        return Err(Failure::new(format!(
+            "seq makes at most {SEQUENCE_MAX} numbers"
+        )));
+    }
+    let numbers: Vec<Value> = (first..=last).map(Value::Int).collect();
+    Ok(Value::List(match numbers.is_empty() {
+        true => List::nil(&Type::Int),
+        false => List::new(&Type::Int, numbers),
+    }))
+}

@@ -1,0 +1,252 @@
+//! Pure: The routes that records claim, beside those that the template was given, in the form that both engines hand to
+//! templates. A claim that does not count becomes a note of the render.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use registrator_catalog::record::Record;
+use registrator_catalog::route::{ANY_HOST, Claim, Route, Served, Table, covers};
+use serde_json::{Map, Value, json};
+
+use crate::render::tree::{Reader, Registration};
+
+/// A route for a template.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Entry {
+    /// All but its instances.
+    pub(super) fields: Map<String, Value>,
+    /// The instances behind it, whatever their state.
+    pub(super) instances: Vec<Registration>,
+}
+
+impl Entry {
+    /// All of it in one value.
+    pub(super) fn to_json(&self) -> Value {
+        let mut fields = self.fields.clone();
+        let instances = self.instances.iter().map(|one| {
+            // A record has names for keys, so it always has this form.
+            let mut record = serde_json::to_value(&one.record).unwrap_or_default();
+            record["key"] = one.key.as_str().into();
+            record["hostport"] = one.hostport().into();
+            record
+        });
+        fields.insert("instances".to_owned(), instances.collect());
+        Value::Object(fields)
+    }
+}
+
+/// A route that the template was given: a host, a path and all instances of a service. It goes before any claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Fixed {
+    pub(super) host: String,
+    pub(super) path: String,
+    pub(super) service: String,
+}
+
+impl Fixed {
+    /// Reads one; an empty path is all paths, an empty host all hosts.
+    pub(super) fn new(host: &str, path: &str, service: &str) -> Self {
+        let path = if path.is_empty() { "/" } else { path };
+        // What is no route by our rules is the business of who wrote it into the template's variables.
+        let host = match Route::new(host, "/") {
+            Ok(route) => route.host,
+            Err(_) => host.to_owned(),
+        };
+        Self {
+            host,
+            path: path.to_owned(),
+            service: service.to_owned(),
+        }
+    }
+}
+
+/// A certificate that the template was given: the names it is for, and its file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Certificate {
+    pub(super) names: Vec<String>,
+    pub(super) file: String,
+}
+
+/// The file of the certificate for a host: one with its name before one for all names at its place (RFC 6125 6.4.3).
+pub(super) fn certificate_for<'a>(host: &str, all: &'a [Certificate]) -> Option<&'a str> {
+    let pattern = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
+    let wanted = [Some(host.to_owned()), pattern];
+    let mut wanted = wanted.into_iter().flatten();
+    let found = wanted.find_map(|name| all.iter().find(|one| one.names.contains(&name)));
+    found.map(|one| one.file.as_str())
+}
+
+/// All of them, in the order in which they are to be tried. `per_host` is for proxies that choose a host first and never look
+/// at another: the routes of patterns are repeated for each host that they cover.
+pub(super) fn routes(
+    reader: &mut Reader,
+    root: &str,
+    fixed: &[Fixed],
+    per_host: bool,
+) -> Vec<Entry> {
+    let found = reader.services(root, None);
+    reader.routed(root, &found);
+    let claims = found.iter().map(|one| Claim {
+        since: one.created,
+        record: &one.record,
+    });
+    let table = Table::new(claims);
+    for refused in &table.refused {
+        reader.note(format!(
+            "route {} of {} does not count: {}",
+            refused.route, refused.record.instance, refused.why
+        ));
+    }
+    let folder = |service: &str| format!("{}/{service}/", root.trim_end_matches('/'));
+    let of_variables = fixed.iter().map(|route| {
+        let folder = folder(&route.service);
+        let instances = found.iter().filter(|one| one.key.starts_with(&folder));
+        let place = json!({"path": route.path, "exact": false});
+        Entry {
+            fields: fields(
+                &route.host,
+                &route.path,
+                &route.service,
+                &route.service,
+                &[place],
+            ),
+            instances: instances.cloned().collect(),
+        }
+    });
+    let by_record: BTreeMap<*const Record, &Registration> = found
+        .iter()
+        .map(|one| (std::ptr::from_ref(&one.record), one))
+        .collect();
+    let mut taken: BTreeSet<_> = fixed
+        .iter()
+        .map(|route| (route.host.as_str(), route.path.clone(), false))
+        .collect();
+    let own = table
+        .routes
+        .iter()
+        .map(|served| (served.route.host.as_str(), served));
+    let inherited = if per_host {
+        inherited(&table)
+    } else {
+        Vec::new()
+    };
+    let claimed = own.chain(inherited).filter_map(|(host, served)| {
+        let route = served.route;
+        // `/api` with `strip` matches the same paths as `/api/`, and nginx refuses a file that has a location twice.
+        let places = places(route)
+            .into_iter()
+            .filter(|(path, exact)| taken.insert((host, path.clone(), *exact)));
+        let places: Vec<Value> = places
+            .map(|(path, exact)| json!({"path": path, "exact": exact}))
+            .collect();
+        if places.is_empty() {
+            return None;
+        }
+        let mut fields = fields(
+            host,
+            &route.path,
+            served.service,
+            &route.upstream(),
+            &places,
+        );
+        fields["claimed"] = true.into();
+        fields["tls"] = json!(route.options.tls);
+        if route.options.https {
+            fields["scheme"] = "https".into();
+        }
+        fields["request_headers"] = json!(route.options.request_headers);
+        fields["response_headers"] = json!(route.options.response_headers);
+        fields["strip"] = route.strip.into();
+        fields["timeout"] = route.timeout_seconds.into();
+        fields["body_max"] = route.body_bytes_max.into();
+        let own = served.instances.iter();
+        let own = own.filter_map(|record| by_record.get(&std::ptr::from_ref(*record)));
+        Some(Entry {
+            fields,
+            instances: own.map(|one| (*one).clone()).collect(),
+        })
+    });
+    of_variables.chain(claimed).collect()
+}
+
+fn fields(
+    host: &str,
+    path: &str,
+    service: &str,
+    upstream: &str,
+    places: &[Value],
+) -> Map<String, Value> {
+    let any_host = host == ANY_HOST;
+    let value = json!({"host": host, "any_host": any_host, "path": path, "service": service, "upstream": upstream,
+        "places": places, "certificate": null, "strip": false, "timeout": null, "body_max": null, "claimed": false,
+        "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}});
+    match value {
+        Value::Object(fields) => fields,
+        // It is one, above.
+        _ => Map::new(),
+    }
+}
+
+/// The paths that a proxy has to match: what is taken away from a path ends at a slash, so that is a path and what is below
+/// it.
+fn places(route: &Route) -> Vec<(String, bool)> {
+    match route.strip {
+        false => vec![(route.path.clone(), route.exact)],
+        true => vec![
+            (route.path.clone(), true),
+            (format!("{}/", route.path), false),
+        ],
+    }
+}
+
+/// For each host, the routes of wider patterns that get the requests which its own routes leave.
+fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a Served<'a>)> {
+    let is_pattern =
+        |served: &&Served<'_>| served.route.host == ANY_HOST || served.route.host.starts_with('*');
+    let patterns: Vec<_> = table.routes.iter().filter(is_pattern).collect();
+    let mut found = Vec::new();
+    for own in table.routes.chunk_by(|a, b| a.route.host == b.route.host) {
+        let host = own[0].route.host.as_str();
+        let mut before: Vec<&Route> = own.iter().map(|served| served.route).collect();
+        for wider in patterns
+            .iter()
+            .filter(|wider| wider.route.host != host && covers(&wider.route.host, host))
+        {
+            if !before
+                .iter()
+                .any(|route| !route.exact && route.matches(host, &wider.route.path))
+            {
+                before.push(wider.route);
+                found.push((host, *wider));
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_with_the_name_goes_first() {
+        let one = |names: &[&str], file: &str| Certificate {
+            names: names.iter().map(|name| (*name).to_owned()).collect(),
+            file: file.to_owned(),
+        };
+        let all = [
+            one(&["*.a.test", "a.test"], "wide"),
+            one(&["shop.a.test"], "narrow"),
+        ];
+        for (host, file) in [
+            ("shop.a.test", Some("narrow")),
+            ("other.a.test", Some("wide")),
+            ("a.test", Some("wide")),
+            ("*.a.test", Some("wide")),
+            ("x.y.a.test", None),
+            ("b.test", None),
+            ("_", None),
+        ] {
+            assert_eq!(certificate_for(host, &all), file, "{host}");
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Pure: What a render has read, so that only renders a change can affect are repeated.
+//!
+//! A template is a function of what it read. If no changed key is in the set, the output cannot change; this also holds
+//! for a render that failed, since it read everything that led to the failure.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use store_client::mirror::ChangeKind;
+
+use crate::render::glob::Glob;
+
+/// Reads of one render, as paths of the resource's view.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReadSet {
+    /// Single keys, present or not.
+    exact: BTreeSet<String>,
+    /// Patterns whose matching keys were read.
+    globs: BTreeSet<Glob>,
+    /// Paths below which the names were listed, not the values.
+    names: BTreeSet<String>,
+    /// Paths whose whole subtree was read.
+    trees: BTreeSet<String>,
+    /// Whether the time was asked for. No key changes with it, so it wakes nobody.
+    time: bool,
+    /// Whether the machine was asked for something. It may answer otherwise later, and tells nobody.
+    machine: bool,
+    /// Present if the template asked for routes.
+    pub(crate) routes: Option<Box<RoutesRead>>,
+}
+
+/// The routes that a render has read, as far as other agents need to know.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RoutesRead {
+    /// Prefix of the records in the store, with a slash at the end.
+    pub registry: String,
+    /// Instances that are draining or in maintenance.
+    pub drained: BTreeSet<SocketAddr>,
+}
+
+/// One of the things a render has read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Read<'a> {
+    /// A key, present or not.
+    Key(&'a str),
+    /// The keys of a pattern.
+    Pattern(&'a Glob),
+    /// The names below a path.
+    Names(&'a str),
+    /// Everything below a path.
+    Tree(&'a str),
+}
+
+impl ReadSet {
+    /// All of it, in order.
+    pub fn entries(&self) -> impl Iterator<Item = Read<'_>> {
+        let keys = self.exact.iter().map(|path| Read::Key(path));
+        let patterns = self.globs.iter().map(Read::Pattern);
+        let names = self.names.iter().map(|path| Read::Names(path));
+        let trees = self.trees.iter().map(|path| Read::Tree(path));
+        keys.chain(patterns).chain(names).chain(trees)
+    }
+
+    /// One key was read, or found absent.
+    pub fn exact(&mut self, path: &str) {
+        self.exact.insert(path.to_owned());
+    }
+
+    /// All keys that match were read.
+    pub fn glob(&mut self, glob: Glob) {
+        self.globs.insert(glob);
+    }
+
+    /// The names at and below `path` were listed.
+    pub fn names(&mut self, path: &str) {
+        self.names.insert(trimmed(path).to_owned());
+    }
+
+    /// Everything at and below `path` was read.
+    pub fn tree(&mut self, path: &str) {
+        self.trees.insert(trimmed(path).to_owned());
+    }
+
+    /// The time was asked for.
+    pub fn time(&mut self) {
+        self.time = true;
+    }
+
+    /// Whether the output shows the time.
+    pub fn has_time(&self) -> bool {
+        self.time
+    }
+
+    /// The machine was asked for something.
+    pub fn machine(&mut self) {
+        self.machine = true;
+    }
+
+    /// Whether the same keys may come to something else, because the machine was asked.
+    pub fn has_machine(&self) -> bool {
+        self.machine
+    }
+
+    /// Joins two sets.
+    pub fn join(&mut self, other: Self) {
+        self.exact.extend(other.exact);
+        self.globs.extend(other.globs);
+        self.names.extend(other.names);
+        self.trees.extend(other.trees);
+        self.routes = self.routes.take().or(other.routes);
+        self.time |= other.time;
+        self.machine |= other.machine;
+    }
+
+    /// Whether a key below `folder` could change what was read.
+    pub fn looks_below(&self, folder: &str) -> bool {
+        let folder = format!("{}/", trimmed(folder));
+        let meets =
+            |beginning: &str| beginning.starts_with(&folder) || folder.starts_with(beginning);
+        self.entries().any(|read| match read {
+            Read::Key(path) => path.starts_with(&folder),
+            Read::Pattern(glob) => meets(&glob.literal_prefix()),
+            Read::Names(path) | Read::Tree(path) => meets(&format!("{path}/")),
+        })
+    }
+
+    /// True if a change of `path` can change what was read.
+    pub fn matches(&self, path: &str, kind: ChangeKind) -> bool {
+        let existence = match kind {
+            ChangeKind::Rewritten => return false,
+            ChangeKind::Modified => false,
+            ChangeKind::Created | ChangeKind::Deleted => true,
+        };
+        self.exact.contains(path)
+            || self.globs.iter().any(|glob| glob.matches(path))
+            || within(&self.trees, path)
+            || (existence && within(&self.names, path))
+    }
+}
+
+/// `/a/` and `/a` name the same directory; the root is the empty path.
+fn trimmed(path: &str) -> &str {
+    path.trim_end_matches('/')
+}
+
+/// True if `path` or a directory above it is in the set.
+fn within(set: &BTreeSet<String>, path: &str) -> bool {
+    if set.is_empty() {
+        return false;
+    }
+    let mut at = trimmed(path);
+    loop {
+        if set.contains(at) {
+            return true;
+        }
+        match at.rfind('/') {
+            Some(slash) => at = &at[..slash],
+            None => return false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_wakes_whom() {
+        use ChangeKind::{Created, Deleted, Modified, Rewritten};
+        let mut reads = ReadSet::default();
+        reads.exact("/one");
+        reads.glob(Glob::parse("/glob/*").unwrap());
+        reads.names("/names/");
+        reads.tree("/tree");
+        for (path, kind, wanted) in [
+            ("/one", Modified, true),
+            ("/one", Created, true),
+            ("/one", Rewritten, false),
+            ("/one/below", Created, false),
+            ("/glob/x", Deleted, true),
+            ("/glob/x/y", Created, false),
+            ("/names/a", Created, true),
+            ("/names/a/b", Deleted, true),
+            ("/names/a", Modified, false),
+            ("/names", Created, true),
+            ("/namesake", Created, false),
+            ("/tree", Modified, true),
+            ("/tree/a/b", Modified, true),
+            ("/treehouse", Modified, false),
+            ("/other", Created, false),
+        ] {
+            assert_eq!(reads.matches(path, kind), wanted, "{path} {kind:?}");
+        }
+        assert!(!ReadSet::default().matches("/one", Created));
+    }
+
+    #[test]
+    fn the_root_holds_everything() {
+        let mut reads = ReadSet::default();
+        reads.tree("/");
+        assert!(reads.matches("/a/b", ChangeKind::Modified));
+    }
+}

@@ -1,0 +1,448 @@
+//! Reads the configuration directory: `conf.d/` with resources, `templates/` with their templates, and compiles each
+//! resource by itself, so that a fault stays where it is.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::decide::agent::{Fault, Loaded};
+use crate::decide::defaults::Defaults;
+use crate::decide::format::Format;
+use crate::decide::resource::{self, Resource};
+use crate::render::engine::{self, CompileOptions, Sources, Template};
+use crate::render::hash::ContentHash;
+
+/// Largest template or resource file. 16 MiB: anything larger is not one.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+/// Levels of directories below the two; a loop of links ends here.
+const DEPTH_MAX: usize = 8;
+
+/// A resource ready to be rendered.
+#[derive(Clone)]
+pub struct Unit {
+    /// The resource.
+    pub resource: Arc<Resource>,
+    /// Its compiled template.
+    pub template: Arc<dyn Template>,
+    /// Hash of the resource file and all template files behind it.
+    pub version: ContentHash,
+    /// The files of a set, in the order of the resource's; empty for a single file.
+    pub files: Vec<Unit>,
+}
+
+impl Unit {
+    /// Its files, each as a unit: those of a set, or itself.
+    pub fn parts(&self) -> &[Self] {
+        match self.files.is_empty() {
+            true => std::slice::from_ref(self),
+            false => &self.files,
+        }
+    }
+}
+
+impl std::fmt::Debug for Unit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Unit({} {:?})", self.resource.name, self.version)
+    }
+}
+
+impl From<&Unit> for Loaded {
+    fn from(unit: &Unit) -> Self {
+        Self {
+            resource: unit.resource.clone(),
+            version: unit.version,
+        }
+    }
+}
+
+/// All resources by name, the faulty ones with their fault.
+pub type Units = BTreeMap<String, Result<Unit, Fault>>;
+
+/// What is wrong with a configuration directory that exists and has no `conf.d`: the original refuses it.
+pub fn missing(confdir: &Path) -> Option<ConfdirError> {
+    let path = confdir.join("conf.d");
+    let source = std::fs::metadata(&path).err()?;
+    let is_so = source.kind() == io::ErrorKind::NotFound && confdir.exists();
+    is_so.then_some(ConfdirError { path, source })
+}
+
+/// Reads everything below a configuration directory. A directory that does not exist holds nothing.
+///
+/// # Errors
+/// One of the two directories cannot be listed.
+pub fn load(confdir: &Path, defaults: &Defaults) -> Result<Units, ConfdirError> {
+    let templates = confdir.join("templates");
+    let (mut sources, mut unreadable) = sources(&templates)?;
+    let mut units = Units::new();
+    for (name, path) in files(&confdir.join("conf.d"))? {
+        if !name
+            .rsplit('/')
+            .next()
+            .is_some_and(resource::is_resource_file)
+        {
+            continue;
+        }
+        let parts = read(&path)
+            .map_err(|problem| Fault {
+                message: format!("resource {name}: {problem}"),
+                hint: None,
+            })
+            .and_then(|text| resource::parse_all(&name, &text, defaults).map_err(Fault::from));
+        let stem = name
+            .rsplit_once('.')
+            .map_or(name.as_str(), |(stem, _)| stem);
+        let parts: Vec<(String, Result<Unit, Fault>)> = match parts {
+            Ok(parts) => parts
+                .into_iter()
+                .map(|part| {
+                    let made = part.resource.map_err(Fault::from).and_then(|mut resource| {
+                        if resource.lenient {
+                            settle(&mut resource, &templates, &mut sources, &mut unreadable);
+                        }
+                        let said = format!("{defaults:?}\0{}", part.said);
+                        compiled(resource, &said, &sources, &unreadable)
+                    });
+                    (part.name, made)
+                })
+                .collect(),
+            Err(fault) => vec![(stem.to_owned(), Err(fault))],
+        };
+        for (short, unit) in parts {
+            // `a.yaml` beside `a.toml`: both keep their full names then.
+            let key = if units.contains_key(&short) {
+                short.replacen(stem, &name, 1)
+            } else {
+                short
+            };
+            units.insert(key, unit);
+        }
+    }
+    refuse_duplicates(&mut units);
+    Ok(units)
+}
+
+/// What only the file system can say of a resource in TOML: where a relative destination is, and what its template says that
+/// stands outside of the template directory or under a name that begins with a dot.
+fn settle(
+    resource: &mut Resource,
+    templates: &Path,
+    sources: &mut Sources,
+    unreadable: &mut BTreeMap<String, String>,
+) {
+    // Fails only without a working directory; then the destination is refused when it is written.
+    if let Ok(dest) = std::path::absolute(&resource.dest) {
+        resource.dest = dest;
+    }
+    for part in &mut resource.files {
+        settle(part, templates, sources, unreadable);
+    }
+    let path = templates.join(&resource.src);
+    if sources.contains_key(&resource.src) || !path.is_file() {
+        return;
+    }
+    match read_bytes(&path) {
+        Ok(text) => drop(sources.insert(resource.src.clone(), text)),
+        Err(problem) => drop(unreadable.insert(resource.src.clone(), problem)),
+    }
+}
+
+/// Keeps only the resource called `only`. If no resource has that name, keeps the resources of the file called so.
+pub(crate) fn only_of(units: &mut Units, only: &str) {
+    if units.contains_key(only) {
+        return units.retain(|name, _| name == only);
+    }
+    // The name may have lost an ending that it has from the file it keeps.
+    let is_it = |name: &str| resource::without_ending(name) == only;
+    let is_within = |name: &str| {
+        name.strip_prefix(only)
+            .is_some_and(|rest| rest.starts_with('/'))
+    };
+    units.retain(|name, _| is_it(name) || is_within(name));
+}
+
+/// A resource that stands in no file, with its templates.
+///
+/// # Errors
+/// What is wrong with it.
+pub(crate) fn built_in(
+    name: &str,
+    text: &str,
+    sources: &Sources,
+    defaults: &Defaults,
+) -> Result<Unit, Fault> {
+    let resource = resource::parse(&format!("{name}.yaml"), text, defaults)?;
+    compiled(resource, text, sources, &BTreeMap::new())
+}
+
+/// Turns what wants another's destination into a fault; of two in TOML the later one has it.
+pub(crate) fn refuse_duplicates(units: &mut Units) {
+    let resources = |units: &Units| -> Vec<Resource> {
+        let good = units.values().flatten();
+        good.map(|unit| (*unit.resource).clone()).collect()
+    };
+    for (earlier, later) in resource::overwritten(&resources(units)) {
+        units.remove(&earlier);
+        if let Some(Ok(unit)) = units.get_mut(&later) {
+            let warning = format!("resource {earlier:?} has the same dest and is left out");
+            Arc::make_mut(&mut unit.resource).warnings.push(warning);
+        }
+    }
+    let resources = resources(units);
+    for (name, error) in resource::duplicates(&resources) {
+        units.insert(name, Err(error.into()));
+    }
+}
+
+/// What a service has its environment from may hold nothing else.
+pub(crate) fn hold_environment(units: &mut Units, file: &Path) {
+    let Ok(file) = std::path::absolute(file) else {
+        return;
+    };
+    let good = units.values_mut().flatten();
+    for unit in good {
+        let files = unit.files.iter_mut().map(|part| &mut part.resource);
+        for resource in files.chain([&mut unit.resource]) {
+            if resource.dest == file && resource.output_format.is_none() {
+                Arc::make_mut(resource).output_format = Some(Format::Env);
+            }
+        }
+    }
+}
+
+/// A resource with its template, or those of its files; `said` is what it was read from.
+fn compiled(
+    resource: Resource,
+    said: &str,
+    sources: &Sources,
+    unreadable: &BTreeMap<String, String>,
+) -> Result<Unit, Fault> {
+    if let Some(problem) = unreadable.get(&resource.src) {
+        return Err(Fault {
+            message: format!("template {}: {problem}", resource.src),
+            hint: None,
+        });
+    }
+    let options = CompileOptions {
+        trim_blocks: resource.trim_blocks,
+    };
+    let template = engine::for_file(&resource.src, resource.engine).compile(
+        &resource.src,
+        sources,
+        &options,
+    )?;
+    let mut all = said.as_bytes().to_vec();
+    for file in template.files() {
+        all.push(0);
+        all.extend(file.bytes());
+        all.push(0);
+        all.extend(sources.get(file).into_iter().flatten());
+    }
+    let parts = resource.files.iter().cloned();
+    let files: Vec<Unit> = parts
+        .map(|part| compiled(part, said, sources, unreadable))
+        .collect::<Result<_, _>>()?;
+    for part in &files {
+        all.extend(part.version.to_string().bytes());
+    }
+    Ok(Unit {
+        resource: Arc::new(resource),
+        template: template.into(),
+        version: ContentHash::of(&all),
+        files,
+    })
+}
+
+/// All template sources by name, and those that cannot be read with the reason.
+fn sources(directory: &Path) -> Result<(Sources, BTreeMap<String, String>), ConfdirError> {
+    let (mut sources, mut unreadable) = (Sources::new(), BTreeMap::new());
+    for (name, path) in files(directory)? {
+        match read_bytes(&path) {
+            Ok(text) => {
+                sources.insert(name, text);
+            }
+            Err(problem) => {
+                unreadable.insert(name, problem);
+            }
+        }
+    }
+    Ok((sources, unreadable))
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
+    let meta = std::fs::metadata(path).map_err(|error| error.to_string())?;
+    if meta.len() > FILE_BYTES_MAX {
+        return Err(format!("is larger than {FILE_BYTES_MAX} bytes"));
+    }
+    std::fs::read(path).map_err(|error| error.to_string())
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    textfile::decode(read_bytes(path)?).map_err(|why| why.to_string())
+}
+
+/// Regular files below a directory by their path relative to it, links followed. Names that begin with a dot are left
+/// out: editors' and mounts' own files (`..data`) are among them.
+fn files(directory: &Path) -> Result<BTreeMap<String, PathBuf>, ConfdirError> {
+    let mut found = BTreeMap::new();
+    walk(directory, "", 0, &mut found).map_err(|source| ConfdirError {
+        path: directory.to_owned(),
+        source,
+    })?;
+    Ok(found)
+}
+
+fn walk(
+    directory: &Path,
+    prefix: &str,
+    depth: usize,
+    found: &mut BTreeMap<String, PathBuf>,
+) -> io::Result<()> {
+    let entries = match std::fs::read_dir(directory) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    for entry in entries {
+        let path = entry?.path();
+        let Some(name) = path
+            .file_name()
+            .and_then(|name| name.to_str())
+            .filter(|name| !name.starts_with('.'))
+        else {
+            continue;
+        };
+        // What vanishes between listing and looking is not there.
+        let Ok(meta) = std::fs::metadata(&path) else {
+            continue;
+        };
+        let name = format!("{prefix}{name}");
+        if meta.is_file() {
+            found.insert(name, path);
+        } else if meta.is_dir() && depth < DEPTH_MAX {
+            walk(&path, &format!("{name}/"), depth + 1, found)?;
+        }
+    }
+    Ok(())
+}
+
+/// A configuration directory that cannot be listed.
+#[derive(Debug, thiserror::Error)]
+#[error("read configuration directory {}", path.display())]
+pub struct ConfdirError {
+    path: PathBuf,
+    #[source]
+    source: io::Error,
+}
+
+impl ConfdirError {
+    /// What to do about it.
+    pub fn hint(&self) -> Option<String> {
+        Some("confd needs to read conf.d and templates below --confdir".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(path: &Path, text: &[u8]) {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+
+    fn resource(src: &str, dest: &str) -> Vec<u8> {
+        format!("src: {src}\ndest: {dest}\nkeys: [/]\n").into_bytes()
+    }
+
+    #[test]
+    fn one_bad_file_does_not_stop_the_others() {
+        let home = tempfile::tempdir().unwrap();
+        let conf = |name: &str| home.path().join("conf.d").join(name);
+        let template = |name: &str| home.path().join("templates").join(name);
+        write(&template("good.tera"), b"{{ 1 }}");
+        write(&template("bad.tera"), b"\n{{ nope( }}");
+        write(&template("binary.tera"), &[0xff]);
+        write(&template("x.tmpl"), b"{{getz \"/a\"}}");
+        write(&conf("a.yaml"), &resource("good.tera", "/d/a"));
+        write(
+            &conf("sub/b.toml"),
+            b"[template]\nsrc = \"good.tera\"\ndest = \"/d/b\"\nkeys = [\"/\"]\n",
+        );
+        write(&conf("bad.yaml"), &resource("bad.tera", "/d/c"));
+        write(&conf("binary.yaml"), &resource("binary.tera", "/d/d"));
+        write(&conf("go.yaml"), &resource("x.tmpl", "/d/e"));
+        write(&conf("missing.yaml"), &resource("god.tera", "/d/f"));
+        write(&conf("twice.yaml"), &resource("good.tera", "/d/a"));
+        write(&conf("notes.txt"), b"not a resource");
+        write(&conf(".hidden.yaml"), b"not a resource");
+        let units = load(home.path(), &Defaults::default()).unwrap();
+        let shown: Vec<String> = units
+            .iter()
+            .map(|(name, unit)| match unit {
+                Ok(_) => name.clone(),
+                Err(fault) => format!("{name}: {}", fault.message),
+            })
+            .collect();
+        assert_eq!(
+            shown,
+            [
+                "a",
+                "bad: template bad.tera:2:10: found `}}` but expected identifier",
+                "binary: template binary.tera: is not UTF-8: line 1 has the byte 0xFF; save it as UTF-8",
+                "go: template x.tmpl:1:3: function \"getz\" not defined",
+                "missing: template god.tera: template \"god.tera\" does not exist",
+                "sub/b",
+                "twice: resource twice: dest /d/a belongs to resource \"a\" already",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_none_of_the_text() {
+        let home = tempfile::tempdir().unwrap();
+        let file = home.path().join("a.tera");
+        for (bytes, text) in [
+            (&b"\xEF\xBB\xBFa"[..], "a"),
+            (b"a\xEF\xBB\xBF", "a\u{feff}"),
+            (b"\xEF\xBB\xBF", ""),
+        ] {
+            write(&file, bytes);
+            assert_eq!(read(&file).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn the_version_covers_the_resource_and_its_templates_only() {
+        let home = tempfile::tempdir().unwrap();
+        let version = || {
+            load(home.path(), &Defaults::default()).unwrap()["a"]
+                .as_ref()
+                .unwrap()
+                .version
+        };
+        write(
+            &home.path().join("templates/a.tera"),
+            b"{% include 'part.tera' %}",
+        );
+        write(&home.path().join("templates/part.tera"), b"one");
+        write(
+            &home.path().join("conf.d/a.yaml"),
+            &resource("a.tera", "/d/a"),
+        );
+        let first = version();
+        write(&home.path().join("templates/other.tera"), b"{% bad");
+        assert_eq!(version(), first);
+        write(&home.path().join("templates/part.tera"), b"two");
+        assert_ne!(version(), first);
+    }
+
+    #[test]
+    fn nothing_there_is_nothing_to_do() {
+        assert!(
+            load(Path::new("/nonexistent/confd"), &Defaults::default())
+                .unwrap()
+                .is_empty()
+        );
+    }
+}

@@ -1,0 +1,332 @@
+//! `confd.toml`, or `confd.yaml` with the same keys: read once, its keys asked for one by one.
+
+use std::path::{Path, PathBuf};
+
+use super::ConfigError;
+use crate::render::spelling;
+use crate::settings::dialect::{self, Setting};
+
+/// Keys of `confd.toml` that are read, beside [`BACKEND_KEYS`]; what else confd and its fork have there, `dialect.rs` knows.
+pub(super) const FILE_KEYS: &[&str] = &[
+    "confdir",
+    "prefix",
+    "prefix_rule",
+    "interval",
+    "watch",
+    "onetime",
+    "noop",
+    "sync-only",
+    "keep_stage_file",
+    "failure_mode",
+    "quiet_min",
+    "quiet_max",
+    "splay",
+    "check_cmd_timeout",
+    "reload_cmd_timeout",
+    "startup_timeout",
+    "log-level",
+    "log_format",
+    "state_dir",
+    "secret_keyring",
+    "listen",
+    "stale_max",
+    "publish_status",
+    "status_name",
+    "backends",
+    "exec",
+    "exec_signal",
+    "exec_kill_timeout",
+    "exec_env",
+];
+
+/// Those that say where keys come from; they stand in the file itself or in one of its `[backends.NAME]`.
+pub(super) const BACKEND_KEYS: &[&str] = &[
+    "backend",
+    "nodes",
+    "endpoints",
+    "scheme",
+    "file",
+    "filter",
+    "basic_auth",
+    "client_insecure",
+    "username",
+    "password",
+    "client_cakeys",
+    "client_cert",
+    "client_key",
+    "auth_token",
+    "auth_type",
+    "app_id",
+    "user_id",
+    "role_id",
+    "secret_id",
+    "path",
+    "separator",
+    "srv_domain",
+    "srv_record",
+    "table",
+    "poll_interval",
+    "accept_partial",
+];
+
+fn is_yaml(path: &Path) -> bool {
+    let ending = path.extension().and_then(|ending| ending.to_str());
+    matches!(ending, Some("yaml" | "yml"))
+}
+
+/// The one there is of `confd.toml` and `confd.yaml`.
+pub(super) fn default_path(confdir: &Path) -> Result<PathBuf, ConfigError> {
+    let toml = confdir.join("confd.toml");
+    let yaml = ["confd.yaml", "confd.yml"].map(|name| confdir.join(name));
+    match yaml.into_iter().find(|path| path.exists()) {
+        Some(yaml) if toml.exists() => Err(ConfigError::File {
+            place: yaml.display().to_string(),
+            message: "stands beside confd.toml".to_owned(),
+            hint: Some("keep one of them".to_owned()),
+        }),
+        Some(yaml) => Ok(yaml),
+        None => Ok(toml),
+    }
+}
+
+fn toml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
+    toml::from_str(text).map_err(|error| {
+        let line = error.span().map_or(1, |span| {
+            text.get(..span.start).unwrap_or("").matches('\n').count() + 1
+        });
+        ConfigError::File {
+            place: format!("{name}:{line}"),
+            message: format!("not TOML: {}", error.message()),
+            hint: textfile::lookalike(text, line),
+        }
+    })
+}
+
+fn yaml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
+    // Without a key it is nothing.
+    let table: Option<toml::Table> = serde_yaml::from_str(text).map_err(|error| {
+        let line = error.location().map_or(usize::MAX, |at| at.line());
+        let place = match error.location() {
+            Some(at) => format!("{name}:{}:{}", at.line(), at.column()),
+            None => name.to_owned(),
+        };
+        ConfigError::File {
+            place,
+            message: format!("not YAML as expected: {error}"),
+            hint: textfile::lookalike(text, line),
+        }
+    })?;
+    Ok(table.unwrap_or_default())
+}
+
+/// Whether such a file may have this key, whatever it comes to.
+pub(crate) fn takes(key: &str) -> bool {
+    let table = toml::Table::from_iter([(key.to_owned(), toml::Value::from(""))]);
+    File::knowing(
+        String::new(),
+        table,
+        &[FILE_KEYS, BACKEND_KEYS].concat(),
+        false,
+    )
+    .is_ok()
+}
+
+/// `confd.toml` or `confd.yaml`.
+#[derive(Clone)]
+pub(super) struct File {
+    name: String,
+    table: toml::Table,
+    /// What has no effect in it, and why; a line each.
+    notes: Vec<String>,
+}
+
+/// A name as confd compares them: without its capitals, and here without what stands between its words as well, in which the
+/// original and its fork differ.
+fn bare(name: &str) -> String {
+    name.replace(['-', '_'], "").to_lowercase()
+}
+
+impl File {
+    /// In TOML, the original's form, what it ignores has no effect: names it does not know, and a file that is not there. A file
+    /// of YAML that was named must exist.
+    pub(super) fn read(named: Option<&Path>, confdir: &Path) -> Result<Self, ConfigError> {
+        let path = match named {
+            Some(path) => path.to_owned(),
+            None => default_path(confdir)?,
+        };
+        let name = path.display().to_string();
+        let lenient = !is_yaml(&path);
+        let mut is_missing = false;
+        let text = match std::fs::read(&path).and_then(|bytes| Ok(textfile::decode(bytes)?)) {
+            Ok(text) => text,
+            Err(error)
+                if (named.is_none() || lenient) && error.kind() == std::io::ErrorKind::NotFound =>
+            {
+                is_missing = true;
+                String::new()
+            }
+            Err(source) => return Err(ConfigError::Unreadable { path, source }),
+        };
+        let table = match lenient {
+            true => toml(&name, &text)?,
+            false => yaml(&name, &text)?,
+        };
+        let mut file = Self::knowing(name, table, &[FILE_KEYS, BACKEND_KEYS].concat(), lenient)?;
+        if is_missing && named.is_some() {
+            let note = format!("configuration file {} does not exist", file.name);
+            file.notes.push(note);
+        }
+        Ok(file)
+    }
+
+    /// All it says.
+    pub(super) fn said(&self) -> String {
+        self.table.to_string()
+    }
+
+    /// The files of certificates and keys that it names, for all and for single backends.
+    pub(super) fn certificates(&self) -> Vec<PathBuf> {
+        let named = self.table.get("backends").and_then(toml::Value::as_table);
+        let named = named.into_iter().flat_map(toml::Table::values);
+        let tables = named.filter_map(toml::Value::as_table);
+        let files = std::iter::once(&self.table)
+            .chain(tables)
+            .flat_map(|table| {
+                let keys = ["client_cakeys", "client_cert", "client_key"];
+                keys.into_iter().filter_map(|key| table.get(key)?.as_str())
+            });
+        files.map(PathBuf::from).collect()
+    }
+
+    /// A table that says where keys come from; `name` is its place.
+    pub(super) fn of_backend(name: String, table: toml::Table) -> Result<Self, ConfigError> {
+        Self::knowing(name, table, BACKEND_KEYS, false)
+    }
+
+    /// The tables `[backends.NAME]`.
+    pub(super) fn backends(&self) -> Result<Vec<(String, Self)>, ConfigError> {
+        let tables = match self.table.get("backends") {
+            None => return Ok(Vec::new()),
+            Some(toml::Value::Table(tables)) => tables,
+            Some(_) => return Err(self.fault("backends", "is no table of backends")),
+        };
+        let mut found = Vec::new();
+        for (name, table) in tables {
+            let toml::Value::Table(table) = table else {
+                return Err(self.fault("backends", "holds something that is no table"));
+            };
+            let place = format!("{} [backends.{name}]", self.name);
+            found.push((name.clone(), Self::of_backend(place, table.clone())?));
+        }
+        Ok(found)
+    }
+
+    /// `lenient`: a name that is not known is a note.
+    fn knowing(
+        name: String,
+        table: toml::Table,
+        known: &[&str],
+        lenient: bool,
+    ) -> Result<Self, ConfigError> {
+        let (own, others): (toml::Table, toml::Table) = table
+            .into_iter()
+            .partition(|(key, _)| known.contains(&key.as_str()));
+        let mut file = Self {
+            name,
+            table: own,
+            notes: Vec::new(),
+        };
+        let meant = |key: &str| known.iter().find(|known| bare(known) == bare(key));
+        for (key, value) in others {
+            let ours = match dialect::setting(&key) {
+                _ if meant(&key).is_some() => meant(&key),
+                Some(Setting::Ours(name)) => meant(name),
+                Some(Setting::Without(why)) => {
+                    let note = format!("{}: {key} has no effect: {why}", file.name);
+                    file.notes.push(note);
+                    continue;
+                }
+                None => None,
+            };
+            let Some(ours) = ours else {
+                if !lenient {
+                    return Err(file.unknown(&key, known));
+                }
+                let near = spelling::nearest(&key, known.iter().copied());
+                let near =
+                    near.map_or_else(String::new, |near| format!("; did you mean {near:?}?"));
+                let note = format!("{}: {key} is not known and has no effect{near}", file.name);
+                file.notes.push(note);
+                continue;
+            };
+            // What stands there under our own name counts.
+            file.table.entry(*ours).or_insert(value);
+        }
+        Ok(file)
+    }
+
+    fn unknown(&self, key: &str, known: &[&str]) -> ConfigError {
+        ConfigError::File {
+            place: self.name.clone(),
+            message: format!("unknown key {key:?}"),
+            hint: Some(match spelling::nearest(key, known.iter().copied()) {
+                Some(near) => format!("did you mean {near:?}?"),
+                None => format!("known: {}", known.join(", ")),
+            }),
+        }
+    }
+
+    /// What has no effect in it and in its tables of backends.
+    pub(super) fn notes(&self) -> Result<Vec<String>, ConfigError> {
+        let backends = self.backends()?.into_iter();
+        let theirs = backends.flat_map(|(_, table)| table.notes);
+        Ok(self.notes.iter().cloned().chain(theirs).collect())
+    }
+
+    fn fault(&self, key: &str, problem: &str) -> ConfigError {
+        ConfigError::File {
+            place: self.name.clone(),
+            message: format!("{key} {problem}"),
+            hint: None,
+        }
+    }
+
+    pub(super) fn text(&self, key: &str) -> Result<Option<String>, ConfigError> {
+        match self.table.get(key) {
+            None => Ok(None),
+            Some(toml::Value::String(text)) => Ok(Some(text.clone())),
+            Some(_) => Err(self.fault(key, "is not text")),
+        }
+    }
+
+    pub(super) fn flag(&self, key: &str) -> Result<bool, ConfigError> {
+        Ok(self.switch(key)?.unwrap_or(false))
+    }
+
+    pub(super) fn switch(&self, key: &str) -> Result<Option<bool>, ConfigError> {
+        match self.table.get(key) {
+            None => Ok(None),
+            Some(toml::Value::Boolean(flag)) => Ok(Some(*flag)),
+            Some(_) => Err(self.fault(key, "is neither true nor false")),
+        }
+    }
+
+    pub(super) fn time(&self, key: &str) -> Result<Option<String>, ConfigError> {
+        match self.table.get(key) {
+            Some(toml::Value::Integer(seconds)) => Ok(Some(seconds.to_string())),
+            _ => self.text(key),
+        }
+    }
+
+    pub(super) fn list(&self, key: &str) -> Result<Option<String>, ConfigError> {
+        match self.table.get(key) {
+            Some(toml::Value::Array(list)) => {
+                let texts: Option<Vec<&str>> = list.iter().map(toml::Value::as_str).collect();
+                texts
+                    .map(|texts| Some(texts.join(",")))
+                    .ok_or_else(|| self.fault(key, "is not a list of texts"))
+            }
+            _ => self.text(key),
+        }
+    }
+}

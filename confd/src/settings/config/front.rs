@@ -1,0 +1,115 @@
+//! The proxy that confd starts by itself: which, and where it listens.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use super::ConfigError;
+use crate::settings::front::{Proxy, Wish};
+
+/// Flags of that proxy.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct FrontArgs {
+    /// Start and keep this proxy for the routes that containers claim with their labels: nginx or haproxy [with no name: the
+    /// one that is installed]
+    #[arg(long, value_name = "NAME", env = "CONFD_PROXY", num_args = 0..=1, default_missing_value = "any",
+          conflicts_with = "exec")]
+    pub proxy: Option<String>,
+    /// Where it listens, and behind a comma where it speaks TLS [default: ports 80 and 443, or from 8080 and 8443 on the next
+    /// free ones]
+    #[arg(long, value_name = "HOST:PORT", env = "CONFD_PROXY_LISTEN")]
+    pub proxy_listen: Option<String>,
+    /// Folder with certificates (PEM, each with its key): hosts that have one are served over HTTPS, and HTTP leads there
+    #[arg(long, value_name = "FOLDER", env = "CONFD_PROXY_CERTS")]
+    pub proxy_certs: Option<PathBuf>,
+}
+
+impl FrontArgs {
+    /// What is wished for, if anything is.
+    ///
+    /// # Errors
+    /// A flag has a value that does not fit, or flags contradict each other.
+    pub(super) fn wish(&self, onetime: bool) -> Result<Option<Wish>, ConfigError> {
+        let bad = |option, value: &str, problem| {
+            Err(ConfigError::Value {
+                option,
+                value: value.to_owned(),
+                problem,
+            })
+        };
+        let mut listen = [None, None];
+        let given = self.proxy_listen.as_deref().unwrap_or_default();
+        for (at, text) in given.split(',').map(str::trim).enumerate() {
+            match (listen.get_mut(at), address(text)) {
+                _ if text.is_empty() => {}
+                (Some(place), Some(address)) => *place = Some(address),
+                _ => return bad("--proxy-listen", given, "is no address, or more than two"),
+            }
+        }
+        let [listen, listen_tls] = listen;
+        let proxy = match self.proxy.as_deref() {
+            None | Some("") => return Ok(None),
+            Some(name) if onetime => {
+                return bad(
+                    "--proxy",
+                    name,
+                    "needs a confd that stays, without --onetime",
+                );
+            }
+            Some("any") => None,
+            Some(name) => match Proxy::ALL.into_iter().find(|proxy| proxy.name() == name) {
+                Some(proxy) => Some(proxy),
+                None => return bad("--proxy", name, "is neither nginx nor haproxy"),
+            },
+        };
+        let certificates = self.proxy_certs.clone();
+        Ok(Some(Wish {
+            proxy,
+            listen,
+            listen_tls,
+            certificates: certificates.filter(|folder| !folder.as_os_str().is_empty()),
+        }))
+    }
+}
+
+/// `10.0.0.5:80`, `:8080`, `8080`.
+fn address(text: &str) -> Option<SocketAddr> {
+    let text = match text.strip_prefix(':').unwrap_or(text) {
+        port if port.bytes().all(|byte| byte.is_ascii_digit()) => format!("0.0.0.0:{port}"),
+        _ => text.to_owned(),
+    };
+    text.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_can_be_wished_for() {
+        let wish = |proxy: &str, listen: &str, onetime| {
+            let args = FrontArgs {
+                proxy: Some(proxy.to_owned()),
+                proxy_listen: Some(listen.to_owned()),
+                proxy_certs: None,
+            };
+            args.wish(onetime)
+        };
+        assert_eq!(wish("", "", false).unwrap(), None);
+        let any = wish("any", ":8080", false).unwrap().unwrap();
+        assert_eq!(any.proxy, None);
+        assert_eq!(any.listen, "0.0.0.0:8080".parse().ok());
+        let one = wish("haproxy", "127.0.0.1:81, :444", false)
+            .unwrap()
+            .unwrap();
+        assert_eq!(one.listen_tls, "0.0.0.0:444".parse().ok());
+        assert_eq!(one.proxy, Some(Proxy::Haproxy));
+        for (proxy, listen, onetime) in [
+            ("apache", "", false),
+            ("nginx", "here", false),
+            ("nginx", ":1,:2,:3", false),
+            ("nginx", "", true),
+        ] {
+            assert!(wish(proxy, listen, onetime).is_err(), "{proxy} {listen}");
+        }
+    }
+}

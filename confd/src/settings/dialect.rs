@@ -1,0 +1,425 @@
+//! Pure: The command lines that people bring along, rewritten into ours.
+//!
+//! confd takes Go's flags: one dash or two, `-x=v` or `-x v`, switches as `-x` or `-x=true`. Its fork takes the backend as a
+//! subcommand and long flags of its own. Both are read here and nowhere else; what comes out is what clap declares
+//! in `config.rs`. A flag that has no meaning here is told of, never swallowed.
+
+use std::ffi::OsString;
+
+/// A command line in our own words.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Translated {
+    /// The words.
+    pub words: Vec<OsString>,
+    /// What was given and has no effect, and why; a line each.
+    pub notes: Vec<String>,
+}
+
+/// What follows a flag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Takes {
+    /// Nothing, or `=true`, `=false`.
+    Nothing,
+    /// A value.
+    Value,
+}
+use Takes::{Nothing, Value};
+
+/// What becomes of a flag.
+#[derive(Clone, Copy)]
+pub(crate) enum Becomes {
+    /// Ours of this name.
+    Flag(&'static str),
+    /// One of a list that ours takes in one word, separated by commas.
+    Listed(&'static str),
+    /// Nothing, for this reason.
+    Note(&'static str),
+    /// Nothing by itself, for this reason: the flag of this name does it anyway.
+    Within(&'static str, &'static str),
+}
+use Becomes::{Flag, Listed, Note, Within};
+
+const NO_FIXED_WAIT: &str = "failed passes are tried again with growing waits until they hold";
+const OWN_STATE: &str =
+    "templates are compiled when they change, and files compared when a pass needs it";
+const OF_AWS: &str = "it is for a backend that is not here";
+const ONE_STREAM: &str = "the store is watched over one connection with deadlines of its own";
+
+/// Every flag that is not ours by name, or not in this form. Ours alone (`--state-dir`, …) pass as they are.
+pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
+    // The original's, confd 0.16.
+    ("backend", Value, Flag("backend")),
+    ("node", Value, Listed("endpoints")),
+    ("confdir", Value, Flag("confdir")),
+    ("config-file", Value, Flag("config-file")),
+    ("interval", Value, Flag("interval")),
+    ("watch", Nothing, Flag("watch")),
+    ("onetime", Nothing, Flag("onetime")),
+    ("noop", Nothing, Flag("noop")),
+    ("prefix", Value, Flag("prefix")),
+    ("sync-only", Nothing, Flag("sync-only")),
+    ("keep-stage-file", Nothing, Flag("keep-stage-file")),
+    ("scheme", Value, Flag("scheme")),
+    ("client-cert", Value, Flag("cert")),
+    ("client-key", Value, Flag("key")),
+    ("client-ca-keys", Value, Flag("cacert")),
+    (
+        "client-insecure",
+        Nothing,
+        Note("a certificate that is not checked protects nothing; give its CA with --cacert"),
+    ),
+    (
+        "basic-auth",
+        Nothing,
+        Note("user and password are used as soon as they are given"),
+    ),
+    ("username", Value, Flag("user")),
+    ("password", Value, Flag("password")),
+    ("file", Value, Listed("file")),
+    ("filter", Value, Flag("filter")),
+    ("version", Nothing, Flag("version")),
+    // The fork's, abtreece/confd 0.41.
+    ("failure-mode", Value, Flag("failure-mode")),
+    ("check-config", Nothing, Flag("check-config")),
+    ("validate", Nothing, Flag("check-config")),
+    (
+        "diff",
+        Nothing,
+        Within("noop", "--noop shows what would change"),
+    ),
+    ("debounce", Value, Flag("quiet-min")),
+    ("batch-interval", Value, Flag("quiet-max")),
+    ("check-cmd-timeout", Value, Flag("check-cmd-timeout")),
+    ("reload-cmd-timeout", Value, Flag("reload-cmd-timeout")),
+    ("metrics-addr", Value, Flag("listen")),
+    ("resource", Value, Flag("resource")),
+    (
+        "diff-context",
+        Value,
+        Note("a difference shows three lines of context"),
+    ),
+    (
+        "color",
+        Nothing,
+        Note("colours follow the terminal and NO_COLOR"),
+    ),
+    ("template-cache", Nothing, Note(OWN_STATE)),
+    ("no-template-cache", Nothing, Note(OWN_STATE)),
+    ("stat-cache-ttl", Value, Note(OWN_STATE)),
+    ("watch-error-backoff", Value, Note(NO_FIXED_WAIT)),
+    ("retry-max-attempts", Value, Note(NO_FIXED_WAIT)),
+    ("retry-base-delay", Value, Note(NO_FIXED_WAIT)),
+    ("retry-max-delay", Value, Note(NO_FIXED_WAIT)),
+    ("backend-timeout", Value, Note(ONE_STREAM)),
+    ("dial-timeout", Value, Note(ONE_STREAM)),
+    ("read-timeout", Value, Note(ONE_STREAM)),
+    ("write-timeout", Value, Note(ONE_STREAM)),
+    ("preflight", Nothing, Flag("preflight")),
+    ("preflight-timeout", Value, Flag("startup-timeout")),
+    (
+        "shutdown-timeout",
+        Value,
+        Note("steps under way have five seconds to end"),
+    ),
+    (
+        "systemd-notify",
+        Nothing,
+        Note("systemd is told whenever NOTIFY_SOCKET is set"),
+    ),
+    (
+        "watchdog-interval",
+        Value,
+        Note("systemd says it in WATCHDOG_USEC"),
+    ),
+    ("acm-export-private-key", Nothing, Note(OF_AWS)),
+    ("certificate-arn", Value, Note(OF_AWS)),
+    ("imds-cache-ttl", Value, Note(OF_AWS)),
+    ("secretsmanager-no-flatten", Nothing, Note(OF_AWS)),
+    ("secretsmanager-version-stage", Value, Note(OF_AWS)),
+];
+
+/// What a setting of the configuration file is here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setting {
+    /// One of ours, by the name of its flag.
+    Ours(&'static str),
+    /// Nothing, for this reason.
+    Without(&'static str),
+}
+
+/// The fork names settings like its flags, with `_` between the words.
+pub(crate) fn setting(key: &str) -> Option<Setting> {
+    let flag = key.replace('_', "-").to_lowercase();
+    let (_, _, becomes) = FLAGS.iter().find(|(name, ..)| *name == flag)?;
+    Some(match becomes {
+        Flag(name) | Listed(name) => Setting::Ours(name),
+        Note(why) | Within(_, why) => Setting::Without(why),
+    })
+}
+
+/// Backends, as the fork's subcommands name them.
+pub(crate) const SUBCOMMANDS: &[&str] = &[
+    "consul",
+    "etcd",
+    "etcdv3",
+    "vault",
+    "redis",
+    "zookeeper",
+    "dynamodb",
+    "ssm",
+    "acm",
+    "secretsmanager",
+    "imds",
+    "env",
+    "file",
+];
+
+/// Rewrites the words behind the program's name. Words that cannot be read are left as they are: clap says what
+/// is wrong with them.
+pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
+    let mut out = Translated::default();
+    let mut lists: Vec<(&str, Vec<String>)> = Vec::new();
+    let mut within = Vec::new();
+    let mut words = words.into_iter();
+    let mut is_first = true;
+    let ours =
+        <crate::settings::config::Args as clap::Args>::augment_args(clap::Command::new("confd"));
+    while let Some(mut word) = words.next() {
+        if word == "-n" {
+            word = "--node".into();
+        }
+        if word == "--" {
+            out.words.push(word);
+            out.words.extend(words);
+            break;
+        }
+        let Some(given) = Given::read(&word) else {
+            let text = word.to_str().unwrap_or_default();
+            let is_flag = text.starts_with('-');
+            if !is_flag && std::mem::take(&mut is_first) && SUBCOMMANDS.contains(&text) {
+                // Its prefix stands before a resource's own.
+                let joins = "--prefix-rule=join".into();
+                out.words.extend(["--backend".into(), word, joins]);
+                continue;
+            }
+            let takes = is_flag && takes_value(&ours, text.trim_start_matches('-'));
+            out.words.push(word);
+            out.words.extend(words.by_ref().take(usize::from(takes)));
+            continue;
+        };
+        // Several are a list, by this name as well.
+        let name = match given.name {
+            "endpoints" => "node",
+            name => name,
+        };
+        let Some((_, takes, becomes)) = FLAGS.iter().find(|(known, ..)| *known == name) else {
+            // Ours: with one dash it is meant as with two.
+            let takes = given.value.is_none() && takes_value(&ours, given.name);
+            out.words.push(given.with_two_dashes());
+            out.words.extend(words.by_ref().take(usize::from(takes)));
+            continue;
+        };
+        let value = match (takes, given.value) {
+            (Nothing, None) => Some(String::new()),
+            (Nothing, Some(value)) => {
+                truth(value).map(|on| if on { String::new() } else { "off".to_owned() })
+            }
+            (Value, Some(value)) => Some(value.to_owned()),
+            (Value, None) => words.next().and_then(|value| value.into_string().ok()),
+        };
+        let Some(value) = value else {
+            // No value, or one that is no text: clap names it.
+            out.words.push(given.with_two_dashes());
+            continue;
+        };
+        match (becomes, takes) {
+            (Note(why), _) => out
+                .notes
+                .push(format!("--{} has no effect: {why}", given.name)),
+            (_, Nothing) if value == "off" => {}
+            // What Go's programs have when nothing is said.
+            (_, Value) if value.is_empty() => {}
+            (Within(other, why), _) => within.push((given.name.to_owned(), *other, *why)),
+            (Flag(name) | Listed(name), Nothing) => out.words.push(format!("--{name}").into()),
+            (Flag(name), Value) => out.words.push(format!("--{name}={value}").into()),
+            (Listed(name), Value) => match lists.iter_mut().find(|(known, _)| known == name) {
+                Some((_, values)) => values.push(value),
+                None => lists.push((name, vec![value])),
+            },
+        }
+    }
+    for (name, other, why) in within {
+        if !out.words.contains(&format!("--{other}").into()) {
+            out.notes
+                .push(format!("--{name} has no effect by itself: {why}"));
+        }
+    }
+    for (name, values) in lists {
+        let at = out.words.iter().position(|word| word == "--");
+        let word = format!("--{name}={}", values.join(",")).into();
+        out.words.insert(at.unwrap_or(out.words.len()), word);
+    }
+    out
+}
+
+/// Whether the next word belongs to a flag of ours.
+fn takes_value(ours: &clap::Command, name: &str) -> bool {
+    let is_it = |flag: &&clap::Arg| {
+        let longs = flag.get_long_and_visible_aliases().unwrap_or_default();
+        let short = flag.get_short().map(String::from);
+        longs.contains(&name) || short.as_deref() == Some(name)
+    };
+    let flag = ours.get_arguments().find(is_it);
+    flag.is_some_and(|flag| flag.get_action().takes_values() && !flag.is_require_equals_set())
+}
+
+/// A long flag as it was given.
+struct Given<'a> {
+    name: &'a str,
+    value: Option<&'a str>,
+}
+
+impl<'a> Given<'a> {
+    /// `--name`, `-name`, with or without `=value`; not `-n`, which is a short one.
+    fn read(word: &'a OsString) -> Option<Self> {
+        let word = word.to_str()?;
+        let body = match word.strip_prefix("--") {
+            Some(body) => body,
+            None => word.strip_prefix('-').filter(|body| {
+                let name = body.split('=').next().unwrap_or_default();
+                name.chars().count() > 1
+            })?,
+        };
+        let letter = body
+            .chars()
+            .next()
+            .is_some_and(|first| first.is_ascii_alphabetic());
+        let (name, value) = match body.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (body, None),
+        };
+        letter.then_some(Self { name, value })
+    }
+
+    fn with_two_dashes(&self) -> OsString {
+        match self.value {
+            Some(value) => format!("--{}={value}", self.name).into(),
+            None => format!("--{}", self.name).into(),
+        }
+    }
+}
+
+/// What Go's flag package reads as true or false.
+pub(crate) fn truth(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn translated(line: &str) -> (String, Vec<String>) {
+        let words = line.split_whitespace().map(OsString::from);
+        let out = translate(words);
+        let words: Vec<_> = out
+            .words
+            .iter()
+            .map(|word| word.to_string_lossy())
+            .collect();
+        (words.join(" "), out.notes)
+    }
+
+    #[test]
+    fn both_dialects_become_ours() {
+        let table = [
+            ("", ""),
+            (
+                "-onetime -backend etcdv3 -node http://a:1 -node http://b:2",
+                "--onetime --backend=etcdv3 --endpoints=http://a:1,http://b:2",
+            ),
+            (
+                "--onetime=true --watch=false -noop=0 -sync-only=T",
+                "--onetime --sync-only",
+            ),
+            (
+                "-confdir /x -config-file=/y -interval 60 -prefix /p",
+                "--confdir=/x --config-file=/y --interval=60 --prefix=/p",
+            ),
+            (
+                "-client-cert c -client-key k -client-ca-keys a -username u -password=p=q",
+                "--cert=c --key=k --cacert=a --user=u --password=p=q",
+            ),
+            ("-client-ca-keys= -username= -onetime", "--onetime"),
+            ("-version", "--version"),
+            (
+                "etcd --watch -n a:1 --prefix /p",
+                "--backend etcd --prefix-rule=join --watch --prefix=/p --endpoints=a:1",
+            ),
+            (
+                "env --onetime --diff --noop",
+                "--backend env --prefix-rule=join --onetime --noop",
+            ),
+            (
+                "file --file a.yaml --file b.yaml --filter *.yaml",
+                "--backend file --prefix-rule=join --filter=*.yaml --file=a.yaml,b.yaml",
+            ),
+            (
+                "etcd --debounce 2s --metrics-addr :9100 --check-config",
+                "--backend etcd --prefix-rule=join --quiet-min=2s --listen=:9100 --check-config",
+            ),
+            (
+                "--log-level debug -n a:1 env --onetime",
+                "--log-level debug --backend env --prefix-rule=join --onetime --endpoints=a:1",
+            ),
+            // A name like that of a backend.
+            ("render env", "render env"),
+            ("--resource env diff", "--resource=env diff"),
+            // Ours pass, with one dash too.
+            (
+                "--state-dir /s -state-dir=/t --endpoints x",
+                "--state-dir /s --state-dir=/t --endpoints=x",
+            ),
+            (
+                "-n a:1 --endpoints b:2 -node c:3",
+                "--endpoints=a:1,b:2,c:3",
+            ),
+            // What clap shall complain about.
+            ("-node", "--node"),
+            ("-onetime=maybe", "--onetime=maybe"),
+            ("-nosuch", "--nosuch"),
+            ("-- -onetime", "-- -onetime"),
+            ("-node a:1 -- x", "--endpoints=a:1 -- x"),
+            ("- --", "- --"),
+        ];
+        for (given, expected) in table {
+            assert_eq!(
+                translated(given),
+                (expected.to_owned(), Vec::new()),
+                "{given}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_flag_without_effect_is_told_of() {
+        let (words, notes) =
+            translated("etcd --retry-max-attempts 3 --template-cache=false --diff --watch");
+        assert_eq!(words, "--backend etcd --prefix-rule=join --watch");
+        assert_eq!(notes.len(), 3);
+        assert!(notes[0].starts_with("--retry-max-attempts has no effect: "));
+        assert!(notes[2].starts_with("--diff has no effect by itself: "));
+    }
+
+    #[test]
+    fn words_that_are_not_text_stay() {
+        use std::os::unix::ffi::OsStringExt as _;
+        let odd = OsString::from_vec(vec![b'-', b'-', 0xff]);
+        assert_eq!(translate(vec![odd.clone()]).words, vec![odd.clone()]);
+        let out = translate([OsString::from("-prefix"), odd]);
+        assert_eq!(out.words, ["--prefix"]);
+    }
+}

@@ -1,0 +1,187 @@
+//! Certificates that somebody keeps in a folder: each with its key goes into one file in a folder of the proxy's, whose name
+//! changes with what is in it, so that the proxy hears of a renewal as of any change of its configuration.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use store_transport::tls::certificate::Certificate;
+use store_transport::tls::rustls::pki_types::pem::PemObject as _;
+use store_transport::tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::render::hash::ContentHash;
+
+/// Levels of folders below the given one. 2: certbot has a folder for each name.
+const DEPTH_MAX: usize = 2;
+/// 1 MiB: a chain of certificates has a few KiB.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// What was found in a folder.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Certificates {
+    /// Folder with one file for each.
+    pub(crate) folder: PathBuf,
+    /// Names of each, and its file.
+    pub(crate) all: BTreeMap<PathBuf, Vec<String>>,
+    /// What cannot be used, and why.
+    pub(crate) faults: Vec<String>,
+}
+
+impl Certificates {
+    /// As the variable of the shipped templates has them.
+    pub(crate) fn to_json(&self) -> Value {
+        let all = self.all.iter();
+        all.map(|(file, names)| json!({"file": file, "names": names}))
+            .collect()
+    }
+}
+
+/// Reads the certificates of a folder and puts them, each with its key, below `home`.
+///
+/// # Errors
+/// The folder cannot be listed, or nothing be written.
+pub(crate) fn gather(folder: &Path, home: &Path) -> io::Result<Certificates> {
+    let mut found = Certificates::default();
+    let mut texts = BTreeMap::new();
+    for path in files(folder, 0)? {
+        match pair(&path) {
+            Ok(Some((names, text))) => drop(texts.insert(text, names)),
+            Ok(None) => {}
+            Err(why) => found.faults.push(format!("{}: {why}", path.display())),
+        }
+    }
+    let hash = |text: &[u8]| {
+        let hash = ContentHash::of(text).to_string();
+        hash.get(..12).unwrap_or(&hash).to_owned()
+    };
+    let whole: Vec<u8> = texts.keys().flat_map(|text| text.bytes()).collect();
+    found.folder = home.join(format!("certificates-{}", hash(&whole)));
+    std::fs::DirBuilder::new()
+        .mode(0o700)
+        .recursive(true)
+        .create(&found.folder)?;
+    for (text, names) in texts {
+        let file = found.folder.join(format!("{}.pem", hash(text.as_bytes())));
+        if !file.exists() {
+            // A key is never readable for others, not even for a moment.
+            let part = file.with_extension("part");
+            let _ = std::fs::remove_file(&part);
+            let mut options = std::fs::OpenOptions::new();
+            let mut written = options
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&part)?;
+            written.write_all(text.as_bytes())?;
+            std::fs::rename(&part, &file)?;
+        }
+        found.all.insert(file, names);
+    }
+    Ok(found)
+}
+
+/// Files that may hold a certificate, in order.
+fn files(folder: &Path, depth: usize) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        let ending = path.extension().and_then(|ending| ending.to_str());
+        if path.is_dir() && depth < DEPTH_MAX {
+            found.extend(files(&path, depth + 1)?);
+        } else if matches!(ending, Some("pem" | "crt" | "cer")) {
+            found.push(path);
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// The names of a certificate, and it with its key; `None` for a file that has none, or only a part of another one's.
+fn pair(path: &Path) -> Result<Option<(Vec<String>, String)>, String> {
+    let text = read(path)?;
+    let Some(first) = CertificateDer::pem_slice_iter(text.as_bytes()).next() else {
+        return Ok(None);
+    };
+    let first = first.map_err(|error| format!("not a certificate: {error}"))?;
+    let certificate = Certificate::parse(&first)?;
+    let names = match certificate.dns_names.is_empty() {
+        true => vec![certificate.common_name.to_ascii_lowercase()],
+        false => certificate.dns_names,
+    };
+    let has_key = |text: &str| PrivateKeyDer::from_pem_slice(text.as_bytes()).is_ok();
+    if has_key(&text) {
+        return Ok(Some((names, text)));
+    }
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let beside = match &*stem {
+        "fullchain" => vec!["privkey.pem".to_owned()],
+        // What certbot has beside the whole chain.
+        "cert" | "chain" if path.with_file_name("fullchain.pem").exists() => return Ok(None),
+        stem => vec![
+            format!("{stem}.key"),
+            format!("{stem}-key.pem"),
+            format!("{name}.key"),
+        ],
+    };
+    let mut keys = beside
+        .iter()
+        .filter_map(|name| read(&path.with_file_name(name)).ok());
+    match keys.find(|key| has_key(key)) {
+        Some(key) => Ok(Some((names, format!("{}\n{key}", text.trim_end())))),
+        None => Err(format!("there is no key in it or in {}", beside.join(", "))),
+    }
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let meta = std::fs::metadata(path).map_err(|error| error.to_string())?;
+    match meta.len() {
+        0..=FILE_BYTES_MAX => std::fs::read_to_string(path).map_err(|error| error.to_string()),
+        bytes => Err(format!("has {bytes} bytes, more than {FILE_BYTES_MAX}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use end_to_end::authority::{Authority, Holder};
+
+    use super::*;
+
+    #[test]
+    fn certificates_are_found_with_their_keys_and_names() {
+        let (folder, home) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut authority = Authority::new(folder.path(), "ca");
+        let holder = |hosts| Holder {
+            hosts,
+            ..Holder::default()
+        };
+        let shop = authority.issue("shop", holder(&["shop.test", "*.shop.test"]));
+        // As certbot has it.
+        let live = folder.path().join("live");
+        std::fs::create_dir(&live).unwrap();
+        let other = authority.issue("other", holder(&["other.test"]));
+        std::fs::copy(&other.certificate, live.join("cert.pem")).unwrap();
+        std::fs::rename(&other.certificate, live.join("fullchain.pem")).unwrap();
+        std::fs::rename(&other.key, live.join("privkey.pem")).unwrap();
+        let found = gather(folder.path(), home.path()).unwrap();
+        let names: Vec<&str> = found.all.values().flatten().map(String::as_str).collect();
+        assert_eq!(names.len(), 3, "{found:?}");
+        // The authority itself has no key there.
+        assert_eq!(found.faults.len(), 1, "{found:?}");
+        for file in found.all.keys() {
+            let mode = std::fs::metadata(file).unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o600);
+        }
+        // The same again is the same; a renewed one has another place.
+        assert_eq!(gather(folder.path(), home.path()).unwrap(), found);
+        authority.issue("shop", holder(&["shop.test"]));
+        assert!(shop.certificate.exists());
+        let renewed = gather(folder.path(), home.path()).unwrap();
+        assert_ne!(renewed.folder, found.folder);
+        assert!(gather(&folder.path().join("none"), home.path()).is_err());
+    }
+}

@@ -1,0 +1,64 @@
+//! The backends that resources name for themselves, laid over the one of the command line.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use store_client::mirror::KeyRange;
+
+use crate::backends::{Backend, Overlays, Source, of};
+use crate::decide::agent::Fault;
+use crate::decide::resource::{Layer, Resource};
+use crate::settings::confdir::Units;
+use crate::settings::config::Config;
+
+/// Turns resources into faults whose own backends cannot be.
+pub(crate) fn refuse(config: &Config, units: &mut Units) {
+    for unit in units.values_mut() {
+        let Ok(good) = unit else { continue };
+        let notes = good.resource.layers.iter();
+        let notes: Vec<String> = notes.flat_map(|layer| config.notes_on(layer)).collect();
+        if !notes.is_empty() {
+            Arc::make_mut(&mut good.resource).warnings.extend(notes);
+        }
+        let fault = good.resource.layers.iter().find_map(|layer| {
+            let error = config.layer(layer).err()?;
+            Some(Fault {
+                message: format!("resource {}: {error}", good.resource.name),
+                hint: error.hint(),
+            })
+        });
+        if let Some(fault) = fault {
+            *unit = Err(fault);
+        }
+    }
+}
+
+/// Opens what resources see: `rest`, and on top of each other what they name themselves.
+pub(crate) fn open<'a>(
+    rest: &Arc<dyn Backend>,
+    config: &Config,
+    resources: impl Iterator<Item = &'a Resource>,
+    ranges: Vec<KeyRange>,
+    seed: u64,
+) -> Box<dyn Source> {
+    let (mut spaces, mut backends) = (BTreeMap::new(), BTreeMap::new());
+    for resource in resources.filter(|resource| !resource.layers.is_empty()) {
+        let names: Vec<String> = resource.layers.iter().map(Layer::name).collect();
+        for (layer, name) in resource.layers.iter().zip(&names) {
+            // One that cannot be is the resource's fault, which then is not among these.
+            if let Ok(kind) = config.layer(layer) {
+                backends.insert(name.clone(), of(&kind));
+            }
+        }
+        spaces.insert(resource.space(), names);
+    }
+    if spaces.is_empty() {
+        return rest.open(ranges, seed);
+    }
+    let overlays = Overlays {
+        rest: rest.clone(),
+        backends,
+        spaces,
+    };
+    overlays.open(ranges, seed)
+}

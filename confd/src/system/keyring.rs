@@ -1,0 +1,133 @@
+//! Opens values that were sealed for a PGP key, as the tool `crypt` writes them: gzip in a PGP message in base64. GnuPG does
+//! it, from the armored file of secret keys that confd's 0.14 to 0.16 take, in a home of its own that is gone afterwards.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::render::hash::ContentHash;
+
+/// What was opened, by the hash of key file and message: each costs GnuPG a tenth of a second. Also what must not be shown.
+static OPENED: Mutex<BTreeMap<ContentHash, String>> = Mutex::new(BTreeMap::new());
+/// More are opened anew.
+const OPENED_MAX: usize = 10_000;
+
+/// Imports the keys, opens the message, and ends the agent that GnuPG leaves behind.
+const SCRIPT: &str = r#"gpg --batch --quiet --import "$KEYRING" >&2 &&
+gpg --batch --quiet --pinentry-mode loopback --passphrase '' --decrypt "$GNUPGHOME/message" | gzip -dc
+status=$?
+gpgconf --kill all
+exit $status"#;
+
+/// A value in the clear.
+///
+/// # Errors
+/// One line for people.
+pub(crate) fn open(keyring: &Path, sealed: &str) -> Result<String, String> {
+    let keys = std::fs::read(keyring)
+        .map_err(|error| format!("read the keyring {}: {error}", keyring.display()))?;
+    let hash = ContentHash::of(&[&keys[..], sealed.as_bytes()].concat());
+    if let Some(opened) = opened().get(&hash) {
+        return Ok(opened.clone());
+    }
+    // Go skips line breaks.
+    let message = STANDARD
+        .decode(sealed.replace(['\r', '\n'], ""))
+        .map_err(|error| format!("the value is not sealed: illegal base64 data: {error}"))?;
+    let home = Home::new(&hash).map_err(|error| format!("make a folder for GnuPG: {error}"))?;
+    let text = run(keyring, &home.0, &message)?;
+    let mut opened = opened();
+    if opened.len() >= OPENED_MAX {
+        opened.clear();
+    }
+    opened.insert(hash, text.clone());
+    Ok(text)
+}
+
+/// Everything that was opened.
+pub(crate) fn secrets() -> Vec<String> {
+    opened().values().cloned().collect()
+}
+
+fn opened() -> std::sync::MutexGuard<'static, BTreeMap<ContentHash, String>> {
+    OPENED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A folder for nobody else; goes with the value.
+struct Home(PathBuf);
+
+impl Home {
+    fn new(hash: &ContentHash) -> std::io::Result<Self> {
+        // Short: the path of a socket file has 108 bytes at most.
+        let name = format!("muster-{}-{}", std::process::id(), &hash.to_string()[..8]);
+        let path = std::env::temp_dir().join(name);
+        std::fs::DirBuilder::new().mode(0o700).create(&path)?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for Home {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
+fn run(keyring: &Path, home: &Path, message: &[u8]) -> Result<String, String> {
+    let place = home.join("message");
+    let written = std::fs::File::create(&place).and_then(|mut file| file.write_all(message));
+    written.map_err(|error| format!("write {}: {error}", place.display()))?;
+    let output = Command::new("/bin/sh")
+        .args(["-c", SCRIPT])
+        .env("GNUPGHOME", home)
+        .env("KEYRING", keyring)
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| format!("run GnuPG: {error}"))?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        let line = said.lines().find(|line| !line.trim().is_empty());
+        return Err(format!(
+            "the value cannot be opened: {}",
+            line.unwrap_or("GnuPG said nothing")
+        ));
+    }
+    String::from_utf8(output.stdout).map_err(|_| "the opened value is not UTF-8 text".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sealed_value_is_opened_with_its_key_only() {
+        let folder = tempfile::tempdir().unwrap();
+        let make = r#"cd "$GNUPGHOME" && chmod 700 . &&
+            gpg --batch --quiet --pinentry-mode loopback --passphrase '' --quick-generate-key nora default default never &&
+            gpg --batch --export-secret-keys --armor nora > keys.asc &&
+            printf 'word\n' | gzip | gpg --batch --quiet --trust-model always -r nora --encrypt | base64 > sealed
+            status=$?; gpgconf --kill all; exit $status"#;
+        let made = Command::new("/bin/sh")
+            .args(["-c", make])
+            .env("GNUPGHOME", folder.path())
+            .status()
+            .unwrap();
+        assert!(made.success(), "gpg is needed: scripts/deps.sh");
+        let keyring = folder.path().join("keys.asc");
+        let sealed = std::fs::read_to_string(folder.path().join("sealed")).unwrap();
+        assert_eq!(open(&keyring, &sealed).as_deref(), Ok("word\n"));
+        assert!(secrets().contains(&"word\n".to_owned()));
+        let error = open(&keyring, "plain text").unwrap_err();
+        assert!(error.contains("not sealed"), "{error}");
+        let other = folder.path().join("sealed");
+        let error = open(&other, &sealed).unwrap_err();
+        assert!(error.contains("gpg: "), "{error}");
+        let error = open(Path::new("/no/such"), &sealed).unwrap_err();
+        assert!(error.starts_with("read the keyring /no/such"), "{error}");
+    }
+}

@@ -1,0 +1,96 @@
+//! Answers what templates ask of the machine: its files, and names of hosts through the system's resolver, which may
+//! take seconds. Renders run beside the agent's task and may wait.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+
+use store_discovery::srv::{self, Found};
+
+use crate::render::engine::{Outside, Service};
+use crate::system::keyring;
+
+/// The machine this runs on.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Machine {
+    /// The file of secret keys, if there is one.
+    pub(crate) keyring: Option<PathBuf>,
+}
+
+impl Outside for Machine {
+    fn file_exists(&self, path: &str) -> bool {
+        // As confd: what cannot be looked at exists.
+        !matches!(std::fs::metadata(Path::new(path)), Err(error) if error.kind() == ErrorKind::NotFound)
+    }
+
+    fn addresses(&self, host: &str) -> Vec<IpAddr> {
+        // The port is only there because the resolver wants one.
+        match (host, 0).to_socket_addrs() {
+            Ok(found) => found.map(|address| address.ip()).collect(),
+            Err(_) => Vec::new(),
+        }
+    }
+
+    fn services(&self, record: &str) -> Vec<Service> {
+        let record = record.to_owned();
+        // A render may be on the agent's own task, which must not wait for another of its runtime.
+        let asking = std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build();
+            runtime.map_or_else(|_| Vec::new(), |runtime| runtime.block_on(look_up(&record)))
+        });
+        asking.join().unwrap_or_default()
+    }
+
+    fn open(&self, sealed: &str) -> Result<String, String> {
+        match &self.keyring {
+            Some(keyring) => keyring::open(keyring, sealed),
+            None => Err("there is no keyring to open sealed values with".to_owned()),
+        }
+    }
+
+    fn interface(&self, name: &str) -> Vec<IpAddr> {
+        let all = if_addrs::get_if_addrs().unwrap_or_default();
+        let named = all.iter().filter(|interface| interface.name == name);
+        named.map(if_addrs::Interface::ip).collect()
+    }
+}
+
+/// SRV records by the system's name servers.
+async fn look_up(record: &str) -> Vec<Service> {
+    let found = srv::named(record, false, None).await.unwrap_or_default();
+    let service = |one: Found| Service {
+        // As Go has it: a whole name ends with a dot.
+        target: format!("{}.", one.host),
+        port: one.port,
+        priority: one.priority,
+        weight: one.weight,
+    };
+    found.into_iter().map(service).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_and_names_of_this_machine() {
+        let machine = Machine::default();
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().display().to_string();
+        assert!(machine.file_exists(&path));
+        assert!(!machine.file_exists(&format!("{path}/no")));
+        assert_eq!(
+            machine.addresses("127.0.0.1"),
+            [IpAddr::from([127, 0, 0, 1])]
+        );
+        assert!(machine.addresses("no.such.host.invalid").is_empty());
+        assert_eq!(
+            machine.interface("lo").first(),
+            Some(&IpAddr::from([127, 0, 0, 1]))
+        );
+        assert!(machine.interface("no such interface").is_empty());
+        assert!(machine.services("_x._tcp.no.such.host.invalid.").is_empty());
+    }
+}
