@@ -113,7 +113,7 @@ fn entries() -> Vec<(&'static str, String)> {
     }
     all.extend(store_server::reference::entries());
     all.extend(store_proxy::entries());
-    all.extend(registrator::reference::entries());
+    all.extend(registrator::cli::reference::entries());
     all.extend(confd::cli::reference::entries());
     all.extend(dns::reference::entries());
     for (status, _) in STATUSES {

@@ -607,9 +607,9 @@ fn text_of_labels_becomes_no_syntax() {
                     format!("VIRTUAL_HOST={}", any()),
                     format!("VIRTUAL_PATH=/{}", any()),
                 ];
-                let port = registrator::container::Port::parse("80").unwrap();
-                let offered = [registrator::routes::Offered { name: None, port }];
-                let mut claims = registrator::routes::Claims::new(&labels.into(), &env);
+                let port = registrator::rules::container::Port::parse("80").unwrap();
+                let offered = [registrator::rules::routes::Offered { name: None, port }];
+                let mut claims = registrator::rules::routes::Claims::new(&labels.into(), &env);
                 let routes = claims
                     .assign(&offered, None)
                     .remove(&port)

@@ -20,9 +20,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::agent::{Input, Token};
-use crate::clock::rand_seed;
-use crate::plan::Txn;
+use crate::decide::agent::{Input, Token};
+use crate::decide::plan::Txn;
+use crate::system::clock::rand_seed;
 pub(crate) use announce::Announce;
 pub(crate) use backend::Backend;
 use backend::{Opened, Outcome, Over, Session};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use registrator::status::ANY_HOST;
+use registrator::decide::status::ANY_HOST;
 use registrator::{Agent as Registrator, Status as RegistratorStatus};
 use store_server::server::Server;
 use tokio::sync::watch;

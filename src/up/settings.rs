@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{ArgAction, Args as _, FromArgMatches as _, ValueEnum};
-use registrator::config::Config as RegistratorConfig;
+use registrator::settings::config::Config as RegistratorConfig;
 use store_server::config::Config as StoreConfig;
 use store_server::config::args::Args as StoreArgs;
 

@@ -10,9 +10,9 @@ use store_client::announce::{Pace, Said};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use crate::agent::Input;
-use crate::clock::wall_nanos;
-use crate::status::Status;
+use crate::decide::agent::Input;
+use crate::decide::status::Status;
+use crate::system::clock::wall_nanos;
 
 /// What is said, and when.
 pub(crate) struct Announce {
@@ -132,7 +132,7 @@ fn said(registrator: Registrator) -> Said {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::Fault;
+    use crate::decide::status::Fault;
 
     #[test]
     fn the_picture_in_a_few_words() {

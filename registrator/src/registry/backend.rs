@@ -1,5 +1,5 @@
 //! What sessions are made of, for every kind of registry: the seam between the runner, which knows when, and those who
-//! speak to a registry, who know how. Keys, values and guards mean the same on both sides as in [`crate::plan`].
+//! speak to a registry, who know how. Keys, values and guards mean the same on both sides as in [`crate::decide::plan`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::{OverrideStore, SessionExpiry};
-use crate::agent::{Input, Token};
-use crate::plan::Txn;
+use crate::decide::agent::{Input, Token};
+use crate::decide::plan::Txn;
 
 /// One kind of registry, and the way to it.
 ///

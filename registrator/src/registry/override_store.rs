@@ -10,8 +10,8 @@ use registrator_catalog::timestamp;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::sleep;
 
-use crate::agent::{Input, Secret};
-use crate::clock::wall_nanos;
+use crate::decide::agent::{Input, Secret};
+use crate::system::clock::wall_nanos;
 
 /// 10 s: what could not be read, or not be watched, is read again then.
 pub(super) const AGAIN: Duration = Duration::from_secs(10);

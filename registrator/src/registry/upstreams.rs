@@ -2,7 +2,7 @@
 //! the container, a colon, the port, and `:udp` where it is one. Knows no registry. An id that a label named cannot be
 //! told from anybody's.
 
-use crate::plan::Held;
+use crate::decide::plan::Held;
 
 /// Which entries of gliderlabs registrator are this node's.
 #[derive(Clone, Debug)]

@@ -20,8 +20,8 @@ use zookeeper::{Access, Client, Error, Kind, Stat, State};
 use super::backend::{Backend, Opened, Outcome, Over, Session};
 use super::identity::{Identity, PREFIX};
 use super::{CALL_TIMEOUT, OverrideStore, SessionExpiry};
-use crate::agent::{Input, Token};
-use crate::plan::{Held, Txn, Write};
+use crate::decide::agent::{Input, Token};
+use crate::decide::plan::{Held, Txn, Write};
 use crate::registry::override_store::{begin, listening};
 use override_store::ZooKeeperOverrides;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::sshd::Sshd;
 use end_to_end::wait;
-use registrator::config::{EngineAt, EngineTls};
+use registrator::settings::config::{EngineAt, EngineTls};
 use registrator_catalog::record::Record;
 use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::net::{TcpListener, UnixStream};

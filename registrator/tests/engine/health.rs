@@ -30,7 +30,7 @@ fn reason(agent: &Running, container: &Container, part: &str) {
     let name = container.inspect("{{.Name}}");
     wait::until("the reason", wait::LONG, || {
         let skipped = agent.status().skipped;
-        let told = |entry: &registrator::status::Skipped| {
+        let told = |entry: &registrator::decide::status::Skipped| {
             name.ends_with(&entry.container) && entry.why.contains(part)
         };
         if skipped.iter().any(told) {
@@ -110,7 +110,7 @@ fn a_crash_loop_is_held_back() {
         let faults = agent.status().faults;
         let name = loops.inspect("{{.Name}}");
         let held = "held back until it has run for 15 s";
-        let told = |fault: &registrator::status::Fault| {
+        let told = |fault: &registrator::decide::status::Fault| {
             name.ends_with(&fault.subject) && fault.text.ends_with(held)
         };
         if faults.iter().any(told) {

@@ -11,7 +11,7 @@ use end_to_end::docker::{Engine, OWNER_LABEL};
 use end_to_end::store::{Maker, Store};
 use end_to_end::{programs, wait};
 use etcd_client::{Client, GetOptions, WatchOptions};
-use registrator::status::Fault;
+use registrator::decide::status::Fault;
 use registrator::{Agent, Args, Config, Status, StopPolicy};
 use store_client::endpoint::Endpoint;
 use tokio::runtime::Runtime;

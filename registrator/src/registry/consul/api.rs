@@ -16,8 +16,8 @@ use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::time::{sleep, timeout};
 
 use super::{Options, RateLimit};
-use crate::clock::rand_seed;
 use crate::registry::CALL_TIMEOUT;
+use crate::system::clock::rand_seed;
 
 /// 8 connections wait for the next request; more are closed after theirs.
 const IDLE_MAX: usize = 8;

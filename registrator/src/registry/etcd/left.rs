@@ -8,7 +8,7 @@ use store_client::failure::{self, Class};
 use tokio::time::timeout;
 
 use super::CALL_TIMEOUT;
-use crate::plan::Held;
+use crate::decide::plan::Held;
 use crate::registry::Upstreams;
 
 /// Which keys those are.

@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::call::{call, unread};
 use super::{HIDDEN_AGAIN, Unread};
-use crate::agent::Input;
-use crate::routes::ownership::{Claimant, Move, moves};
-use crate::status::Status;
+use crate::decide::agent::Input;
+use crate::decide::status::Status;
+use crate::rules::routes::ownership::{Claimant, Move, moves};
 
 /// 20 s between two renewals at most: the host that granted a lease may have a shorter `--route-hold`.
 const RENEWAL_MAX: Duration = Duration::from_secs(20);

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::Ipv4Addr;
 
-use registrator::agent::{Action, Event, Input, Inspected, Summary};
-use registrator::container::{Container, Health, Network, NetworkMode, Port, Run};
-use registrator::desired::{Rules, evaluate};
+use registrator::decide::agent::{Action, Event, Input, Inspected, Summary};
+use registrator::rules::container::{Container, Health, Network, NetworkMode, Port, Run};
+use registrator::rules::desired::{Rules, evaluate};
 
 use super::Happening;
 use super::desk::Desk;

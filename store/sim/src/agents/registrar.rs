@@ -1,12 +1,12 @@
-//! The shell around a registrator's machine: what `registrator/src/docker.rs` and `run.rs` do, over a
+//! The shell around a registrator's machine: what `registrator/src/observe/docker.rs` and `run.rs` do, over a
 //! simulated engine, and in `registrar/session.rs` what `registry.rs` does, over the members.
 
 mod session;
 
 use std::time::Duration;
 
-use registrator::agent::{Agent, Effect, Input, Now, Settings};
-use registrator::desired::Rules;
+use registrator::decide::agent::{Agent, Effect, Input, Now, Settings};
+use registrator::rules::desired::Rules;
 use registrator_catalog::layout::{Kind, Layout};
 use store_client::backoff::Backoff;
 use store_client::lease::lease_id;

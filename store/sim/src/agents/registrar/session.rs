@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use registrator::agent::{Input, Token};
-use registrator::plan::{Held, Txn};
+use registrator::decide::agent::{Input, Token};
+use registrator::decide::plan::{Held, Txn};
 use store_client::backoff::Backoff;
 use store_machine::error::Refusal;
 use store_machine::reply::{Reply, TxnOpReply, TxnReply};

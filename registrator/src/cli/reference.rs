@@ -1,0 +1,195 @@
+//! What the registrator takes beside the flags that clap declares, for `muster reference`: verbs, upstream's flags, labels, keys
+//! of its files, routes, metrics. Made from the tables that the readers use; examples are values they take.
+
+use std::collections::BTreeSet;
+
+use crate::daemon::api::ROUTES;
+use crate::daemon::metrics::metrics;
+use crate::decide::status::Status;
+use crate::rules::scheme::{OF_CHECK, OF_CONTAINER, OF_PORT, PREFIX};
+use crate::rules::template::{COMPOSE, SWARM};
+use crate::settings::config::FILE_KEYS;
+use crate::settings::config::verbs::VERBS;
+use crate::settings::upstream::{SWITCHES, VALUES};
+
+/// Labels and variables of gliderlabs registrator. Any other name below `SERVICE_` becomes an attribute of the record;
+/// those of checks are what a registry in Consul reads.
+const OF_UPSTREAM: [(&str, &str); 26] = [
+    ("NAME", "web"),
+    ("ID", "web-1"),
+    ("TAGS", "a,b"),
+    ("IGNORE", "true"),
+    ("ANYTHING", "x"),
+    ("80_NAME", "web"),
+    ("80_ID", "web-1"),
+    ("80_TAGS", "a,b"),
+    ("80_IGNORE", "true"),
+    ("80_ANYTHING", "x"),
+    ("80_TCP_NAME", "web"),
+    ("79-81_NAME", "web"),
+    ("CHECK_HTTP", "/health"),
+    ("CHECK_HTTP_METHOD", "GET"),
+    ("CHECK_HTTPS", "/health"),
+    ("CHECK_HTTPS_METHOD", "GET"),
+    ("CHECK_CMD", "/check.sh"),
+    ("CHECK_SCRIPT", "nc $SERVICE_IP $SERVICE_PORT"),
+    ("CHECK_TTL", "30s"),
+    ("CHECK_TCP", "true"),
+    ("CHECK_GRPC", "true"),
+    ("CHECK_GRPC_USE_TLS", "true"),
+    ("CHECK_TLS_SKIP_VERIFY", "true"),
+    ("CHECK_INTERVAL", "15s"),
+    ("CHECK_TIMEOUT", "3s"),
+    ("CHECK_INITIAL_STATUS", "passing"),
+];
+
+/// One service of the file that `--services` names, with every key there is.
+const SERVICE: &str = r#"{"name":"db","address":"10.0.0.9","port":5432,"proto":"tcp","id":"db-1","tags":["a"],"meta":{"k":"v"},"check":{"tcp":true},"weight":1,"priority":1,"maintenance":false,"route":"db.example.com"}"#;
+
+/// Every entry, as its kind and its text.
+#[must_use]
+pub fn entries() -> Vec<(&'static str, String)> {
+    let verbs = VERBS.map(|(verb, ..)| ("command", format!("muster registrator {verb}")));
+    let values = VALUES.map(|(flag, _)| ("flag", format!("muster registrator -{flag}=1")));
+    let switches = SWITCHES.map(|(flag, _)| ("flag", format!("muster registrator -{flag}")));
+    let registry = [(
+        "command",
+        "muster registrator etcd://127.0.0.1:2379/services".to_owned(),
+    )];
+    let routes = ROUTES.map(|path| ("route", format!("registrator GET {path}")));
+    let keys = FILE_KEYS.map(|key| ("key", format!("registrator.yaml {}", setting(key))));
+    let service = [("key", format!("services.yaml {SERVICE}"))];
+    let labels = labels().into_iter().map(|label| ("label", label));
+    let metrics = names_of_metrics()
+        .into_iter()
+        .map(|name| ("metric", format!("registrator {name}")));
+    verbs
+        .into_iter()
+        .chain(registry)
+        .chain(values)
+        .chain(switches)
+        .chain(routes)
+        .chain(keys)
+        .chain(service)
+        .chain(labels)
+        .chain(metrics)
+        .collect()
+}
+
+/// Every label that is read, with a value.
+fn labels() -> Vec<String> {
+    let own = |key: &str| format!("{PREFIX}{key}={}", value(key));
+    let of_container = OF_CONTAINER.iter().map(|key| own(key));
+    let of_all = OF_PORT.iter().map(|key| own(key));
+    let of_port = OF_PORT
+        .iter()
+        .map(|key| format!("{PREFIX}ports.web.{key}={}", value(key)));
+    let meta = [own("meta.key"), own("ports.web.meta.key")];
+    let routes = [
+        ("strip", "true"),
+        ("timeout", "90s"),
+        ("body-max", "64m"),
+        ("tls", "required"),
+        ("scheme", "https"),
+        ("request-header.x-name", "a"),
+        ("response-header.x-name", "a"),
+    ];
+    let routes = routes.map(|(key, value)| format!("{PREFIX}route.{key}={value}"));
+    let checks = OF_CHECK.iter().map(|key| own(&format!("check.{key}")));
+    let upstream = OF_UPSTREAM
+        .iter()
+        .map(|(key, value)| format!("SERVICE_{key}={value}"));
+    let engines = COMPOSE.iter().chain(&SWARM);
+    let engines = engines.map(|(_, label)| format!("{label}=x"));
+    of_container
+        .chain(of_all)
+        .chain(of_port)
+        .chain(meta)
+        .chain(routes)
+        .chain(checks)
+        .chain(upstream)
+        .chain(engines)
+        .collect()
+}
+
+/// A value that a label takes.
+fn value(key: &str) -> &'static str {
+    match key {
+        "enable" | "maintenance" => "true",
+        "layout" => "native",
+        "gate" => "off",
+        "drain.delay" | "gate.timeout" | "check.interval" | "check.timeout" | "check.grace" => "5s",
+        "port" => "80",
+        "source" => "container",
+        "network" => "front",
+        "address" => "10.0.0.5",
+        "weight" | "priority" | "check.rise" | "check.fall" => "2",
+        "check.http" | "check.https" => "/health",
+        "route" => "shop.example.com",
+        "check.tcp" => "true",
+        "check.exec" | "check.script" => "true",
+        _ => "x",
+    }
+}
+
+/// A setting of the configuration file, in JSON, which is YAML too.
+fn setting(key: &str) -> String {
+    let value = match key {
+        "docker-host" => "tcp://127.0.0.1:1",
+        "endpoints" => "http://127.0.0.1:1",
+        "registry" => "etcd://127.0.0.1:1/services",
+        "ttl" | "resync" | "gate-timeout" | "route-hold" => "30s",
+        "layout" => "native",
+        "prefix" => "/services",
+        "gate" => "wait",
+        "ip" => "10.0.0.5",
+        "on-stop" => "keep",
+        "listen" => "127.0.0.1:0",
+        "filter" => "name == \\\"web\\\"",
+        "prefer" => "10.0.0.0/8",
+        "family" => "ipv4",
+        "deregister" => "always",
+        "routes" => "shop.example.com,*.internal",
+        "internal" | "explicit" | "opt-in" | "allow-scripts" | "publish-status" => {
+            return format!("{{\"{key}\":true}}");
+        }
+        "layout-template" => {
+            return format!("{{\"{key}\":[\"/own/{{{{ name }}}} = {{{{ port }}}}\"]}}");
+        }
+        _ => "x",
+    };
+    format!("{{\"{key}\":\"{value}\"}}")
+}
+
+/// Of the page as it is before anything happened; every name is there from the start.
+fn names_of_metrics() -> BTreeSet<String> {
+    let page = metrics(&Status::default(), None);
+    let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    types
+        .filter_map(|line| line.split(' ').next().map(str::to_owned))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::rules::scheme::Scheme;
+
+    #[test]
+    fn every_label_of_ours_is_taken_with_its_example() {
+        let mut taken = 0;
+        for label in labels() {
+            let (name, value) = label.split_once('=').unwrap();
+            if !name.starts_with(PREFIX) {
+                continue;
+            }
+            let port = ("muster.ports.web.port".to_owned(), "80".to_owned());
+            let labels = BTreeMap::from([port, (name.to_owned(), value.to_owned())]);
+            assert_eq!(Scheme::new(&labels).faults, [""; 0], "{label}");
+            taken += 1;
+        }
+        assert!(taken > 30, "{taken}");
+    }
+}

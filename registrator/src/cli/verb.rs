@@ -1,0 +1,200 @@
+//! What `muster registrator <verb>` does beside running the agent: questions about containers, and orders that go over
+//! the store to whichever agent they concern. Each runs by itself, with the settings of the agent
+//! that runs for this node where there is one (`verb/beside.rs`).
+
+pub(crate) mod address;
+mod beside;
+mod drain;
+mod front_ends;
+mod lint;
+mod look;
+mod migration;
+mod show;
+
+use std::process::ExitCode;
+
+use crate::settings::config::verbs::{VERBS, verbs};
+use crate::settings::config::{Args, Config, ConfigError};
+
+/// Done.
+const DONE: u8 = 0;
+/// It did not work, or something is wrong.
+const FAILED: u8 = 1;
+/// `plan`: something would change. Wrong usage has the same status, as everywhere.
+const WOULD_CHANGE: u8 = 2;
+
+/// Flags that every verb heeds, by their ids.
+const OF_ALL: [&str; 10] = [
+    "endpoints",
+    "user",
+    "password",
+    "cacert",
+    "cert",
+    "key",
+    "node",
+    "config",
+    "docker_host",
+    "json",
+];
+
+/// Flags that one verb heeds beside those.
+fn flags_of(verb: &str) -> &'static [&'static str] {
+    match verb {
+        "drain" => &["wait", "then", "expires", "reason", "timeout"],
+        "maintenance" => &["wait", "expires", "reason", "timeout"],
+        "weight" => &["expires", "reason"],
+        _ => &[],
+    }
+}
+
+/// The command line of one verb as its help shows it: without the flags that only the agent needs. `None` for a word that is no
+/// verb, and for `run`, which is the agent.
+#[must_use]
+pub fn declared(verb: &str) -> Option<clap::Command> {
+    let verbs = VERBS.into_iter().filter(|(name, ..)| *name != "run");
+    let (name, operands, does) = verbs.into_iter().find(|(name, ..)| *name == verb)?;
+    let all = <Args as clap::Args>::augment_args(clap::Command::new(name));
+    let heeded = |id: &str| OF_ALL.contains(&id) || flags_of(name).contains(&id);
+    let usage = format!("muster registrator {name} [OPTIONS] {operands}");
+    let targets = match operands.contains("<target>") {
+        true => {
+            "A target is a container of this node (see --node), service/<name>, or node/<name>.\n"
+        }
+        false => "",
+    };
+    let rest = "The agent's other flags are taken too: muster registrator --help";
+    let command = all.mut_args(|arg| {
+        let is_hidden = !heeded(arg.get_id().as_str());
+        arg.hide(is_hidden)
+    });
+    let command = command
+        .about(sentence(does))
+        .override_usage(usage.trim_end().to_owned());
+    Some(command.after_help(format!("{targets}{rest}")))
+}
+
+/// With a capital letter.
+fn sentence(text: &str) -> String {
+    let mut chars = text.chars();
+    let first = chars.next().into_iter().flat_map(char::to_uppercase);
+    first.chain(chars).collect()
+}
+
+/// What a verb gives back.
+type Done = Result<u8, String>;
+
+/// The program: a verb, or else the agent.
+#[must_use]
+pub fn main(args: &Args) -> ExitCode {
+    run(args).unwrap_or_else(|| crate::daemon::run::main(args))
+}
+
+/// Runs the verb among the arguments; `None` when the agent itself was asked for.
+fn run(args: &Args) -> Option<ExitCode> {
+    let (verb, operands) = args.verb.split_first()?;
+    if verb == "run" && operands.is_empty() {
+        return None;
+    }
+    let Some((_, wanted, _)) = VERBS.iter().find(|(name, ..)| name == verb) else {
+        return Some(fail(
+            2,
+            &format!("{verb:?} is no verb and no registry"),
+            Some(help(verb)),
+        ));
+    };
+    // A target and a number are two words, a file is one.
+    let count = if wanted.is_empty() {
+        0
+    } else {
+        wanted.matches('<').count()
+    };
+    if operands.len() != count {
+        let usage = format!("usage: registrator {verb} {wanted}");
+        return Some(fail(
+            2,
+            &format!("{verb} takes {count} words, not {}", operands.len()),
+            Some(usage),
+        ));
+    }
+    if verb == "lint" && std::path::Path::new(&operands[0]).is_file() {
+        return Some(answer(lint::file(&operands[0], args.json)));
+    }
+    let args = &of_clients(args);
+    let config = match Config::resolve(args) {
+        Ok(config) => config,
+        Err(error) => return Some(fail(2, &error.to_string(), ConfigError::hint(&error))),
+    };
+    let runtime = match tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    {
+        Ok(runtime) => runtime,
+        Err(error) => return Some(fail(FAILED, &format!("start: {error}"), None)),
+    };
+    let done = runtime.block_on(async {
+        let config = match verb.as_str() {
+            "events" | "doctor" | "check-migration" => config,
+            _ => beside::settled(args, config).await,
+        };
+        match verb.as_str() {
+            "explain" => show::explain(&config, &operands[0], args.json).await,
+            "plan" => show::plan(&config, args.json).await,
+            "check-migration" => migration::run(&config, args.json).await,
+            "list" => show::list(&config, args.json).await,
+            "lint" => lint::container(&config, &operands[0], args.json).await,
+            "events" => show::events(&config, args.json).await,
+            "doctor" => show::doctor(&config, args.json).await,
+            _ => drain::run(&config, args, verb, operands).await,
+        }
+    });
+    Some(answer(done))
+}
+
+/// Where no store is named, the one that `muster ctl` and its like ask in this shell: who looks at one must not drain another.
+#[must_use]
+pub fn of_clients(args: &Args) -> Args {
+    let mut args = args.clone();
+    if args.endpoints.is_some() || args.registry.is_some() || args.config.is_some() {
+        return args;
+    }
+    let said = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    args.endpoints = said("ETCDCTL_ENDPOINTS");
+    if args.endpoints.is_some() {
+        args.user = args.user.or_else(|| said("ETCDCTL_USER"));
+        args.password = args.password.or_else(|| said("ETCDCTL_PASSWORD"));
+        args.cacert = args
+            .cacert
+            .or_else(|| said("ETCDCTL_CACERT").map(Into::into));
+        args.cert = args.cert.or_else(|| said("ETCDCTL_CERT").map(Into::into));
+        args.key = args.key.or_else(|| said("ETCDCTL_KEY").map(Into::into));
+    }
+    args
+}
+
+fn answer(done: Done) -> ExitCode {
+    match done {
+        Ok(status) => ExitCode::from(status),
+        Err(why) => fail(FAILED, &why, None),
+    }
+}
+
+/// What to write instead of a word that is no verb.
+fn help(word: &str) -> String {
+    let near = VERBS
+        .iter()
+        .map(|(name, ..)| (strsim::damerau_levenshtein(name, word), *name))
+        .filter(|(distance, name)| *distance <= name.len() / 3)
+        .min();
+    match near {
+        Some((_, name)) => format!("did you mean {name}?"),
+        None => verbs(),
+    }
+}
+
+fn fail(status: u8, why: &str, hint: Option<String>) -> ExitCode {
+    eprintln!("error: {why}");
+    if let Some(hint) = hint {
+        eprintln!("hint: {hint}");
+    }
+    ExitCode::from(status)
+}

@@ -1,0 +1,312 @@
+//! `muster explain` for an address or a container: asks the engine, the store and every front end, and follows one request along
+//! the whole way (`routes/trace.rs`).
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use etcd_client::GetOptions;
+use hyper::StatusCode;
+use registrator_catalog::agent::{FrontEnd, Proxy};
+use registrator_catalog::record::Record;
+use registrator_catalog::route::{ANY_HOST, Claim, Route, Table, Tls, lock};
+use registrator_catalog::timestamp::format_millis;
+use store_client::failure::describe;
+use store_transport::tls::certificate::Certificate;
+use tokio::time::timeout;
+
+use super::look::{Look, override_store, store};
+use super::{DONE, Done, FAILED, answer, beside, fail, front_ends, show};
+use crate::observe::probe;
+use crate::rules::container::Container;
+use crate::rules::desired::{Evaluation, Outcome};
+use crate::rules::routes::Claims;
+use crate::rules::routes::trace::{Trace, request};
+use crate::settings::config::{Args, Config};
+use crate::system::clock::wall_nanos;
+
+/// 10 s for the response of a front end: it tries three instances for a second each before it gives up.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Explains an address, or a container of this host. `None` for a single word that is neither.
+pub async fn explain(args: &Args, name: &str) -> Option<ExitCode> {
+    let config = match Config::resolve(args) {
+        Ok(config) => beside::settled(args, config).await,
+        Err(error) => return Some(fail(2, &error.to_string(), error.hint())),
+    };
+    if !name.contains(['/', ':'])
+        && let Ok((look, container)) = Look::of(&config, name).await
+        // The engine also takes `db` for the beginning of an id.
+        && (container.name == name || name.len() >= 12)
+    {
+        return Some(answer(
+            Box::pin(of_container(&config, &look, &container)).await,
+        ));
+    }
+    if !name.contains(['.', '/', ':']) && name != "localhost" {
+        return None;
+    }
+    Some(match request(name) {
+        Ok(asked) => answer(Box::pin(of_address(&config, &asked, None)).await),
+        Err(why) => fail(2, &format!("{name:?} {why}"), None),
+    })
+}
+
+fn records(evaluation: &Evaluation) -> impl Iterator<Item = &Record> {
+    evaluation
+        .verdicts
+        .iter()
+        .filter_map(|verdict| match &verdict.outcome {
+            Outcome::Registered(record) => Some(&**record),
+            Outcome::Skipped(_) => None,
+        })
+}
+
+async fn of_container(config: &Config, look: &Look, container: &Container) -> Done {
+    show::explain(config, &container.id, false).await?;
+    let evaluation = look.at_best(container);
+    let has_route = records(&evaluation).any(|record| !record.routes.is_empty());
+    let lacks_route = !has_route && Claims::of(container) != Claims::default();
+    let mut status = if evaluation.wanted.is_empty() || lacks_route {
+        FAILED
+    } else {
+        DONE
+    };
+    for record in records(&evaluation) {
+        for route in &record.routes {
+            status = status.max(of_address(config, route, Some(&record.name)).await?);
+        }
+    }
+    Ok(status)
+}
+
+async fn of_address(config: &Config, asked: &Route, service: Option<&str>) -> Done {
+    let registry =
+        front_ends::registry(config).ok_or("routes need the native layout in a store")?;
+    let mut kv = store(config)
+        .await?
+        .kv_client()
+        .max_decoding_message_size(usize::MAX);
+    let pairs = kv
+        .get(registry.as_str(), Some(GetOptions::new().with_prefix()))
+        .await;
+    let pairs = pairs.map_err(|error| format!("read {registry}: {}", describe(&error)))?;
+    let stored = pairs.kvs().iter().filter_map(|pair| {
+        Some((
+            pair.create_revision(),
+            Record::from_json(pair.value()).ok()?,
+        ))
+    });
+    let stored: Vec<_> = stored.collect();
+    let table = Table::new(stored.iter().map(|(since, record)| Claim {
+        since: *since,
+        record,
+    }));
+    let front_ends = front_ends::read(&*override_store(config).await?, &registry).await;
+    let mut trace = Trace::default();
+    follow(&mut trace, config, (asked, service), &table, front_ends).await;
+    print!("{asked}\n{}", trace.text);
+    Ok(if trace.has_failed { FAILED } else { DONE })
+}
+
+async fn follow(
+    trace: &mut Trace,
+    config: &Config,
+    (asked, service): (&Route, Option<&str>),
+    table: &Table<'_>,
+    front_ends: Result<Vec<FrontEnd>, String>,
+) -> Option<()> {
+    let is_served = table
+        .routes
+        .iter()
+        .any(|served| served.route.matches(&asked.host, &asked.path));
+    for fault in labels(trace, config, asked).await {
+        match is_served {
+            true => trace.note("label", fault),
+            false => trace.fail("label", fault, "`muster explain CONTAINER` has the details")?,
+        }
+    }
+    let locks = lock::layout(&config.layouts)
+        .map(lock::prefix)
+        .unwrap_or_default();
+    let served = trace.route(table, asked, service, &locks)?;
+    let front_ends = match front_ends {
+        Ok(all) if all.is_empty() => trace.fail(
+            "front end",
+            "no confd announces that it serves routes",
+            "start `muster confd --proxy` or `muster up --proxy`",
+        )?,
+        Ok(all) => all,
+        Err(why) => trace.fail("front end", why, "the user needs to read /muster/status/")?,
+    };
+    for front_end in &front_ends {
+        if trace.configuration(front_end).is_some() {
+            let response = response(
+                trace,
+                config,
+                &front_end.proxy,
+                asked,
+                served.route.options.tls,
+            );
+            if timeout(RESPONSE_TIMEOUT, response).await.is_err() {
+                trace.fail::<()>(
+                    "response",
+                    format!("none within {RESPONSE_TIMEOUT:?}"),
+                    "check the firewall of the front end, and the service's log",
+                );
+            }
+        }
+    }
+    Some(())
+}
+
+/// Looks at the containers of this host. Returns why those that mention the host name have no route for it.
+async fn labels(trace: &mut Trace, config: &Config, asked: &Route) -> Vec<String> {
+    let looked = async {
+        let look = Look::new(config).await?;
+        Ok::<_, String>((look.containers().await?, look))
+    };
+    let Ok((containers, look)) = looked.await else {
+        trace.note("label", "not checked: this host's engine cannot be asked");
+        return Vec::new();
+    };
+    let mut faults = Vec::new();
+    for container in containers {
+        let evaluation = look.at_best(&container);
+        let routes: Vec<&Route> = records(&evaluation)
+            .flat_map(|record| &record.routes)
+            .collect();
+        let mut settings = container.labels.values().chain(&container.env);
+        if let Some(route) = routes
+            .iter()
+            .find(|route| route.matches(&asked.host, &asked.path))
+        {
+            trace.pass(
+                "label",
+                format!("container {} claims {route}", container.name),
+            );
+        } else if routes.iter().all(|route| route.host != asked.host)
+            && asked.host != ANY_HOST
+            && settings.any(|value| value.to_lowercase().contains(&asked.host))
+        {
+            let skipped = evaluation
+                .skipped
+                .iter()
+                .filter(|_| Claims::of(&container) != Claims::default());
+            let reasons = skipped
+                .map(ToString::to_string)
+                .chain(evaluation.warnings)
+                .chain(evaluation.unsupported);
+            faults.extend(reasons.map(|why| format!("container {}: {why}", container.name)));
+        }
+    }
+    faults
+}
+
+/// Sends one GET through a proxy, over HTTPS if it has a certificate for the host.
+async fn response(
+    trace: &mut Trace,
+    config: &Config,
+    proxy: &Proxy,
+    asked: &Route,
+    tls: Tls,
+) -> Option<()> {
+    let Some(http) = proxy.http else {
+        trace.note(
+            "response",
+            "not checked: confd has not started this proxy and does not know its address",
+        );
+        return Some(());
+    };
+    let host = asked.host.replace('*', "any");
+    let mut secure = None;
+    if let Some(https) = proxy.https {
+        let at = reachable(config, https).await;
+        // It does not listen until it has a certificate.
+        if let Ok(stream) = probe::over_tls(at, Some(&host)).await
+            && let Some([first, ..]) = stream.get_ref().1.peer_certificates()
+            && let Ok(found) = Certificate::parse(first)
+            && is_for(&found, &host)
+        {
+            validity(trace, &found)?;
+            secure = Some((stream, at));
+        }
+    }
+    let (url, head) = match secure {
+        Some((stream, at)) => (
+            format!("https://{at}"),
+            probe::head_of_get(stream, &host, &asked.path).await,
+        ),
+        None if tls == Tls::Required => {
+            return trace.fail(
+                "certificate",
+                "the route requires TLS, and its host has no certificate",
+                "put one into the folder of --proxy-certs",
+            );
+        }
+        None => {
+            trace.note(
+                "certificate",
+                "none for this host, so it is served over HTTP",
+            );
+            let at = reachable(config, http).await;
+            let head =
+                async { probe::head_of_get(probe::connect(at).await?, &host, &asked.path).await };
+            (format!("http://{at}"), head.await)
+        }
+    };
+    match head.map(|head| head.status) {
+        Err(why) => trace.fail(
+            "response",
+            why,
+            "check --proxy-listen and the firewall of the front end",
+        )?,
+        Ok(status) if status.is_server_error() => {
+            let hint = match status {
+                StatusCode::INTERNAL_SERVER_ERROR => "the service answers so; see its log",
+                _ => {
+                    "the service must listen on the registered port, not only on loopback, and the front end must reach its address"
+                }
+            };
+            trace.fail::<()>("response", format!("{status} through {url}"), hint)?;
+        }
+        Ok(status) => trace.pass("response", format!("{status} through {url}")),
+    }
+    Some(())
+}
+
+fn is_for(certificate: &Certificate, host: &str) -> bool {
+    let pattern = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
+    let mut names = certificate
+        .dns_names
+        .iter()
+        .chain([&certificate.common_name]);
+    names.any(|name| name.eq_ignore_ascii_case(host) || Some(name) == pattern.as_ref())
+}
+
+fn validity(trace: &mut Trace, certificate: &Certificate) -> Option<()> {
+    let (from, until) = (certificate.not_before, certificate.not_after);
+    let shown = |seconds: i64| format_millis(u64::try_from(seconds).unwrap_or(0) * 1_000);
+    let text = format!("valid from {} until {}", shown(from), shown(until));
+    match (from..=until).contains(&(wall_nanos() / 1_000_000_000)) {
+        true => trace.pass("certificate", text),
+        false => trace.fail(
+            "certificate",
+            text,
+            "put a current one into the folder of --proxy-certs",
+        )?,
+    }
+    Some(())
+}
+
+/// An unspecified address stands for the store's host.
+async fn reachable(config: &Config, announced: SocketAddr) -> SocketAddr {
+    if announced.ip().is_unspecified()
+        && let Some(store) = config.store.endpoints.first()
+        && let Ok(mut found) = tokio::net::lookup_host(store.authority()).await
+        && let Some(store) = found.find(|store| store.is_ipv4() || announced.is_ipv6())
+    {
+        return SocketAddr::new(store.ip(), announced.port());
+    }
+    announced
+}

@@ -1,0 +1,332 @@
+//! Verbs that say something over all rules: drain, maintenance, weights, and taking them back. The agent concerned sees
+//! it in the store and does it; `--wait` watches the store until nobody is sent there any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use registrator_catalog::overrides::{Override, Target};
+use registrator_catalog::record::{Record, State};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::look::{Look, held, override_store};
+use super::show::print;
+use super::{DONE, Done, front_ends};
+use crate::registry::OverrideStore;
+use crate::registry::override_store::now;
+use crate::rules::container::Container;
+use crate::rules::scheme::Scheme;
+use crate::settings::config::{Args, Config, Registry};
+
+/// 50 ms between two looks while waiting: an agent needs a few milliseconds.
+const PERIOD: Duration = Duration::from_millis(50);
+/// 30 s: an agent that has not followed by then does not run.
+const WAIT_DEFAULT: Duration = Duration::from_secs(30);
+
+/// 90 s for requests in flight at the front ends: longer than the built-in proxy waits for a silent service.
+const REQUESTS_DEFAULT: Duration = Duration::from_secs(90);
+
+/// 60 s for requests under way after the stop signal: as long as the shipped nginx templates let a worker finish
+/// (`worker_shutdown_timeout`). Docker's own default of 10 s cuts slow downloads.
+const FINISH_SECONDS: u64 = 60;
+
+pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[String]) -> Done {
+    let store = override_store(config).await?;
+    let store = &*store;
+    if verb == "overrides" {
+        return list(store, args.json).await;
+    }
+    let found = target(config, &operands[0]).await;
+    if let (Err(why), "undrain") = (&found, verb) {
+        return forget(store, &operands[0], args.json)
+            .await?
+            .ok_or_else(|| why.clone());
+    }
+    let (target, look) = found?;
+    if args
+        .then
+        .as_deref()
+        .is_some_and(|then| then != "stop" || !matches!(target, Target::Container { .. }))
+    {
+        return Err("--then takes stop, and only for a container".to_owned());
+    }
+    if verb == "undrain" {
+        store.erase(&target.key()).await?;
+        print(
+            args.json,
+            &json!({"undrained": target.key()}),
+            &format!("{target}: as its labels say\n"),
+        );
+        return Ok(DONE);
+    }
+    let (said, _) = now(&store.read().await?);
+    let said = said.iter().find(|(said, _)| **said == target);
+    let mut over = said.map_or_else(Override::default, |(_, over)| over.clone());
+    let id = look.as_ref().map(|(_, container)| container.id.clone());
+    if over.container.is_some() && over.container != id {
+        // It has ended with the container that had the name before.
+        (over.state, over.reason, over.container) = (None, None, None);
+    }
+    match verb {
+        // To take one away. Who comes in its place, under the same name perhaps, is wanted.
+        "drain" => (over.state, over.container) = (Some(State::Draining), id),
+        "maintenance" => (over.state, over.container) = (Some(State::Maintenance), None),
+        _ => {
+            let weight = operands[1].parse().ok().filter(|weight| *weight <= 65_535);
+            over.weight = Some(
+                weight
+                    .ok_or_else(|| format!("{:?} is not a weight from 0 to 65535", operands[1]))?,
+            );
+        }
+    }
+    over.reason = args.reason.clone().or(over.reason);
+    let time = |text: &str| {
+        store_duration::setting(text)
+            .ok_or_else(|| format!("--timeout: {text:?} is not a time such as 30s"))
+    };
+    let limit = args.timeout.as_deref().map(time).transpose()?;
+    let began = Instant::now();
+    let lasts = args.expires.as_deref().map(lasting).transpose()?;
+    store.write(&target.key(), &over, lasts).await?;
+    // What was asked for, not how it is kept.
+    (over.until, over.container) = (None, None);
+    // It is in force: who may not read what is registered has to go without.
+    let notes = notes(config, store, &target, &over).await;
+    for note in notes.unwrap_or_default() {
+        eprintln!("note: {note}");
+    }
+    let mut text = format!("{target}: {}\n", over.to_json());
+    if args.wait || args.then.is_some() {
+        let limit = limit.unwrap_or(WAIT_DEFAULT);
+        let keys = look
+            .as_ref()
+            .map(|(look, container)| look.at_best(container).wanted);
+        let keys = keys.unwrap_or_default().into_keys().collect();
+        await_gone(config, store, (&target, keys), limit).await?;
+        text.push_str(&format!(
+            "out of traffic after {} ms\n",
+            began.elapsed().as_millis()
+        ));
+    }
+    let mut unfinished = Vec::new();
+    if let (Some(_), Some((look, container))) = (&args.then, look) {
+        unfinished =
+            await_requests(config, store, &target, limit.unwrap_or(REQUESTS_DEFAULT)).await?;
+        text.extend(unfinished.iter().map(|line| format!("{line}\n")));
+        let delay = Scheme::new(&container.labels).drain_delay_ms;
+        sleep(Duration::from_millis(delay.unwrap_or(0))).await;
+        // Without the label the signal comes at once, so the process needs the time for requests under way afterwards.
+        let grace = match delay {
+            Some(_) => container.stop_timeout_seconds,
+            None => container.stop_timeout_seconds.max(FINISH_SECONDS),
+        };
+        if delay.is_none() {
+            eprintln!(
+                "note: {} gets its stop signal now and has {grace} s to finish requests; label muster.drain.delay sets a \
+                 time before the signal",
+                container.name
+            );
+        }
+        look.engine.stop_now(&container.name, grace).await?;
+        // It is stopped; whoever starts it again wants it back.
+        store.erase(&target.key()).await?;
+        text.push_str(&format!(
+            "stopped after {} ms\n",
+            began.elapsed().as_millis()
+        ));
+    }
+    print(
+        args.json,
+        &json!({"target": target.key(), "override": over, "unfinished": unfinished, "ms": began.elapsed().as_millis()}),
+        &text,
+    );
+    Ok(DONE)
+}
+
+/// Takes back what was said of a container that is gone; `None` when nothing was.
+async fn forget(store: &dyn OverrideStore, name: &str, json: bool) -> Result<Option<u8>, String> {
+    let name = name.strip_prefix("container/").unwrap_or(name);
+    let (said, _) = now(&store.read().await?);
+    let is_it =
+        |target: &&Target| matches!(target, Target::Container { name: of, .. } if of == name);
+    let targets: Vec<&Target> = said
+        .iter()
+        .map(|(target, _)| target)
+        .filter(is_it)
+        .collect();
+    for target in &targets {
+        store.erase(&target.key()).await?;
+        let text = format!("{target}, which is gone: forgotten\n");
+        print(json, &json!({"undrained": target.key()}), &text);
+    }
+    Ok((!targets.is_empty()).then_some(DONE))
+}
+
+/// `service/<name>`, `node/<name>`, `container/<name>` or the name of a container, which is on one of the engines.
+async fn target(
+    config: &Config,
+    text: &str,
+) -> Result<(Target, Option<(Look, Container)>), String> {
+    match text.split_once('/') {
+        Some(("service", name)) if !name.is_empty() => {
+            return Ok((Target::Service(name.to_owned()), None));
+        }
+        Some(("node", name)) if !name.is_empty() => {
+            return Ok((Target::Node(name.to_owned()), None));
+        }
+        Some(("container", _)) | None => {}
+        Some(_) => {
+            return Err(format!(
+                "{text:?} is no target: write service/<name>, node/<name> or a container"
+            ));
+        }
+    }
+    let name = text.strip_prefix("container/").unwrap_or(text);
+    let (look, container) = Look::of(config, name).await?;
+    let target = Target::Container {
+        node: look.rules.node.clone(),
+        name: container.name.clone(),
+    };
+    Ok((target, Some((look, container))))
+}
+
+/// For how long something is to hold.
+fn lasting(text: &str) -> Result<Duration, String> {
+    let found = store_duration::setting(text).filter(|lasts| lasts.as_secs() > 0);
+    found.ok_or_else(|| format!("--for: {text:?} is not a time such as 10m"))
+}
+
+/// Waits until no layout offers the target any more, which as a container would have these keys.
+async fn await_gone(
+    config: &Config,
+    store: &dyn OverrideStore,
+    (target, keys): (&Target, BTreeSet<String>),
+    limit: Duration,
+) -> Result<(), String> {
+    let deadline = Instant::now() + limit;
+    loop {
+        let mut offered = Vec::new();
+        let of_node = match target {
+            // There each entry says whose it is, as etcd's do by their ids.
+            Target::Node(node) if config.registry != Registry::Etcd => {
+                held(config, node, &BTreeMap::new()).await?
+            }
+            _ => BTreeMap::new(),
+        };
+        for layout in &config.layouts {
+            for (key, value) in store.below(&layout.root()).await? {
+                let Ok(found) = layout.read(&key, &value) else {
+                    continue;
+                };
+                let ours = match &found.record {
+                    Some(record) => is_of(record, target) && record.state <= State::Up,
+                    // Layouts without states hold nothing else. Many name node and container in the id.
+                    None => match target {
+                        Target::Service(name) => *name == found.name,
+                        Target::Node(node) => {
+                            of_node.contains_key(&key) || found.id.starts_with(&format!("{node}:"))
+                        }
+                        Target::Container { node, name } => {
+                            keys.contains(&key) || found.id.starts_with(&format!("{node}:{name}:"))
+                        }
+                    },
+                };
+                if ours {
+                    offered.push(key);
+                }
+            }
+        }
+        if offered.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(format!(
+                "{target} is still offered after {limit:?}: {} (does its agent run?)",
+                offered.join(" ")
+            ));
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+/// Waits for the requests that front ends have sent to the target; returns those that are left.
+async fn await_requests(
+    config: &Config,
+    store: &dyn OverrideStore,
+    target: &Target,
+    limit: Duration,
+) -> Result<Vec<String>, String> {
+    let Some(registry) = front_ends::registry(config) else {
+        return Ok(Vec::new());
+    };
+    let values = store.below(&registry).await?;
+    let records = values
+        .into_values()
+        .filter_map(|value| Record::from_json(&value).ok());
+    let drained = records.filter(|record| is_of(record, target) && record.state != State::Down);
+    let instances: Vec<_> = drained
+        .map(|record| (record.address, record.port).into())
+        .collect();
+    Ok(front_ends::await_idle(store, &registry, &instances, limit).await)
+}
+
+/// What a person should know who says that: nobody has that name, or nobody else offers a service any more. Layouts without
+/// records do not tell.
+async fn notes(
+    config: &Config,
+    store: &dyn OverrideStore,
+    target: &Target,
+    over: &Override,
+) -> Result<Vec<String>, String> {
+    let mut records = Vec::new();
+    for layout in &config.layouts {
+        for (key, value) in store.below(&layout.root()).await? {
+            let found = layout.read(&key, &value).ok();
+            records.extend(found.and_then(|found| found.record).map(|record| *record));
+        }
+    }
+    let (ours, others): (Vec<Record>, Vec<Record>) = records
+        .into_iter()
+        .partition(|record| is_of(record, target));
+    if ours.is_empty() && !others.is_empty() {
+        return Ok(vec![format!(
+            "nobody is registered as {target} now; it holds for whoever comes"
+        )]);
+    }
+    if over.state.is_none() && over.weight != Some(0) {
+        return Ok(Vec::new());
+    }
+    let still_up = |name: &str| {
+        let mut others = others.iter().filter(|record| record.name == name);
+        others.any(|record| record.state == State::Up && record.weight > 0)
+    };
+    let names: BTreeSet<&str> = ours.iter().map(|record| record.name.as_str()).collect();
+    let left = names.into_iter().filter(|name| !still_up(name));
+    Ok(left
+        .map(|name| format!("no other instance of {name} is up: it has nobody now"))
+        .collect())
+}
+
+fn is_of(record: &Record, target: &Target) -> bool {
+    match target {
+        Target::Service(name) => record.name == *name,
+        Target::Node(node) => record.node == *node,
+        Target::Container { node, name } => {
+            record.node == *node && record.container.as_ref().is_some_and(|of| of.name == *name)
+        }
+    }
+}
+
+async fn list(store: &dyn OverrideStore, json: bool) -> Done {
+    let (all, _) = now(&store.read().await?);
+    let rows: Vec<_> = all
+        .iter()
+        .map(|(target, over)| json!({"target": target.to_string(), "override": over}))
+        .collect();
+    let lines: Vec<String> = all
+        .iter()
+        .map(|(target, over)| format!("{target}: {}\n", over.to_json()))
+        .collect();
+    print(json, &rows, &lines.concat());
+    Ok(DONE)
+}

@@ -1,0 +1,81 @@
+//! The front ends as their confds announce them, and the wait for their requests in flight.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use registrator_catalog::agent::{CONFD_PREFIX, FrontEnd};
+use registrator_catalog::layout::{Kind, Layout};
+use tokio::time::{Instant, sleep};
+
+use crate::registry::OverrideStore;
+use crate::settings::config::{Config, Registry};
+
+/// 200 ms between two looks: a confd announces a change within seconds.
+const PERIOD: Duration = Duration::from_millis(200);
+
+/// The prefix of the records that front ends read, where they can announce themselves.
+pub(super) fn registry(config: &Config) -> Option<String> {
+    let native = config
+        .layouts
+        .iter()
+        .find(|layout| layout.kind() == Kind::Native);
+    native
+        .filter(|_| config.registry == Registry::Etcd)
+        .map(Layout::root)
+}
+
+pub(super) async fn read(
+    store: &dyn OverrideStore,
+    registry: &str,
+) -> Result<Vec<FrontEnd>, String> {
+    let values = store.below(CONFD_PREFIX).await?;
+    Ok(values
+        .into_values()
+        .flat_map(|value| FrontEnd::all_in(&value, registry))
+        .collect())
+}
+
+/// Waits until no front end has a request in flight to these instances. Returns a line for what is left after `limit`.
+pub(super) async fn await_idle(
+    store: &dyn OverrideStore,
+    registry: &str,
+    instances: &[SocketAddr],
+    limit: Duration,
+) -> Vec<String> {
+    let deadline = Instant::now() + limit;
+    let mut was_read = false;
+    loop {
+        let left = match read(store, registry).await {
+            Ok(all) => {
+                was_read = true;
+                all.iter()
+                    .filter_map(|one| unfinished(one, instances))
+                    .collect()
+            }
+            Err(why) => vec![format!(
+                "requests in flight may be cut: read {CONFD_PREFIX}: {why}"
+            )],
+        };
+        // The store has just answered, so a first read fails for lack of rights.
+        if left.is_empty() || !was_read || Instant::now() >= deadline {
+            return left;
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+fn unfinished(front_end: &FrontEnd, instances: &[SocketAddr]) -> Option<String> {
+    let name = &front_end.name;
+    let counts = instances
+        .iter()
+        .map(|instance| front_end.proxy.drained.get(instance));
+    match counts.sum::<Option<usize>>() {
+        Some(0) => None,
+        Some(count) => Some(format!(
+            "{name} has {count} request(s) in flight, which are cut unless the container finishes them"
+        )),
+        None => Some(format!(
+            "{name} has not confirmed the drain and may still send requests; see `muster agents`"
+        )),
+    }
+}

@@ -1,0 +1,254 @@
+//! One look at engine and store with the agent's own settings and rules.
+
+use std::collections::BTreeMap;
+
+use etcd_client::Client;
+use registrator_catalog::layout::Layout;
+use registrator_catalog::record::{Record, State};
+use registrator_catalog::route::lock;
+use registrator_catalog::timestamp;
+use store_client::connect::Connector;
+
+use crate::daemon::run::{backend, rules};
+use crate::observe::docker::Engine;
+use crate::registry::override_store::now;
+use crate::registry::{Backend, LockTable, OverrideStore};
+use crate::rules::check::{Check, Finding, Findings};
+use crate::rules::container::{Container, NetworkMode, Run};
+use crate::rules::desired::{Evaluation, Moment, Rules, evaluate_at, labelled_ports};
+use crate::settings::config::{Config, Registry};
+use crate::system::clock::wall_nanos;
+
+/// The engine, answering.
+pub(super) struct Look {
+    pub(super) engine: Engine,
+    pub(super) rules: Rules,
+}
+
+impl Look {
+    /// Connects to the engine.
+    pub(super) async fn new(config: &Config) -> Result<Self, String> {
+        let (facts, _) = tokio::sync::mpsc::unbounded_channel();
+        let engine = Engine::new(config, facts);
+        let name = engine
+            .once()
+            .await
+            .map_err(|why| format!("ask the engine at {}: {why}", config.docker_host))?;
+        let node = config
+            .node
+            .clone()
+            .or(name)
+            .ok_or("the engine does not know its host's name: set --node")?;
+        Ok(Self {
+            engine,
+            rules: rules(config, &node),
+        })
+    }
+
+    /// The first engine that has the container a person calls `name`, and the container.
+    pub(super) async fn of(config: &Config, name: &str) -> Result<(Self, Container), String> {
+        let mut whys = Vec::new();
+        for engine in config.per_engine() {
+            let found = match Self::new(&engine).await {
+                Ok(look) => look
+                    .container(name)
+                    .await
+                    .map(|container| (look, container)),
+                Err(why) => Err(why),
+            };
+            match found {
+                Ok(found) => return Ok(found),
+                Err(why) if !whys.contains(&why) => whys.push(why),
+                Err(_) => {}
+            }
+        }
+        Err(whys.join("; "))
+    }
+
+    /// The container a person calls `name`, with the network it may share.
+    async fn container(&self, name: &str) -> Result<Container, String> {
+        let found = self.engine.inspect_now(name).await?;
+        let container = found.ok_or_else(|| format!("there is no container {name}"))?;
+        self.attached(container).await
+    }
+
+    /// All that run.
+    pub(super) async fn containers(&self) -> Result<Vec<Container>, String> {
+        let mut found = Vec::new();
+        for summary in self.engine.list_now().await? {
+            // One that ended meanwhile is not there.
+            if let Some(container) = self.engine.inspect_now(&summary.id).await? {
+                found.push(self.attached(container).await?);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn attached(&self, container: Container) -> Result<Container, String> {
+        let NetworkMode::Container(owner) = &container.network_mode else {
+            return Ok(container);
+        };
+        match self.engine.inspect_now(owner).await? {
+            Some(owner) if owner.run == Run::Running => {
+                Ok(container.on_network_of(&owner, &labelled_ports(&container)))
+            }
+            _ => Ok(container),
+        }
+    }
+
+    /// What an agent that starts now would decide about each of them, and what the registry holds of this node. Like that
+    /// agent it asks no instance how it is: one with a check is what the registry says that it was found to be.
+    pub(super) async fn decisions(
+        &self,
+        config: &Config,
+        containers: &[Container],
+    ) -> (Vec<Evaluation>, Result<BTreeMap<String, Vec<u8>>, String>) {
+        let best: Vec<Evaluation> = containers.iter().map(|one| self.at_best(one)).collect();
+        let keys = best.iter().flat_map(|evaluation| evaluation.wanted.clone());
+        let held = self.held(config, &keys.collect()).await;
+        let nothing = BTreeMap::new();
+        let known = held.as_ref().unwrap_or(&nothing);
+        let decided = containers.iter().zip(best).map(|(container, best)| {
+            if best.checks.is_empty() {
+                best
+            } else {
+                self.decide(container, &found(&best.checks, known))
+            }
+        });
+        (decided.collect(), held)
+    }
+
+    /// What an agent decides when all checks of a container pass: only then it is known under which keys it stands.
+    pub(super) fn at_best(&self, container: &Container) -> Evaluation {
+        let first = self.decide(container, &Findings::new());
+        if first.checks.is_empty() {
+            return first;
+        }
+        let up = Finding {
+            state: State::Up,
+            since: String::new(),
+            why: String::new(),
+        };
+        let checks = first.checks.iter();
+        let findings = checks.map(|check| (check.instance.clone(), up.clone()));
+        self.decide(container, &findings.collect())
+    }
+
+    /// What an agent would decide that found this, crash loops aside.
+    fn decide(&self, container: &Container, findings: &Findings) -> Evaluation {
+        let now = wall_nanos();
+        let stamp = timestamp::format_millis(u64::try_from(now / 1_000_000).unwrap_or(0));
+        let passage = self.rules.gate.ask(container, now);
+        let moment = Moment {
+            state: passage.state,
+            findings,
+            updated_at: &stamp,
+        };
+        let mut evaluation = evaluate_at(container, &self.rules, moment);
+        if let (Some(why), None) = (passage.closed, &evaluation.skipped) {
+            evaluation = Evaluation {
+                skipped: Some(why.to_owned().into()),
+                ..Evaluation::default()
+            };
+        }
+        evaluation.warnings.extend(passage.warnings);
+        evaluation
+    }
+
+    /// Takes manual overrides from the registry, where it keeps that.
+    pub(super) async fn read_overrides(&mut self, config: &Config) -> Result<(), String> {
+        self.rules.overrides = now(&override_store(config).await?.read().await?).0;
+        Box::pin(self.read_owners(config)).await;
+        Ok(())
+    }
+
+    /// Takes the owners of routes from the store, if it answers and this user may read them.
+    pub(super) async fn read_owners(&mut self, config: &Config) {
+        if let Some(layout) = lock::layout(&config.layouts)
+            && let Ok(client) = store(config).await
+            && let Ok(table) = LockTable::read(&client, layout).await
+        {
+            self.rules.owners = table.owners();
+        }
+    }
+
+    /// What the registry holds of this node, and of what it should hold.
+    pub(super) async fn held(
+        &self,
+        config: &Config,
+        wanted: &BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, Vec<u8>>, String> {
+        held(config, &self.rules.node, wanted).await
+    }
+}
+
+/// What was found out about the instances that are asked, as the registry has it.
+fn found(checks: &[Check], held: &BTreeMap<String, Vec<u8>>) -> Findings {
+    let mut findings = Findings::new();
+    for check in checks {
+        for (_, value) in held.iter().filter(|(key, _)| check.is_about(key)) {
+            let (state, since) = match Record::from_json(value) {
+                Ok(record) => match record.health {
+                    Some(health) if record.state == State::Down => (State::Down, health.since),
+                    Some(health) => (State::Up, health.since),
+                    None => continue,
+                },
+                // Other layouts hold only what is well.
+                Err(_) if findings.contains_key(&check.instance) => continue,
+                Err(_) => (State::Up, String::new()),
+            };
+            let why = String::new();
+            findings.insert(check.instance.clone(), Finding { state, since, why });
+        }
+    }
+    findings
+}
+
+/// What the registry holds of `node`, and of what it should hold.
+pub(super) async fn held(
+    config: &Config,
+    node: &str,
+    wanted: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, Vec<u8>>, String> {
+    let own = config.own_layouts.iter().map(|own| own.root().to_owned());
+    let roots: Vec<String> = config.layouts.iter().map(Layout::root).chain(own).collect();
+    let id = config.node_id.as_deref().unwrap_or(node);
+    let mut registry: Box<dyn Backend> = backend(config, id, node, None);
+    registry.look(&roots, wanted).await
+}
+
+/// Where the registry keeps manual overrides.
+pub(super) async fn override_store(config: &Config) -> Result<Box<dyn OverrideStore>, String> {
+    // The node matters to nobody there.
+    let mut registry: Box<dyn Backend> = backend(config, "", "", None);
+    registry.override_store().await
+}
+
+/// A connection to the store.
+pub(super) async fn store(config: &Config) -> Result<Client, String> {
+    if config.registry != Registry::Etcd {
+        return Err("the registry does not speak etcd's protocol".to_owned());
+    }
+    let mut connector = Connector::new(config.store.clone());
+    let connection = connector
+        .connect()
+        .await
+        .map_err(|error| error.to_string())?;
+    Ok(connection.client)
+}
+
+/// Values of these keys, as far as they are there.
+pub(super) async fn values(
+    client: &Client,
+    keys: impl IntoIterator<Item = &String>,
+) -> Result<BTreeMap<String, Vec<u8>>, String> {
+    let mut found = BTreeMap::new();
+    for key in keys {
+        let answer = client.kv_client().get(key.as_str(), None).await;
+        let answer = answer.map_err(|error| format!("read {key}: {error}"))?;
+        if let Some(kv) = answer.kvs().first() {
+            found.insert(key.clone(), kv.value().to_vec());
+        }
+    }
+    Ok(found)
+}

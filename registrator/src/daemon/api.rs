@@ -1,0 +1,196 @@
+//! A small HTTP API over the latest status: is it alive, is it in sync, what are its numbers, what is
+//! registered. Reads the status and nothing else, so it answers while everything else is stuck.
+
+use diagnostics::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::daemon::journal::Journal;
+use crate::daemon::metrics::metrics;
+use crate::decide::status::Status;
+use crate::registry::SessionExpiry;
+use crate::rules::explain::Explanation;
+
+/// A question about one container, and where the answer goes.
+pub(crate) type Ask = (String, oneshot::Sender<Option<Explanation>>);
+
+/// What the API reads.
+#[derive(Clone, Debug)]
+pub(crate) struct Sources {
+    pub(crate) status: watch::Receiver<Status>,
+    pub(crate) journal: Journal,
+    /// Of each engine's session.
+    pub(crate) expiry: Vec<SessionExpiry>,
+    /// Each engine's loop.
+    pub(crate) asks: Vec<mpsc::Sender<Ask>>,
+}
+
+/// Paths of the status API.
+pub(crate) const ROUTES: [&str; 7] = [
+    "/livez",
+    "/readyz",
+    "/metrics",
+    "/status",
+    "/explain/<container>",
+    "/journal",
+    "/prometheus/targets",
+];
+
+/// Serves for ever. Safe to cancel at any time.
+pub(crate) async fn serve(listener: TcpListener, sources: Sources) {
+    let answer = move |path: &str| {
+        let (sources, path) = (sources.clone(), path.to_owned());
+        async move {
+            match path.strip_prefix("/explain/") {
+                Some(name) => explained(&sources, name).await,
+                None => answer(&path, &sources),
+            }
+        }
+    };
+    http::serve(listener, answer).await;
+}
+
+/// What the agent says about a container.
+async fn explained(sources: &Sources, name: &str) -> Response {
+    let mut ready = true;
+    for engine in &sources.asks {
+        let (answer, said) = oneshot::channel();
+        let asked = engine.send((name.to_owned(), answer)).await;
+        match (asked, said.await) {
+            (Ok(()), Ok(Some(explanation))) => {
+                let body = serde_json::to_string_pretty(&explanation).unwrap_or_default();
+                return response(StatusCode::OK, JSON, body);
+            }
+            (Ok(()), Ok(None)) => {}
+            _ => ready = false,
+        }
+    }
+    if ready {
+        let why = format!("no container {name} runs here\n");
+        response(StatusCode::NOT_FOUND, TEXT, why)
+    } else {
+        let why = "the agent is not ready yet\n".to_owned();
+        response(StatusCode::SERVICE_UNAVAILABLE, TEXT, why)
+    }
+}
+
+/// The shortest time left to a session; `None` when one is missing.
+fn shortest(expiry: &[SessionExpiry]) -> Option<std::time::Duration> {
+    let left: Option<Vec<_>> = expiry.iter().map(SessionExpiry::left).collect();
+    left?.into_iter().min()
+}
+
+fn answer(path: &str, sources: &Sources) -> Response {
+    let status = &*sources.status.borrow();
+    let (code, kind, body) = match path {
+        "/livez" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
+        "/readyz" => match not_ready(status) {
+            None => (StatusCode::OK, TEXT, "ok\n".to_owned()),
+            Some(why) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n")),
+        },
+        "/metrics" => (
+            StatusCode::OK,
+            METRICS,
+            metrics(status, shortest(&sources.expiry)),
+        ),
+        "/status" => {
+            let body = serde_json::to_string_pretty(status).unwrap_or_default();
+            (StatusCode::OK, JSON, body)
+        }
+        "/journal" => (StatusCode::OK, JSON, sources.journal.to_json(None)),
+        path if path.starts_with("/journal/") => {
+            let subject = path.trim_start_matches("/journal/");
+            (StatusCode::OK, JSON, sources.journal.to_json(Some(subject)))
+        }
+        // Prometheus keeps its old list when this fails, and an agent that has not seen everything
+        // yet would empty it.
+        "/prometheus/targets" if !status.synced => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            TEXT,
+            "the first look at all containers is not finished\n".to_owned(),
+        ),
+        "/prometheus/targets" => (StatusCode::OK, JSON, status.targets()),
+        _ => (
+            StatusCode::NOT_FOUND,
+            TEXT,
+            format!("known paths: {}\n", ROUTES.join(" ")),
+        ),
+    };
+    response(code, kind, body)
+}
+
+fn not_ready(status: &Status) -> Option<String> {
+    if !status.engine.up {
+        Some(format!("engine: {}", status.engine.detail))
+    } else if !status.store.up {
+        Some(format!("store: {}", status.store.detail))
+    } else if !status.synced {
+        Some("the first look at all containers is not finished".to_owned())
+    } else if status.pending > 0 {
+        Some(format!("{} containers wait for the store", status.pending))
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decide::status::Link;
+
+    fn get(path: &str, status: &Status) -> Response {
+        ask(path, status)
+    }
+
+    fn ask(path: &str, status: &Status) -> Response {
+        let sources = Sources {
+            status: watch::channel(status.clone()).1,
+            journal: Journal::default(),
+            expiry: vec![SessionExpiry::default()],
+            asks: vec![mpsc::channel(1).0],
+        };
+        answer(path, &sources)
+    }
+
+    #[test]
+    fn readiness_says_what_is_missing() {
+        let up = Link {
+            up: true,
+            detail: String::new(),
+        };
+        let mut status = Status::default();
+        let code = |status: &Status, path| get(path, status).status().as_u16();
+        assert_eq!(
+            (code(&status, "/livez"), code(&status, "/readyz")),
+            (200, 503)
+        );
+        status.engine = up.clone();
+        assert!(not_ready(&status).unwrap().starts_with("store"));
+        status.store = up;
+        assert!(not_ready(&status).unwrap().starts_with("the first look"));
+        status.synced = true;
+        status.pending = 2;
+        assert!(not_ready(&status).unwrap().starts_with("2 containers"));
+        status.pending = 0;
+        assert_eq!(code(&status, "/readyz"), 200);
+        assert_eq!(
+            (code(&status, "/else"), code(&status, "/status")),
+            (404, 200)
+        );
+    }
+
+    #[test]
+    fn prometheus_gets_a_list_or_nothing() {
+        let path = "/prometheus/targets";
+        let mut status = Status::default();
+        let early = get(path, &status);
+        assert_eq!(early.status(), 503, "an empty list would end every scrape");
+        status.synced = true;
+        let none = get(path, &status);
+        let kind = &none.headers()[hyper::header::CONTENT_TYPE];
+        assert_eq!(
+            (none.status().as_u16(), kind),
+            (200, &JSON.parse().unwrap())
+        );
+    }
+}

@@ -1,0 +1,18 @@
+//! What systemd is told about the agent.
+
+use crate::daemon::run::Agent;
+use crate::decide::status::Status;
+
+/// Runs until it is dropped.
+pub(crate) async fn keep(agent: &Agent) {
+    diagnostics::systemd::keep(agent.status(), line, || agent.answers()).await;
+}
+
+/// The agent as one line.
+fn line(status: &Status) -> String {
+    match &status.faults[..] {
+        [] if status.is_ready() => format!("{} containers registered", status.containers),
+        [] => "waiting for engine and store".to_owned(),
+        [fault, ..] => format!("{} faults, the first: {}", status.faults.len(), fault.text),
+    }
+}

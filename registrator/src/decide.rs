@@ -1,0 +1,7 @@
+//! [pure] The state machine that decides when to inspect and what to write, and its status.
+
+pub mod agent;
+pub mod latency;
+pub mod plan;
+pub mod status;
+pub mod work;

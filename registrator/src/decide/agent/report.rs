@@ -1,0 +1,228 @@
+//! The picture of the agent for people.
+
+use std::sync::Arc;
+
+use super::damping::Damping;
+use super::decided::Ruled;
+use super::tracked::Tracked;
+use super::{Agent, Secret};
+use crate::decide::status::{Fault, Instance, Link, Skipped, Status};
+use crate::rules::container::Port;
+use crate::rules::desired::LeftOut;
+use crate::rules::explain::Explanation;
+use crate::rules::routes::ownership::Claimant;
+
+impl Agent {
+    /// A picture of everything; takes time in the order of the number of containers.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        let mut status = Status {
+            node: self.rules.node.clone(),
+            addresses: self.rules.host.of_host().to_vec(),
+            engine: Link {
+                up: self.engine_down.is_none(),
+                detail: self
+                    .engine_down
+                    .clone()
+                    .unwrap_or_else(|| "connected".to_owned()),
+            },
+            store: Link {
+                up: self.lease.is_some(),
+                detail: match self.lease {
+                    Some(lease) => format!("lease {lease:x}, {} keys", self.held.len()),
+                    None => self.store_down.clone(),
+                },
+            },
+            synced: self.synced,
+            containers: self.containers.keys().filter(|id| !id.is_empty()).count(),
+            pending: self
+                .containers
+                .values()
+                .filter(|tracked| tracked.queued || tracked.commit.is_some())
+                .count(),
+            start_to_key: self.latency.summary(),
+            latency: self.latency.clone(),
+            counts: self.counts,
+            actions: self
+                .actions
+                .iter()
+                .map(|(name, count)| ((*name).to_owned(), *count))
+                .collect(),
+            ..Status::default()
+        };
+        for (subject, link) in [("engine", &status.engine), ("store", &status.store)] {
+            if !link.up {
+                status.faults.push(Fault {
+                    subject: subject.to_owned(),
+                    text: link.detail.clone(),
+                    hint: Some(
+                        match subject {
+                            "engine" => {
+                                "check that Docker runs and --docker-host; what is registered stays"
+                            }
+                            _ if link.detail.starts_with("another agent") => {
+                                "give each agent a --node-id of its own, or start this one with --takeover; it stands by"
+                            }
+                            _ => {
+                                "check that the store runs and --endpoints; the agent keeps trying"
+                            }
+                        }
+                        .to_owned(),
+                    ),
+                });
+            }
+        }
+        for (what, why) in &self.hidden {
+            if *what == Secret::Overrides && !self.knows_overrides {
+                continue;
+            }
+            status.faults.push(Fault {
+                subject: "store".to_owned(),
+                text: format!("{what} cannot be read: {why}"),
+                hint: Some("what was known stays; give the user the right to read it".to_owned()),
+            });
+        }
+        for (id, tracked) in &self.containers {
+            if !id.is_empty() {
+                self.report(tracked, &mut status);
+            }
+        }
+        for instances in status.services.values_mut() {
+            instances.sort_by(|a, b| a.instance.cmp(&b.instance));
+        }
+        status.claimants = self.claimants();
+        let is_refused = |one: &&Claimant| {
+            self.rules
+                .owners
+                .get(&one.lock)
+                .is_some_and(|owner| *owner != one.service)
+        };
+        status.routes_refused = status.claimants.iter().filter(is_refused).count();
+        status
+    }
+
+    /// The claims of all containers, in the order in which the containers started.
+    fn claimants(&self) -> Vec<Claimant> {
+        let mut all = Vec::new();
+        for tracked in self.containers.values() {
+            let started = tracked.seen.as_ref().and_then(|seen| seen.started_nanos);
+            all.extend(
+                tracked
+                    .decided
+                    .claimed_locks()
+                    .map(|claim| (started, claim)),
+            );
+        }
+        all.sort_unstable();
+        let claimant = |(_, (lock, service)): (_, (&str, &str))| Claimant {
+            lock: lock.to_owned(),
+            service: service.to_owned(),
+        };
+        all.into_iter().map(claimant).collect()
+    }
+
+    /// Everything decided about the container a person calls `name`, if there is one.
+    #[must_use]
+    pub fn explain(&self, name: &str) -> Option<Explanation> {
+        let called = |id: &str, tracked: &Tracked| {
+            !id.is_empty()
+                && (tracked.name == name
+                    || id == name
+                    || (name.len() >= 12 && id.starts_with(name)))
+        };
+        let mut all = self.containers.iter();
+        let (id, tracked) = all.find(|(id, tracked)| called(id, tracked))?;
+        let stored = tracked.decided.wanted.keys();
+        let stored =
+            stored.filter_map(|key| Some((key.to_string(), self.held.get(key)?.value.to_vec())));
+        let evaluation = tracked.decided.evaluation();
+        let mut explanation = Explanation::new(&tracked.name, id, &evaluation, &stored.collect());
+        explanation.last_error.clone_from(&tracked.fault);
+        for key in &tracked.contested {
+            explanation
+                .warnings
+                .push(format!("another container has its key {key}"));
+        }
+        Some(explanation)
+    }
+
+    fn report(&self, tracked: &Tracked, status: &mut Status) {
+        let fault = |text: String, hint: Option<&str>| Fault {
+            subject: tracked.name.clone(),
+            text,
+            hint: hint.map(str::to_owned),
+        };
+        if let Some(text) = &tracked.fault {
+            status.faults.push(fault(text.clone(), None));
+        }
+        if tracked.damping.is_held() {
+            let hint = "docker logs shows why it ends";
+            status.faults.push(fault(Damping::reason(), Some(hint)));
+        }
+        for key in &tracked.contested {
+            let owner = self.owners.get(key).and_then(|id| self.containers.get(id));
+            let owner = owner.map_or("another container", |owner| owner.name.as_str());
+            status.faults.push(fault(
+                format!("{owner} has its key {key}"),
+                Some("give the containers different SERVICE_ID labels"),
+            ));
+        }
+        let skipped = |port, why: &LeftOut| Skipped {
+            container: tracked.name.clone(),
+            port,
+            why: why.to_string(),
+        };
+        let fault_of = |why: &LeftOut, port: Option<Port>| {
+            let port = port.map_or(String::new(), |port| format!("port {port} "));
+            let hint = match why {
+                LeftOut::Unhealthy(_) => "docker inspect and docker logs show what the check says",
+                _ => "keys that are registered already stay until the setting is corrected",
+            };
+            why.is_fault()
+                .then(|| fault(format!("{port}not registered: {why}"), Some(hint)))
+        };
+        for warning in &tracked.decided.warnings {
+            status.faults.push(fault(warning.clone(), None));
+        }
+        if let Some(why) = &tracked.decided.skipped {
+            status.skipped.push(skipped(None, why));
+            status.faults.extend(fault_of(why, None));
+        }
+        let stored = tracked.commit.is_none()
+            && !tracked.queued
+            && tracked
+                .decided
+                .wanted
+                .keys()
+                .all(|key| self.held.contains_key(key));
+        for ruling in &tracked.decided.rulings {
+            match &ruling.outcome {
+                Ruled::Skipped(why) => {
+                    status.faults.extend(fault_of(why, Some(ruling.port)));
+                    status
+                        .skipped
+                        .push(skipped(Some(ruling.port.to_string()), why));
+                }
+                Ruled::Offered(offer) => {
+                    status.records.push(Arc::clone(&offer.record));
+                    let instance = Instance {
+                        container: tracked.name.clone(),
+                        instance: offer.instance.to_string(),
+                        address: offer.address,
+                        port: offer.port,
+                        state: offer.state,
+                        stored,
+                    };
+                    status
+                        .services
+                        .entry(offer.name.to_string())
+                        .or_default()
+                        .push(instance);
+                }
+            }
+            for warning in &ruling.warnings {
+                status.faults.push(fault(warning.clone(), None));
+            }
+        }
+    }
+}

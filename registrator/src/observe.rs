@@ -1,0 +1,4 @@
+//! Asks the container engine, and the instances for their health.
+
+pub(crate) mod docker;
+pub(crate) mod probe;

@@ -1,0 +1,16 @@
+//! [pure] From a container and its labels to the records that it should have.
+
+pub mod address;
+pub mod check;
+pub mod container;
+pub mod desired;
+pub mod explain;
+pub mod gate;
+pub mod go_tags;
+pub mod labels;
+pub mod own_layout;
+pub mod routes;
+pub mod scheme;
+pub mod services;
+pub mod signal;
+pub mod template;

@@ -1,0 +1,372 @@
+//! What labels, and people over their heads, change about what is registered.
+
+use super::*;
+
+fn labelled(container: &Container, labels: &[(&str, &str)]) -> Container {
+    let mut container = container.clone();
+    for (name, value) in labels {
+        container.labels.insert((*name).into(), (*value).into());
+    }
+    container
+}
+
+#[test]
+fn names_as_upstream_gives_them() {
+    let mut container = base();
+    for (text, at) in [("80", "0.0.0.0:1080"), ("443", "0.0.0.0:1443")] {
+        container.published.insert(port(text), vec![binding(at)]);
+    }
+    let mut upstream = rules(&["10.0.0.1"], &[]);
+    upstream.upstream_names = true;
+    // An ignored port still counts, so the other one keeps its suffix.
+    let container = labelled(
+        &container,
+        &[("SERVICE_443_IGNORE", "1"), ("SERVICE_NAME", "web")],
+    );
+    let want = "/s/web-80/h1:front:80 = 10.0.0.1:1080\n443/tcp: SERVICE_443_IGNORE is set";
+    assert_eq!(decide(&container, &upstream), want);
+    upstream.admission.explicit = true;
+    assert_eq!(decide(&container, &upstream), want);
+    let named = labelled(
+        &container,
+        &[
+            ("SERVICE_443_IGNORE", ""),
+            ("SERVICE_NAME", ""),
+            ("SERVICE_80_NAME", "x"),
+        ],
+    );
+    let want = "/s/x/h1:front:80 = 10.0.0.1:1080\n443/tcp: nobody gave it a name, which --explicit asks for";
+    assert_eq!(decide(&named, &upstream), want);
+}
+
+/// Name, port and routes of each record.
+fn routed(container: &Container, rules: &Rules) -> Vec<String> {
+    let evaluation = evaluate(container, rules, State::Up, "now");
+    assert_eq!(evaluation.warnings, [""; 0]);
+    let records = evaluation.verdicts.iter().filter_map(|verdict| {
+        let Outcome::Registered(record) = &verdict.outcome else {
+            return None;
+        };
+        let routes = record.routes.iter().map(|route| format!(" {route}"));
+        Some(format!(
+            "{}:{}{}",
+            record.name,
+            record.port,
+            routes.collect::<String>()
+        ))
+    });
+    records.collect()
+}
+
+#[test]
+fn records_have_the_routes_of_their_port() {
+    let mut container = base();
+    container.exposed.insert(port("80"));
+    let mut rules = rules(&["10.0.0.1"], &[]);
+    rules.internal = true;
+    let own = labelled(&container, &[("muster.route", "a.test")]);
+    assert_eq!(routed(&own, &rules), ["nginx:80 a.test"]);
+    // nginx-proxy reaches ports that the image does not declare. The others keep their names.
+    let mut theirs = container.clone();
+    theirs.env = vec!["VIRTUAL_HOST=a.test".into(), "VIRTUAL_PORT=8080".into()];
+    assert_eq!(
+        routed(&theirs, &rules),
+        ["nginx:80", "nginx-8080:8080 a.test"]
+    );
+    theirs.exposed.clear();
+    assert_eq!(routed(&theirs, &rules), ["nginx:8080 a.test"]);
+    // Published ports are what they are.
+    rules.internal = false;
+    theirs
+        .published
+        .insert(port("8080"), vec![binding("0.0.0.0:1080")]);
+    assert_eq!(routed(&theirs, &rules), ["nginx:1080 a.test"]);
+}
+
+#[test]
+fn a_prefix_stands_before_names_and_ids() {
+    let mut container = base();
+    let at = binding("0.0.0.0:1080");
+    container.published.insert(port("80"), vec![at]);
+    let mut rules = rules(&["10.0.0.1"], &[]);
+    rules.service_prefix = Some("trial".to_owned());
+    let want = "/s/trial-nginx/trial:h1:front:80 = 10.0.0.1:1080";
+    assert_eq!(decide(&container, &rules), want);
+}
+
+#[test]
+fn who_is_admitted() {
+    let mut container = base();
+    container
+        .published
+        .insert(port("80"), vec![binding("0.0.0.0:1080")]);
+    let key = "/s/nginx/h1:front:80 = 10.0.0.1:1080";
+    let filter = |text: &str| Admission {
+        filter: Some(Filter::parse(text).unwrap()),
+        ..Admission::default()
+    };
+    let opt_in = Admission {
+        opt_in: true,
+        ..Admission::default()
+    };
+    let on = &[("muster.enable", "true")][..];
+    let off = &[("muster.enable", "no")][..];
+    for (admission, labels, want) in [
+        (Admission::default(), &[][..], key.to_owned()),
+        (
+            Admission::default(),
+            off,
+            "skipped: its label muster.enable says no".to_owned(),
+        ),
+        (
+            opt_in.clone(),
+            &[],
+            "skipped: it has no label muster.enable=true, which --opt-in asks for".to_owned(),
+        ),
+        (opt_in, on, key.to_owned()),
+        (filter("name == \"front\""), &[], key.to_owned()),
+        (
+            filter("labels.tier == \"x\""),
+            &[],
+            "skipped: the filter labels.tier == \"x\" does not let it through".to_owned(),
+        ),
+    ] {
+        let mut rules = rules(&["10.0.0.1"], &[]);
+        rules.admission = admission;
+        assert_eq!(decide(&labelled(&container, labels), &rules), want);
+    }
+}
+
+#[test]
+fn addresses_from_where_labels_say() {
+    let mut container = base();
+    container
+        .published
+        .insert(port("80"), vec![binding("0.0.0.0:1080")]);
+    container.networks.push(Network {
+        name: "shop_back".into(),
+        v4: Some([10, 9, 0, 2].into()),
+        v6: Some("fd00::9".parse().unwrap()),
+    });
+    container
+        .labels
+        .insert("com.docker.compose.project".into(), "shop".into());
+    let on = |name: &str, value: &str| {
+        let container = labelled(&container, &[(name, value)]);
+        let text = decide(&container, &rules(&["10.0.0.1"], &[]));
+        text.trim_start_matches("/s/nginx/h1:front:80 = ")
+            .to_owned()
+    };
+    for (name, value, want) in [
+        ("muster.source", "host", "10.0.0.1:1080"),
+        ("muster.source", "container", "172.17.0.2:80"),
+        ("muster.network", "shop_back", "10.9.0.2:80"),
+        ("muster.network", "back", "10.9.0.2:80"),
+        (
+            "muster.network",
+            "front",
+            "80/tcp: the container has no address on network front",
+        ),
+        ("muster.address", "192.0.2.7", "192.0.2.7:1080"),
+        ("muster.address", "192.0.2.7:8", "192.0.2.7:8"),
+        ("muster.address", "127.0.0.1", "127.0.0.1:1080"),
+    ] {
+        assert_eq!(on(name, value), want, "{name}={value}");
+    }
+    let mut internal = rules(&[], &[]);
+    internal.internal = true;
+    let mut with = |networks: &[&str], ranges: &[&str], families| {
+        internal.preference = Preference {
+            networks: networks.iter().map(|name| (*name).to_owned()).collect(),
+            ranges: ranges.iter().map(|range| range.parse().unwrap()).collect(),
+            families,
+        };
+        let Outcome::Registered(record) =
+            &evaluate(&container, &internal, State::Up, "").verdicts[0].outcome
+        else {
+            panic!("not registered");
+        };
+        let all: Vec<String> = record
+            .addresses
+            .iter()
+            .map(|a| a.address.to_string())
+            .collect();
+        all.join(" ")
+    };
+    use crate::rules::address::Families;
+    assert_eq!(with(&[], &[], Families::V4First), "172.17.0.2");
+    assert_eq!(
+        with(&["none", "shop_back"], &[], Families::V4First),
+        "10.9.0.2 fd00::9"
+    );
+    assert_eq!(
+        with(&["shop_back"], &[], Families::V6First),
+        "fd00::9 10.9.0.2"
+    );
+    assert_eq!(
+        with(&[], &["fd00::/8", "10.0.0.0/8"], Families::V4First),
+        "fd00::9 10.9.0.2"
+    );
+    assert_eq!(
+        with(&[], &["10.0.0.0/8"], Families::V4First),
+        "10.9.0.2 fd00::9"
+    );
+    assert_eq!(with(&["bridge"], &[], Families::V6), "fd00::9");
+}
+
+#[test]
+fn an_address_from_a_label_the_agent_was_told_of() {
+    let mut container = base();
+    container
+        .published
+        .insert(port("80"), vec![binding("0.0.0.0:1080")]);
+    let mut rules = rules(&["10.0.0.1"], &[]);
+    rules.admission.address_label = Some("ip".into());
+    for (text, want) in [
+        ("192.168.9.9/24", "/s/nginx/h1:front:80 = 192.168.9.9:1080"),
+        ("fd00::3", "/s/nginx/h1:front:80 = [fd00::3]:1080"),
+        (
+            "me",
+            "80/tcp: its address label has \"me\", which is no IP address",
+        ),
+    ] {
+        assert_eq!(decide(&labelled(&container, &[("ip", text)]), &rules), want);
+    }
+    assert_eq!(
+        decide(&container, &rules),
+        "/s/nginx/h1:front:80 = 10.0.0.1:1080"
+    );
+}
+
+#[test]
+fn a_broken_template_keeps_only_its_own_port_out() {
+    let mut container = base();
+    for (text, at) in [("80", "0.0.0.0:1080"), ("81", "0.0.0.0:1081")] {
+        container.published.insert(port(text), vec![binding(at)]);
+    }
+    let container = labelled(
+        &container,
+        &[
+            ("muster.ports.a.port", "80"),
+            ("muster.ports.a.name", "{{ labels.none }}"),
+            ("muster.ports.b.port", "81"),
+            ("muster.ports.b.name", "{{ name }}-x"),
+        ],
+    );
+    let text = decide(&container, &rules(&["10.0.0.1"], &[]));
+    let (key, fault) = text.split_once('\n').unwrap();
+    assert_eq!(key, "/s/front-x/h1:front:81 = 10.0.0.1:1081");
+    assert!(
+        fault.starts_with("80/tcp: label muster.ports.a.name: "),
+        "{fault}"
+    );
+}
+
+#[test]
+fn overrides_and_maintenance_take_out_of_layouts_without_states() {
+    let mut container = base();
+    container
+        .published
+        .insert(port("80"), vec![binding("0.0.0.0:1080")]);
+    let mut rules = rules(&["10.0.0.1"], &[]);
+    rules.layouts = vec![
+        Layout::new(Kind::Native, "n"),
+        Layout::new(Kind::Registrator, "s"),
+    ];
+    let state = |container: &Container, rules: &Rules| {
+        let evaluation = evaluate(container, rules, State::Up, "");
+        let Outcome::Registered(record) = &evaluation.verdicts[0].outcome else {
+            panic!("{evaluation:?}");
+        };
+        (record.state, record.weight, evaluation.wanted.len())
+    };
+    assert_eq!(state(&container, &rules), (State::Up, 100, 2));
+    let sick = labelled(
+        &container,
+        &[("muster.maintenance", "true"), ("muster.weight", "5")],
+    );
+    assert_eq!(state(&sick, &rules), (State::Maintenance, 5, 1));
+    let said = [(
+        "/muster/overrides/container/h1/front",
+        &br#"{"state":"draining","weight":1}"#[..],
+    )];
+    rules.overrides = Overrides::read(said);
+    assert_eq!(state(&container, &rules), (State::Draining, 1, 1));
+    let chosen = labelled(&container, &[("muster.layout", "registrator,grpc")]);
+    let evaluation = evaluate(&chosen, &rules, State::Up, "");
+    assert_eq!(
+        evaluation.warnings,
+        ["label muster.layout: the agent does not write grpc"]
+    );
+}
+
+#[test]
+fn a_faulty_tag_costs_the_tag_and_not_the_service() {
+    let mut container = base();
+    let at = vec![binding("0.0.0.0:1080")];
+    container.published.insert(port("80"), at);
+    let mut told = rules(&["10.0.0.1"], &[]);
+    told.tags = vec!["good".into(), "{{ labels.none }}".into()];
+    let evaluation = evaluate(&container, &told, State::Up, "now");
+    let Outcome::Registered(record) = &evaluation.verdicts[0].outcome else {
+        panic!("{evaluation:?}");
+    };
+    assert_eq!(record.tags, ["good"]);
+    let warnings = &evaluation.verdicts[0].warnings;
+    assert!(
+        warnings[0].contains("registered without the tag"),
+        "{warnings:?}"
+    );
+    let of_container = labelled(&container, &[("muster.tags", "a,{{ labels.none }}")]);
+    assert!(decide(&of_container, &told).starts_with("/s/nginx/h1:front:80 = 10.0.0.1:1080"));
+    // Without a name nothing can be registered, and nothing that is there may go.
+    let nameless = labelled(&container, &[("muster.name", "{{ labels.none }}")]);
+    let evaluation = evaluate(&nameless, &told, State::Up, "now");
+    let outcome = &evaluation.verdicts[0].outcome;
+    assert!(
+        matches!(outcome, Outcome::Skipped(why) if why.is_unclear()),
+        "{outcome:?}"
+    );
+}
+
+#[test]
+fn a_label_declares_a_port_only_by_its_name() {
+    let mut internal = rules(&["10.0.0.1"], &[]);
+    internal.internal = true;
+    let container = base();
+    let plain = decide(&container, &internal);
+    for label in [("SERVICE_9999_TAGS", "x"), ("SERVICE_9999_IGNORE", "true")] {
+        assert_eq!(
+            decide(&labelled(&container, &[label]), &internal),
+            plain,
+            "{label:?}"
+        );
+    }
+    let named = labelled(&container, &[("SERVICE_9999_NAME", "more")]);
+    assert!(
+        decide(&named, &internal).contains("/s/more/"),
+        "{}",
+        decide(&named, &internal)
+    );
+    // As gliderlabs registrator: declared ports only.
+    internal.upstream_names = true;
+    assert_eq!(decide(&named, &internal), plain);
+}
+
+/// `SERVICE_IP` stands for the host's address, so it says nothing where the container's own counts.
+#[test]
+fn another_address_of_the_host() {
+    let mut container = labelled(&base(), &[("SERVICE_IP", "10.9.9.9")]);
+    let published = vec![binding("0.0.0.0:10000")];
+    container.published.insert(port("80"), published);
+    container.exposed.insert(port("80"));
+    let outside = rules(&[], &["192.168.1.102"]);
+    let inside = Rules {
+        internal: true,
+        ..outside.clone()
+    };
+    for (rules, at) in [(outside, "= 10.9.9.9:10000"), (inside, "= 172.17.0.2:80")] {
+        let decided = decide(&container, &rules);
+        assert!(decided.ends_with(at), "{decided}");
+    }
+}

@@ -1,0 +1,345 @@
+//! [pure] Tags in Go's template language, as gliderlabs registrator takes them with `-tags`: templates over what the engine
+//! says about a container, in the engine's own words (`{{.Config.Hostname}}`, `{{strSlice .ID 0 12}}`). `template.rs` has the
+//! other language. Functions that fetch something (`httpGet`) do not exist here.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use confd_gotemplate::{Failure, Function, Functions, Map, Template, Text, Type, Value};
+use regex::Regex;
+use serde_json::Value as Json;
+
+use crate::rules::container::Container;
+use crate::rules::labels::split_tags;
+
+/// A text of tags with commas between them, some of which may come from templates.
+#[derive(Clone)]
+pub struct GoTags {
+    text: String,
+    template: Template,
+}
+
+impl GoTags {
+    /// Reads a text.
+    ///
+    /// # Errors
+    /// One line that says what is wrong with it.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let template = Template::parse("tags", text.as_bytes(), Arc::new(functions()));
+        Ok(Self {
+            text: text.to_owned(),
+            template: template.map_err(|fault| fault.to_string())?,
+        })
+    }
+
+    /// The tags of the container that the engine describes so.
+    ///
+    /// # Errors
+    /// One line, when it asks for something the container does not have.
+    pub fn render(&self, inspected: &Json) -> Result<Vec<String>, String> {
+        let text = self.template.render(value(inspected));
+        let text = text.map_err(|fault| fault.to_string())?;
+        let text = String::from_utf8_lossy(&text);
+        if text.contains(NO_VALUE) {
+            return Err(format!(
+                "{:?} asks for something that is not there",
+                self.text
+            ));
+        }
+        Ok(split_tags(&text))
+    }
+}
+
+/// Fills in the templates that stand in a container's own tags (`SERVICE_TAGS`, `SERVICE_<port>_TAGS`), as a fork of gliderlabs
+/// registrator takes them. One that fails gives no tags; why, for each.
+pub(crate) fn fill_in(container: &mut Container, inspected: &Json) -> Vec<String> {
+    let mut faults = Vec::new();
+    let mut fill = |name: &str, text: &str| {
+        let tags = GoTags::parse(text).and_then(|tags| tags.render(inspected));
+        let tags = tags.unwrap_or_else(|why| {
+            faults.push(format!("{name}: {why}"));
+            Vec::new()
+        });
+        let quoted: Vec<String> = tags.iter().map(|tag| tag.replace(',', "\\,")).collect();
+        quoted.join(",")
+    };
+    for (name, text) in &mut container.labels {
+        if is_template(name, text) {
+            *text = fill(name, text);
+        }
+    }
+    for pair in &mut container.env {
+        if let Some((name, text)) = pair.split_once('=')
+            && is_template(name, text)
+        {
+            *pair = format!("{name}={}", fill(name, text));
+        }
+    }
+    faults
+}
+
+/// Whether these labels or this environment have tags that are templates.
+pub(crate) fn has_templates<'a>(
+    labels: impl IntoIterator<Item = (&'a String, &'a String)>,
+    env: &[String],
+) -> bool {
+    let mut env = env.iter().filter_map(|pair| pair.split_once('='));
+    env.any(|(name, text)| is_template(name, text))
+        || labels
+            .into_iter()
+            .any(|(name, text)| is_template(name, text))
+}
+
+fn is_template(name: &str, text: &str) -> bool {
+    name.starts_with("SERVICE_") && name.ends_with("TAGS") && text.contains("{{")
+}
+
+impl fmt::Debug for GoTags {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "GoTags({:?})", self.text)
+    }
+}
+
+/// What Go's templates write for a key that a map does not have.
+const NO_VALUE: &str = "<no value>";
+
+/// The engine's answer with the names that Go programs use: its `Id` is their `ID`. Lists of texts and maps of texts keep
+/// their types, on which functions insist.
+fn value(json: &Json) -> Value {
+    match json {
+        Json::Null => Value::Nil,
+        Json::Bool(flag) => Value::Bool(*flag),
+        Json::Number(number) => match number.as_i64() {
+            Some(number) => Value::Int(number),
+            None => Value::Float(number.as_f64().unwrap_or_default()),
+        },
+        Json::String(text) => text.as_str().into(),
+        Json::Array(items) => match items.iter().map(Json::as_str).collect::<Option<Vec<_>>>() {
+            Some(texts) => Value::texts(texts),
+            None => Value::list(items.iter().map(value).collect::<Vec<_>>()),
+        },
+        Json::Object(entries) => {
+            let texts = !entries.is_empty() && entries.values().all(Json::is_string);
+            let entries = entries.iter().map(|(key, inner)| {
+                let key = if key == "Id" { "ID" } else { key };
+                (Text::from(key.as_bytes()), value(inner))
+            });
+            let entries: BTreeMap<Text, Value> = entries.collect();
+            Value::Map(Map::new(
+                if texts { &Type::String } else { &Type::Any },
+                entries,
+            ))
+        }
+    }
+}
+
+fn functions() -> Functions {
+    const TEXT: Type = Type::String;
+    const TEXTS: Type = Type::List(&Type::String);
+    let all = [
+        (
+            "strSlice",
+            Function::new(&[TEXT, Type::Int], |args| Ok(slice(&args[0], &args[1..]))).variadic(),
+        ),
+        (
+            "sIndex",
+            Function::new(&[Type::Int, TEXTS], |args| {
+                element(number(&args[0]), &texts(&args[1]))
+            }),
+        ),
+        (
+            "mIndex",
+            Function::new(&[TEXT, Type::Map(&Type::String)], |args| {
+                let Value::Map(map) = &args[1] else {
+                    return Ok("".into());
+                };
+                let found = map.entries().get(text(&args[0]).as_bytes());
+                Ok(found.cloned().unwrap_or_else(|| "".into()))
+            }),
+        ),
+        (
+            "toUpper",
+            Function::new(&[TEXT], |args| Ok(text(&args[0]).to_uppercase().into())),
+        ),
+        (
+            "toLower",
+            Function::new(&[TEXT], |args| Ok(text(&args[0]).to_lowercase().into())),
+        ),
+        (
+            "replace",
+            Function::new(&[Type::Int, TEXT, TEXT, TEXT], |args| {
+                let (old, new, within) = (text(&args[1]), text(&args[2]), text(&args[3]));
+                Ok(match usize::try_from(number(&args[0])) {
+                    Ok(count) => within.replacen(old, new, count).into(),
+                    Err(_) => within.replace(old, new).into(),
+                })
+            }),
+        ),
+        (
+            "join",
+            Function::new(&[TEXT, TEXTS], |args| {
+                Ok(texts(&args[1]).join(text(&args[0])).into())
+            }),
+        ),
+        (
+            "split",
+            Function::new(&[TEXT, TEXT], |args| {
+                Ok(Value::texts(split(&args[0], &args[1])))
+            }),
+        ),
+        (
+            "splitIndex",
+            Function::new(&[Type::Int, TEXT, TEXT], |args| {
+                element(number(&args[0]), &split(&args[1], &args[2]))
+            }),
+        ),
+        (
+            "matchFirstElement",
+            Function::new(&[TEXT, TEXTS], |args| {
+                Ok(matching(&args[0], &args[1])?
+                    .first()
+                    .copied()
+                    .unwrap_or_default()
+                    .into())
+            }),
+        ),
+        (
+            "matchAllElements",
+            Function::new(&[TEXT, TEXTS], |args| {
+                Ok(Value::texts(matching(&args[0], &args[1])?))
+            }),
+        ),
+    ];
+    all.into_iter()
+        .map(|(name, function)| (name.to_owned(), function))
+        .collect()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn number(value: &Value) -> i64 {
+    match value {
+        Value::Int(number) => *number,
+        _ => 0,
+    }
+}
+
+fn texts(value: &Value) -> Vec<&str> {
+    match value {
+        Value::List(list) => list.items().iter().map(text).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn split<'a>(separator: &Value, within: &'a Value) -> Vec<&'a str> {
+    match text(separator) {
+        "" => vec![text(within)],
+        separator => text(within).split(separator).collect(),
+    }
+}
+
+/// The part between one or two places. Places beyond the end, or within a character, give the whole text.
+fn slice(within: &Value, places: &[Value]) -> Value {
+    let within = text(within);
+    let places: Vec<usize> = places
+        .iter()
+        .filter_map(|place| usize::try_from(number(place)).ok())
+        .collect();
+    let part = match places[..] {
+        [from] => within.get(from..),
+        [from, to] if to < from && to <= within.len() => within.get(from..),
+        [from, to] => within.get(from..to),
+        _ => None,
+    };
+    part.unwrap_or(within).into()
+}
+
+/// The element at a place from 0, or from the end where the place is negative; the last or first one beyond them.
+fn element(place: i64, all: &[&str]) -> Result<Value, Failure> {
+    let Some(last) = all.len().checked_sub(1) else {
+        return Err(Failure::new("the list is empty"));
+    };
+    let distance = usize::try_from(place.unsigned_abs()).unwrap_or(usize::MAX);
+    let at = if place < 0 {
+        all.len().saturating_sub(distance)
+    } else {
+        distance.min(last)
+    };
+    Ok(all[at].into())
+}
+
+fn matching<'a>(pattern: &Value, all: &'a Value) -> Result<Vec<&'a str>, Failure> {
+    let pattern = Regex::new(text(pattern)).map_err(|error| Failure::new(error.to_string()))?;
+    let all = texts(all).into_iter();
+    Ok(all.filter(|one| pattern.is_match(one)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn templates_in_a_container_s_own_tags() {
+        let inspected = serde_json::json!({"Id": "e20f9c1a76565d62", "Config": {"Hostname": "h9"}});
+        let mut container = crate::decide::agent::tests::web("a", 1);
+        let labels = [
+            ("SERVICE_TAGS", "a,{{.Config.Hostname}},b\\,c"),
+            ("SERVICE_80_TAGS", "{{.Config.Nothing}}"),
+            ("muster.tags", "{{ node }}"),
+        ];
+        let labels = labels.map(|(name, text)| (name.to_owned(), text.to_owned()));
+        container.labels = labels.into();
+        container.env = vec!["SERVICE_81_TAGS={{strSlice .ID 0 4}}".to_owned()];
+        assert!(has_templates(&container.labels, &container.env));
+        let faults = fill_in(&mut container, &inspected);
+        assert_eq!(faults.len(), 1, "{faults:?}");
+        assert!(faults[0].starts_with("SERVICE_80_TAGS: "), "{faults:?}");
+        assert_eq!(container.labels["SERVICE_TAGS"], "a,h9,b\\,c");
+        assert_eq!(container.labels["SERVICE_80_TAGS"], "");
+        assert_eq!(container.labels["muster.tags"], "{{ node }}");
+        assert_eq!(container.env, ["SERVICE_81_TAGS=e20f"]);
+        assert!(!has_templates(&container.labels, &container.env));
+    }
+
+    #[test]
+    fn tags_as_gliderlabs_registrator_makes_them() {
+        let inspected = serde_json::json!({
+            "Id": "e20f9c1a76565d62ae24a3bb877b17b8", "Name": "/web",
+            "Config": {"Hostname": "h9", "Env": ["HOME=/root", "TIER=front"],
+                "Labels": {"com.example/team": "shop"}},
+        });
+        for (text, want) in [
+            ("plain,two", "plain|two"),
+            ("{{.Config.Hostname}}", "h9"),
+            ("a,{{strSlice .ID 0 12}}", "a|e20f9c1a7656"),
+            (
+                "{{mIndex \"com.example/team\" .Config.Labels | toUpper}}",
+                "SHOP",
+            ),
+            ("{{sIndex -1 .Config.Env}}", "TIER=front"),
+            ("{{sIndex 9 .Config.Env}}", "TIER=front"),
+            (
+                "{{splitIndex 1 \"=\" (matchFirstElement \"^TIER\" .Config.Env)}}",
+                "front",
+            ),
+            (
+                "{{join \",\" (matchAllElements \"=\" .Config.Env)}}",
+                "HOME=/root|TIER=front",
+            ),
+            ("{{replace -1 \"/\" \"\" .Name}}", "web"),
+        ] {
+            let tags = GoTags::parse(text).unwrap().render(&inspected).unwrap();
+            assert_eq!(tags.join("|"), want, "{text}");
+        }
+        let nothing = GoTags::parse("{{.Config.Nothing}}").unwrap();
+        assert!(nothing.render(&inspected).is_err());
+        assert!(
+            GoTags::parse("{{httpGet \"http://x\"}}")
+                .unwrap_err()
+                .contains("httpGet")
+        );
+    }
+}

@@ -1,0 +1,267 @@
+//! [pure] Which routes a container claims: read from its own labels and from those that people have for other front ends,
+//! and handed to the port that they are for. What is not understood is said and claims nothing; nothing is guessed.
+
+mod caddy;
+mod nginx_proxy;
+mod own;
+pub mod ownership;
+mod rule;
+pub(crate) mod trace;
+mod traefik;
+
+use std::collections::BTreeMap;
+
+use registrator_catalog::record::Proto;
+use registrator_catalog::route::{Route, RouteError, covers};
+
+use crate::rules::container::{Container, Port};
+pub(crate) use own::{OF_HEADERS, OF_ROUTE};
+
+/// Says that a container, or all of an agent, has no route.
+const NONE: &str = "none";
+
+/// Everything that the labels of one container say about routes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Claims {
+    claims: Vec<Claim>,
+    /// Own labels that cannot be taken.
+    pub faults: Vec<String>,
+    /// Labels for other front ends, or parts of them, that are not supported.
+    pub unsupported: Vec<String>,
+}
+
+/// A route and the port that it is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Claim {
+    route: Route,
+    port: Pick,
+    /// The label or variable that claims it.
+    label: String,
+}
+
+/// Which port of the container a route is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Pick {
+    /// The only one.
+    Only,
+    /// The one that labels of this scheme call so.
+    Named(String),
+    /// This number.
+    Number(u16),
+    /// The only one, or else 80, as nginx-proxy and Caddy have it.
+    OnlyOr80,
+    /// The one with the lowest number, as Traefik has it.
+    Lowest,
+}
+
+/// A port that is registered, with the name that labels give it.
+#[derive(Clone, Copy, Debug)]
+pub struct Offered<'a> {
+    /// Name from `muster.ports.<name>.`.
+    pub name: Option<&'a str>,
+    /// The port.
+    pub port: Port,
+}
+
+/// The routes that containers of one agent may claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Allowed(Vec<Route>);
+
+impl Allowed {
+    /// Reads `shop.example.com,*.internal`; `none` allows none.
+    ///
+    /// # Errors
+    /// The first part that is no route, with why.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        if text.trim() == NONE {
+            return Ok(Self(Vec::new()));
+        }
+        let parts = text.split(',').map(|part| {
+            let route = Route::parse(part);
+            route.map_err(|why| format!("{part:?} {why}"))
+        });
+        parts.collect::<Result<_, _>>().map(Self)
+    }
+
+    fn covers(&self, route: &Route) -> bool {
+        self.0
+            .iter()
+            .any(|one| covers(&one.host, &route.host) && route.path.starts_with(&one.path))
+    }
+}
+
+impl Claims {
+    /// Reads the labels and the environment of a container.
+    #[must_use]
+    pub fn of(container: &Container) -> Self {
+        Self::new(&container.labels, &container.env)
+    }
+
+    /// Reads labels and environment.
+    #[must_use]
+    pub fn new(labels: &BTreeMap<String, String>, env: &[String]) -> Self {
+        let mut found = Self::default();
+        if own::read(labels, &mut found) {
+            traefik::read(labels, &mut found);
+            caddy::read(labels, &mut found);
+            nginx_proxy::read(env, &mut found);
+        }
+        found
+    }
+
+    /// Ports that labels for other front ends name. Those front ends reach them whether the image declares them or not.
+    pub fn ports(&self) -> impl Iterator<Item = Port> + '_ {
+        self.claims.iter().filter_map(|claim| match claim.port {
+            Pick::Number(number) => Some(tcp(number)),
+            _ => None,
+        })
+    }
+
+    /// Hands the routes to the ports that are registered. What finds none, or is not allowed, becomes a fault.
+    pub fn assign(
+        &mut self,
+        offered: &[Offered<'_>],
+        allowed: Option<&Allowed>,
+    ) -> BTreeMap<Port, Vec<Route>> {
+        let mut routes: BTreeMap<Port, Vec<Route>> = BTreeMap::new();
+        for claim in std::mem::take(&mut self.claims) {
+            let Claim { route, port, label } = claim;
+            let found = match allowed.is_none_or(|allowed| allowed.covers(&route)) {
+                true => port.among(offered),
+                false => Err("--routes of the agent does not allow it".to_owned()),
+            };
+            let other = routes
+                .iter()
+                .find(|(_, taken)| taken.iter().any(|taken| taken.place() == route.place()))
+                .map(|(port, _)| *port);
+            match (found, other) {
+                (Ok(port), None) => routes.entry(port).or_default().push(route),
+                // Said twice: routers for HTTP and for HTTPS, or labels for two front ends.
+                (Ok(port), Some(other)) if port == other => {
+                    let mut taken = routes.entry(port).or_default().iter_mut();
+                    // The router for HTTP mostly redirects and has no options of its own.
+                    if let Some(first) = taken.find(|first| first.place() == route.place()) {
+                        first.strip |= route.strip;
+                        first
+                            .options
+                            .request_headers
+                            .extend(route.options.request_headers);
+                        first
+                            .options
+                            .response_headers
+                            .extend(route.options.response_headers);
+                    }
+                }
+                (Ok(_), Some(other)) => {
+                    self.refuse(&label, format!("{route} leads to port {other} already"));
+                }
+                (Err(why), _) => self.refuse(&label, format!("{route}: {why}")),
+            }
+        }
+        routes
+    }
+
+    fn claim(&mut self, route: Route, port: Pick, label: &str) {
+        self.claims.push(Claim {
+            route,
+            port,
+            label: label.to_owned(),
+        });
+    }
+
+    /// A label that claims nothing.
+    fn refuse(&mut self, label: &str, why: impl std::fmt::Display) {
+        if label.starts_with(crate::rules::scheme::PREFIX) {
+            self.faults.push(format!("label {label}: {why}"));
+        } else {
+            self.unsupported
+                .push(format!("no route from {label}: {why}"));
+        }
+    }
+
+    /// A part of a label without which its route is claimed all the same.
+    fn ignore(&mut self, label: &str, why: impl std::fmt::Display) {
+        self.unsupported.push(format!("{label} {why}"));
+    }
+}
+
+impl Pick {
+    fn among(&self, offered: &[Offered<'_>]) -> Result<Port, String> {
+        let mut ports: Vec<Port> = offered.iter().map(|one| one.port).collect();
+        ports.retain(|port| port.proto == Proto::Tcp);
+        ports.sort();
+        ports.dedup();
+        let listed = || match ports.as_slice() {
+            [] => "no TCP port is registered".to_owned(),
+            ports => {
+                let ports = ports.iter().map(|port| port.number.to_string());
+                format!("registered are {}", ports.collect::<Vec<_>>().join(", "))
+            }
+        };
+        let found = match (self, ports.as_slice()) {
+            (Self::Only | Self::OnlyOr80, [only]) => Some(*only),
+            (Self::Only, []) => {
+                return Err(
+                    "no TCP port is registered; label muster.port says which one it is".to_owned(),
+                );
+            }
+            (Self::Only, _) => {
+                return Err(format!(
+                    "which port? {}; label muster.ports.<name>.route is for one of them, and muster.port leaves only one",
+                    listed()
+                ));
+            }
+            (Self::Named(name), _) => {
+                let port = offered.iter().find(|one| one.name == Some(name));
+                port.map(|one| one.port).filter(|port| ports.contains(port))
+            }
+            (Self::Number(number), _) => ports.iter().find(|port| port.number == *number).copied(),
+            (Self::OnlyOr80, _) => ports.iter().find(|port| port.number == 80).copied(),
+            (Self::Lowest, ports) => ports.first().copied(),
+        };
+        found.ok_or_else(|| match self {
+            Self::Named(name) => format!("port {name} is not registered, or does not speak TCP"),
+            Self::Number(number) => format!("port {number} is not registered; {}", listed()),
+            Self::OnlyOr80 => format!("it has to say which port; {}", listed()),
+            Self::Only | Self::Lowest => listed(),
+        })
+    }
+}
+
+fn tcp(number: u16) -> Port {
+    Port {
+        number,
+        proto: Proto::Tcp,
+    }
+}
+
+/// Whether a service's scheme, as a label has it, is HTTPS.
+fn is_https(scheme: Option<&str>) -> Result<bool, String> {
+    match scheme
+        .map(|text| text.trim().to_ascii_lowercase())
+        .as_deref()
+    {
+        None | Some("http") => Ok(false),
+        Some("https") => Ok(true),
+        Some(other) => Err(format!("{other} is not supported, only http and https are")),
+    }
+}
+
+/// A port's number as a label has it.
+fn number(text: &str) -> Result<u16, String> {
+    let port = text.trim().parse().ok().filter(|port| *port > 0);
+    port.ok_or_else(|| format!("{text:?} is no port from 1 to 65535"))
+}
+
+/// A host as other front ends want it, which is one without a path.
+fn host(text: &str) -> Result<String, RouteError> {
+    let route = Route::parse(text)?;
+    match route.path.as_str() {
+        "/" => Ok(route.host),
+        _ => Err(RouteError::Host("a path stands behind it")),
+    }
+}
+
+#[cfg(test)]
+#[path = "routes_tests.rs"]
+mod tests;

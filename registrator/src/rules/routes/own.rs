@@ -1,0 +1,117 @@
+//! `muster.route` and what stands below it, for the container or for one port.
+
+use std::collections::BTreeMap;
+
+use registrator_catalog::route::{Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
+
+use super::{Claims, NONE, Pick, is_https};
+use crate::rules::labels::boolean;
+use crate::rules::scheme::PREFIX;
+
+/// Labels of a route, below `route.`.
+pub(crate) const OF_ROUTE: [&str; 5] = ["strip", "timeout", "body-max", "tls", "scheme"];
+/// The same, each followed by the name of a header.
+pub(crate) const OF_HEADERS: [&str; 2] = ["request-header.", "response-header."];
+
+/// Reads them; false when they say that the container has no routes at all.
+pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> bool {
+    for (label, value) in labels {
+        let Some(key) = label.strip_prefix(PREFIX) else {
+            continue;
+        };
+        let of_port = key
+            .strip_prefix("ports.")
+            .and_then(|rest| rest.split_once('.'));
+        let (port, key) = match of_port {
+            Some((name, key)) => (Pick::Named(name.to_owned()), key),
+            None => (Pick::Only, key),
+        };
+        if key != "route" {
+            continue;
+        }
+        if value.trim() == NONE && port == Pick::Only {
+            return false;
+        }
+        for text in value.split(',') {
+            let route = Route::parse(text).map_err(|why| format!("{text:?} {why}"));
+            match route.and_then(|route| with_options(route, label, labels)) {
+                Ok(route) => found.claim(route, port.clone(), label),
+                Err(why) => found.refuse(label, why),
+            }
+        }
+    }
+    true
+}
+
+fn with_options(
+    mut route: Route,
+    label: &str,
+    labels: &BTreeMap<String, String>,
+) -> Result<Route, String> {
+    let option = |key: &str| {
+        labels
+            .get(&format!("{label}.{key}"))
+            .map(|text| text.trim())
+    };
+    let wrong =
+        |key: &str, text: &str, want: &str| format!("its option {key}: {text:?} is not {want}");
+    if let Some(text) = option("timeout") {
+        let seconds =
+            store_duration::setting(text).and_then(|span| u32::try_from(span.as_secs()).ok());
+        let seconds = seconds.filter(|seconds| (1..=TIMEOUT_SECONDS_MAX).contains(seconds));
+        let want = "a time from 1s to 24h";
+        route.timeout_seconds = Some(seconds.ok_or_else(|| wrong("timeout", text, want))?);
+    }
+    if let Some(text) = option("body-max") {
+        let want = "a size such as 64m, or 0 for any";
+        route.body_bytes_max = Some(size(text).ok_or_else(|| wrong("body-max", text, want))?);
+    }
+    if option("auth").is_some() {
+        return Err(
+            "its option auth is not supported, and the service would be open without it".to_owned(),
+        );
+    }
+    let options = &mut route.options;
+    options.tls = match option("tls").map(str::to_ascii_lowercase).as_deref() {
+        None | Some("auto") => Tls::Auto,
+        Some("optional") => Tls::Optional,
+        Some("required") => Tls::Required,
+        Some(text) => return Err(wrong("tls", text, "auto, optional or required")),
+    };
+    options.https =
+        is_https(option("scheme")).map_err(|why| format!("its option scheme: {why}"))?;
+    for (kind, headers) in OF_HEADERS
+        .iter()
+        .zip([&mut options.request_headers, &mut options.response_headers])
+    {
+        let prefix = format!("{label}.{kind}");
+        for (key, value) in labels {
+            if let Some(name) = key.strip_prefix(&prefix) {
+                add_header(headers, name, value).map_err(|why| why.to_string())?;
+            }
+        }
+    }
+    match option("strip").map(|text| (text, boolean(text))) {
+        Some((_, Some(true))) => Ok(route.stripped()),
+        Some((text, None)) => Err(wrong("strip", text, "true or false")),
+        _ => Ok(route),
+    }
+}
+
+/// `64m`, `1G`, `1000` as bytes.
+fn size(text: &str) -> Option<u64> {
+    let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic());
+    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
+        "" | "b" => 0,
+        "k" | "kb" => 10,
+        "m" | "mb" => 20,
+        "g" | "gb" => 30,
+        _ => return None,
+    };
+    // 2^43 of any unit is more than any disk, and does not overflow.
+    let count = digits
+        .parse::<u64>()
+        .ok()
+        .filter(|count| *count < 1 << 33)?;
+    Some(count << shift)
+}

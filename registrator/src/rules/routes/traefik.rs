@@ -1,0 +1,285 @@
+//! Labels of Traefik 2 and 3: routers with their rules, the port of the service, and middlewares. A middleware that keeps
+//! people out, or that is not known, refuses the route: without it the service would be open.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use registrator_catalog::route::{Options, Route, add_header};
+
+use super::{Claims, Pick, is_https, number, rule};
+use crate::rules::labels::boolean;
+
+const PREFIX: &str = "traefik.";
+/// Entry points for everybody, by the names that Traefik's documents give them. Others may be for few.
+const ENTRY_POINTS: [&str; 4] = ["web", "websecure", "http", "https"];
+/// Middlewares without which the same people get the same content.
+const HARMLESS: [&str; 11] = [
+    "buffering",
+    "circuitbreaker",
+    "compress",
+    "contenttype",
+    "errors",
+    "grpcweb",
+    "inflightreq",
+    "passtlsclientcert",
+    "ratelimit",
+    "redirectscheme",
+    "retry",
+];
+/// 8: chains of middlewares inside each other; more is a circle.
+const CHAINS_MAX: usize = 8;
+
+type Named<'a> = BTreeMap<String, BTreeMap<String, &'a str>>;
+
+/// What the middlewares and the service of a router do to its routes.
+#[derive(Default)]
+struct Treatment {
+    /// Prefixes that are taken away.
+    prefixes: BTreeSet<String>,
+    options: Options,
+}
+
+/// Reads them.
+pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
+    let (mut routers, mut services, mut middlewares) = (Named::new(), Named::new(), Named::new());
+    for (label, value) in labels {
+        // Traefik does not mind the case of letters.
+        let lower = label.to_ascii_lowercase();
+        let Some(key) = lower.strip_prefix(PREFIX) else {
+            continue;
+        };
+        let parts: Vec<&str> = key.splitn(4, '.').collect();
+        let tree = match parts.as_slice() {
+            ["enable"] if boolean(value) == Some(false) => {
+                return;
+            }
+            ["http", "routers", ..] => &mut routers,
+            ["http", "services", ..] => &mut services,
+            ["http", "middlewares", ..] => &mut middlewares,
+            ["tcp" | "udp", "routers", _, "rule"] => {
+                found.refuse(label, "routes are for HTTP");
+                continue;
+            }
+            ["frontend", ..] => {
+                found.refuse(label, "it is a label of Traefik 1");
+                continue;
+            }
+            _ => continue,
+        };
+        if let [_, _, name, option] = parts.as_slice() {
+            let options = tree.entry((*name).to_owned()).or_default();
+            options.insert((*option).to_owned(), value);
+        }
+    }
+    for (name, router) in &routers {
+        let label = format!("traefik.http.routers.{name}.rule");
+        let label = label.as_str();
+        let Some(rule) = router.get("rule") else {
+            found.refuse(label, "it is missing");
+            continue;
+        };
+        if router.contains_key("priority") {
+            found.ignore(
+                &format!("traefik.http.routers.{name}.priority"),
+                "does not count: longer paths go first",
+            );
+        }
+        let mut treatment = Treatment::default();
+        let read = open_to_all(router)
+            .and_then(|()| port(router, &services, &mut treatment.options))
+            .and_then(|port| Ok((port, rule::routes(rule)?)));
+        let (port, routes) = match read {
+            Ok(read) => read,
+            Err(why) => {
+                found.refuse(label, why);
+                continue;
+            }
+        };
+        let names = router.get("middlewares").copied().unwrap_or_default();
+        let known = apply(names, &middlewares, &mut treatment, found, 0);
+        let routes = known.and_then(|()| {
+            let routes = routes.into_iter().map(|route| {
+                let options = treatment.options.clone();
+                stripped(Route { options, ..route }, &treatment.prefixes)
+            });
+            routes.collect::<Result<Vec<Route>, String>>()
+        });
+        match routes {
+            Ok(routes) => routes
+                .into_iter()
+                .for_each(|route| found.claim(route, port.clone(), label)),
+            Err(why) => found.refuse(label, why),
+        }
+    }
+}
+
+fn open_to_all(router: &BTreeMap<String, &str>) -> Result<(), String> {
+    let points = router.get("entrypoints").copied().unwrap_or("web");
+    let mut points = points.split(',').map(str::trim);
+    match points.find(|point| !ENTRY_POINTS.contains(&point.to_ascii_lowercase().as_str())) {
+        Some(odd) => Err(format!(
+            "its entry point {odd} is not known; known are {}",
+            ENTRY_POINTS.join(", ")
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The port of the service that a router names, or of the only one there is.
+fn port(
+    router: &BTreeMap<String, &str>,
+    services: &Named<'_>,
+    options: &mut Options,
+) -> Result<Pick, String> {
+    let named = router.get("service").map(|name| name.trim());
+    let service = match (named, services.len()) {
+        (Some(name), _) => {
+            let own = name.to_ascii_lowercase();
+            let own = own.strip_suffix("@docker").unwrap_or(&own);
+            let service = services.get(own);
+            Some(service.ok_or_else(|| format!("its service {name} is none of this container"))?)
+        }
+        (None, 0) => None,
+        (None, 1) => services.values().next(),
+        (None, _) => {
+            return Err("the container has several services, and the router names none".to_owned());
+        }
+    };
+    let Some(service) = service else {
+        return Ok(Pick::Lowest);
+    };
+    let scheme = service.get("loadbalancer.server.scheme").copied();
+    options.https = is_https(scheme).map_err(|why| format!("the scheme of its service: {why}"))?;
+    if service.contains_key("loadbalancer.server.url") {
+        return Err("its service is elsewhere".to_owned());
+    }
+    match service.get("loadbalancer.server.port") {
+        Some(text) => Ok(Pick::Number(number(text)?)),
+        None => Ok(Pick::Lowest),
+    }
+}
+
+/// Collects what middlewares do; refuses those without which the service would be open.
+fn apply(
+    names: &str,
+    known: &Named<'_>,
+    treatment: &mut Treatment,
+    found: &mut Claims,
+    depth: usize,
+) -> Result<(), String> {
+    if depth > CHAINS_MAX {
+        return Err("its middlewares are a circle".to_owned());
+    }
+    for name in names
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+    {
+        let own = name.to_ascii_lowercase();
+        let own = own.strip_suffix("@docker").unwrap_or(&own);
+        let Some(options) = known.get(own) else {
+            return Err(format!(
+                "its middleware {name} is none of this container, and may keep people out"
+            ));
+        };
+        for (option, value) in options {
+            let (kind, field) = option.split_once('.').unwrap_or((option, ""));
+            match (kind, field) {
+                ("stripprefix", "prefixes") => {
+                    let paths = value
+                        .split(',')
+                        .map(|path| path.trim().trim_end_matches('/'));
+                    treatment.prefixes.extend(paths.map(str::to_owned));
+                }
+                ("stripprefix", _) => {}
+                ("headers", "allowedhosts") => {
+                    return Err(format!(
+                        "its middleware {name} (headers.allowedhosts) is not supported"
+                    ));
+                }
+                ("headers", field) => {
+                    if let Err(why) = header(field, value, options, &mut treatment.options) {
+                        found.ignore(&format!("traefik.http.middlewares.{own}.{option}"), why);
+                    }
+                }
+                // Every host with a certificate is redirected.
+                ("redirectscheme", "scheme") if value.trim() == "https" => {}
+                ("redirectscheme", "permanent") => {}
+                ("chain", "middlewares") => apply(value, known, treatment, found, depth + 1)?,
+                (kind, _) if HARMLESS.contains(&kind) => {
+                    let label = format!("traefik.http.middlewares.{own}.{kind}");
+                    let text = format!("{label} is not applied");
+                    if !found.unsupported.contains(&text) {
+                        found.unsupported.push(text);
+                    }
+                }
+                (kind, _) => {
+                    return Err(format!("its middleware {name} ({kind}) is not supported"));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Applies one field of the middleware `headers`; `all` are its fields (Traefik documentation, "Headers").
+fn header(
+    field: &str,
+    value: &str,
+    all: &BTreeMap<String, &str>,
+    options: &mut Options,
+) -> Result<(), String> {
+    let is_on = |field: &str| {
+        all.get(&format!("headers.{field}"))
+            .and_then(|text| boolean(text))
+            == Some(true)
+    };
+    let (name, value) = match field.split_once('.').unwrap_or((field, "")) {
+        ("customrequestheaders", name) => {
+            return add_header(&mut options.request_headers, name, value)
+                .map_err(|why| why.to_string());
+        }
+        ("customresponseheaders", name) => (name, value),
+        ("framedeny" | "contenttypenosniff" | "browserxssfilter", _) if !is_on(field) => {
+            return Ok(());
+        }
+        ("framedeny", _) if all.contains_key("headers.customframeoptionsvalue") => return Ok(()),
+        ("framedeny", _) => ("x-frame-options", "DENY"),
+        ("customframeoptionsvalue", _) => ("x-frame-options", value),
+        ("contenttypenosniff", _) => ("x-content-type-options", "nosniff"),
+        ("browserxssfilter", _) => ("x-xss-protection", "1; mode=block"),
+        ("contentsecuritypolicy", _) => ("content-security-policy", value),
+        ("referrerpolicy", _) => ("referrer-policy", value),
+        ("permissionspolicy", _) => ("permissions-policy", value),
+        ("stsincludesubdomains" | "stspreload" | "forcestsheader", _) => return Ok(()),
+        ("stsseconds", _) => {
+            let part = |field, text| if is_on(field) { text } else { "" };
+            let more = [
+                part("stsincludesubdomains", "; includeSubDomains"),
+                part("stspreload", "; preload"),
+            ];
+            (
+                "strict-transport-security",
+                &*format!("max-age={}{}", value.trim(), more.concat()),
+            )
+        }
+        _ => return Err("is not applied".to_owned()),
+    };
+    add_header(&mut options.response_headers, name, value).map_err(|why| why.to_string())
+}
+
+/// Traefik takes away the first prefix that a request has. Only the path of the route itself can be done here.
+fn stripped(route: Route, prefixes: &BTreeSet<String>) -> Result<Route, String> {
+    let path = route.path.trim_end_matches('/');
+    let meets = |prefix: &&String| {
+        !prefix.is_empty() && (prefix.starts_with(path) || path.starts_with(prefix.as_str()))
+    };
+    let meeting: Vec<&String> = prefixes.iter().filter(meets).collect();
+    match meeting.as_slice() {
+        [] => Ok(route),
+        [prefix] if *prefix == path && !route.exact => Ok(route.stripped()),
+        [prefix, ..] => Err(format!(
+            "stripprefix {prefix} is another path than {}, which is not supported",
+            route.path
+        )),
+    }
+}
