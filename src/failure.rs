@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::process::ExitCode;
 
-use store_server::fatal::Exit;
+use store_server::process::fatal::Exit;
 
 /// The program did what it was asked to do.
 pub(crate) const DONE: u8 = 0;

@@ -19,7 +19,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use store_server::program::Guise;
+use store_server::lifecycle::program::Guise;
 use tokio::runtime::Runtime;
 
 use crate::failure::{Failure, STATUSES};
@@ -201,7 +201,7 @@ fn run(
         // It keeps its log as its own flags say.
         Command::Store(store) => {
             let flags = logging.words.iter().cloned().chain(store.flags);
-            Ok(runtime()?.block_on(store_server::program::run(flags, guise)))
+            Ok(runtime()?.block_on(store_server::lifecycle::program::run(flags, guise)))
         }
         Command::Registrator(args) => {
             logging.start("info");
@@ -263,7 +263,7 @@ fn run(
             println!("muster {}", env!("CARGO_PKG_VERSION"));
             println!(
                 "etcd {} (behaviour of the store)",
-                store_server::version::ETCD_VERSION
+                store_server::process::version::ETCD_VERSION
             );
             Ok(ExitCode::SUCCESS)
         }

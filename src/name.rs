@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use store_server::program::Guise;
+use store_server::lifecycle::program::Guise;
 
 /// Names muster answers to, and the subcommand each stands for.
 pub(crate) const NAMES: &[(&str, &str)] = &[

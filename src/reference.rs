@@ -111,7 +111,7 @@ fn entries() -> Vec<(&'static str, String)> {
     for (command, name) in VARIABLES {
         all.push(("variable", format!("{command} {name}")));
     }
-    all.extend(store_server::reference::entries());
+    all.extend(store_server::lifecycle::reference::entries());
     all.extend(store_proxy::entries());
     all.extend(registrator::cli::reference::entries());
     all.extend(confd::cli::reference::entries());

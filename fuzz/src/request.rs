@@ -12,7 +12,7 @@ use store_machine::command::Command;
 use store_machine::reply::{KeyValue, Reply, TxnOpReply, TxnReply};
 use store_machine::request::{KeyRange, RangeEnd};
 use store_machine::revision::Index;
-use store_server::decoding::{Asked, Decoded, of_json, of_protobuf};
+use store_server::clients::decoding::{Asked, Decoded, of_json, of_protobuf};
 
 use crate::seeds;
 

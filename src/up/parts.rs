@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use registrator::decide::status::ANY_HOST;
 use registrator::{Agent as Registrator, Status as RegistratorStatus};
-use store_server::server::Server;
+use store_server::lifecycle::server::Server;
 use tokio::sync::watch;
 
 use crate::failure::Failure;

@@ -1,5 +1,5 @@
 //! Why the machine refuses something. A refusal is a value: it changes nothing and every member
-//! reaches the same one. The texts and codes clients see are in `store/server/src/grpc/errors.rs`.
+//! reaches the same one. The texts and codes clients see are in `store/server/src/clients/grpc/errors.rs`.
 
 use std::fmt;
 

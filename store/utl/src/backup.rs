@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use store_machine::MemberRecord;
-use store_server::store;
+use store_server::replica::store;
 
 use crate::failure::Failure;
 use crate::founding::{self, Plan};

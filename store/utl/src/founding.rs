@@ -11,7 +11,7 @@ use store_machine::snapshot::{Rebuild, State};
 use store_machine::{Limits, Machine, MemberRecord};
 use store_member::record::Voters;
 use store_server::config::cluster::{self, InitialMember};
-use store_server::identity;
+use store_server::process::identity;
 use store_wal::{Identity, RealDisk, Vote, Wal, WalConfig};
 
 use crate::failure::Failure;

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
-use store_server::version;
+use store_server::process::version;
 
 pub use crate::backup::Backup;
 pub use crate::exit::Exit;

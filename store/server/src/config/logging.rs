@@ -5,7 +5,7 @@ use clap::Args;
 use super::args::go_bool;
 use super::error::ConfigError;
 use super::log_level;
-use crate::logging::{Logging, Output, Rotation};
+use crate::process::logging::{Logging, Output, Rotation};
 
 /// Flags about the log.
 #[derive(Clone, Debug, Args)]

@@ -36,7 +36,7 @@ use self::gates::Gates;
 use self::listen::{advertised, listen, listen_both_ways, listen_peer, own_urls};
 use self::security::Tls;
 use self::traces::Traces;
-use crate::logging::Logging;
+use crate::process::logging::Logging;
 
 /// What a message may hold beyond `--max-request-bytes`: etcd's allowance for the call's own fields.
 pub const RECEIVE_OVERHEAD_BYTES: usize = 512 * 1024;

@@ -6,7 +6,7 @@ use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::wait;
 use store_proto::etcdserverpb as pb;
 use store_server::config::AutoCompaction;
-use store_server::server::Server;
+use store_server::lifecycle::server::Server;
 
 use super::life::config;
 use super::running::{bytes, refusal, start_with};

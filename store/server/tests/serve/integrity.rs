@@ -12,7 +12,7 @@ use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_server::config::Config;
 use store_server::config::args::Args;
-use store_server::server::Server;
+use store_server::lifecycle::server::Server;
 use store_wal::{Entry, RealDisk, Record, Wal, WalConfig};
 use tonic::transport::Channel;
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use store_proto::etcdserverpb as pb;
 use store_server::config::Config;
 use store_server::config::address::Address;
-use store_server::server::{Server, StartError};
+use store_server::lifecycle::server::{Server, StartError};
 use tonic::Code;
 
 use crate::running::{bytes, start};

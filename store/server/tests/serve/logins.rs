@@ -3,7 +3,7 @@
 use store_proto::authpb;
 use store_proto::etcdserverpb as pb;
 use store_proto::etcdserverpb::auth_client::AuthClient;
-use store_server::server::Server;
+use store_server::lifecycle::server::Server;
 use tonic::Request;
 use tonic::transport::Channel;
 

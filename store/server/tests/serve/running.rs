@@ -11,7 +11,7 @@ use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_server::config::Config;
 use store_server::config::address::Address;
-use store_server::server::Server;
+use store_server::lifecycle::server::Server;
 use tempfile::TempDir;
 use tonic::Status;
 use tonic::transport::Channel;

@@ -10,7 +10,7 @@ use store_proto::etcdserverpb as pb;
 use store_server::config::Config;
 use store_server::config::address::Address;
 use store_server::config::security::Tls;
-use store_server::server::Server;
+use store_server::lifecycle::server::Server;
 use store_transport::Stream;
 use store_transport::dial::{self, Place};
 use store_transport::tls::rustls::ClientConfig;

@@ -1,0 +1,16 @@
+//! Serves clients: connections, authentication, gRPC and HTTP.
+
+pub(crate) mod absence;
+pub(crate) mod api;
+pub mod auth;
+pub(crate) mod body;
+pub(crate) mod call;
+pub(crate) mod caller;
+pub(crate) mod connection;
+pub mod decoding;
+pub(crate) mod grpc;
+pub(crate) mod http;
+pub(crate) mod intake;
+pub(crate) mod port;
+pub(crate) mod spans;
+pub(crate) mod upload;

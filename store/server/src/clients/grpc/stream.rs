@@ -1,0 +1,168 @@
+//! gRPC calls with a stream on one side or both, straight on the HTTP/2 stream, as `unary.rs` has the others.
+
+mod inward;
+mod outward;
+
+use std::future::{Future, ready};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures::future::{Either, FutureExt as _};
+use futures::stream::{self, BoxStream, Stream, StreamExt as _};
+use http::header::CONTENT_TYPE;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use prost::Message;
+use tonic::Status;
+
+use self::inward::Inward;
+pub(crate) use self::outward::Outward;
+use super::account::{StreamAccount, Tally};
+use super::errors::ApiError;
+use super::metadata::{self, Wanted};
+use super::method::Method;
+use super::services::Answer;
+use super::unary::{GRPC, decoded, message_bytes};
+use crate::clients::absence::Absence;
+use crate::clients::api::Api;
+use crate::clients::auth::Admission;
+use crate::clients::body::Body;
+use crate::clients::call::Call;
+
+/// The requests on a stream, however they are written.
+pub(crate) type Messages<M> = BoxStream<'static, Result<M, Status>>;
+
+/// Serves a call with a stream both ways; `open` gets the requests.
+pub(crate) async fn bidi<C, M, A, S, F>(
+    api: Arc<Api>,
+    method: Method,
+    request: Request<Incoming>,
+    open: impl FnOnce(C, Messages<M>) -> F + Send,
+) -> Response<Body>
+where
+    C: From<Call> + Send,
+    M: Message + Default + Send + 'static,
+    A: Answer,
+    S: Stream<Item = Result<A, Status>> + Send + 'static,
+    F: Future<Output = S> + Send,
+{
+    let (account, wanted, call) = match begin(&api, method, &request).await {
+        Ok(begun) => begun,
+        Err(refused) => return *refused,
+    };
+    let requests = Inward::new(request.into_body(), Arc::clone(&api), account.inward());
+    let answers = open(call.into(), requests.boxed()).await;
+    answered(led(wanted, api.absence.clone(), answers), account)
+}
+
+/// Serves a call with one request and a stream of answers.
+pub(crate) async fn server<C, M, A, S, F>(
+    api: Arc<Api>,
+    method: Method,
+    request: Request<Incoming>,
+    open: impl FnOnce(C, M) -> F + Send,
+) -> Response<Body>
+where
+    C: From<Call> + Send,
+    M: Message + Default + Send + 'static,
+    A: Answer,
+    S: Stream<Item = Result<A, Status>> + Send + 'static,
+    F: Future<Output = Result<S, Status>> + Send,
+{
+    let (mut account, wanted, call) = match begin(&api, method, &request).await {
+        Ok(begun) => begun,
+        Err(refused) => return *refused,
+    };
+    let opened = async {
+        let bytes_max = api.limits.receive_bytes_max;
+        let message = message_bytes(request.into_body(), &api.intake, bytes_max).await?;
+        account.inward().received(Tally::one(message.len()));
+        open(call.into(), decoded(message)?).await
+    };
+    match opened.await {
+        Ok(answers) => answered(led(wanted, api.absence.clone(), answers), account),
+        Err(status) => {
+            account.ended(status.code());
+            status.into_http()
+        }
+    }
+}
+
+fn answered<A: Answer>(
+    answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
+    account: StreamAccount,
+) -> Response<Body> {
+    let mut response = Response::new(Body::Stream(Box::new(Outward::new(answers, account))));
+    response.headers_mut().insert(CONTENT_TYPE, GRPC);
+    response
+}
+
+/// The answers, until the leader is missed for too long by a client that wants one.
+pub(crate) fn led<T, S>(
+    wanted: Wanted,
+    absence: Absence,
+    answers: S,
+) -> impl Stream<Item = Result<T, Status>> + Send + 'static
+where
+    T: Send + 'static,
+    S: Stream<Item = Result<T, Status>> + Send + 'static,
+{
+    match wanted {
+        Wanted::Nothing => Either::Left(answers),
+        Wanted::Leader => {
+            let missed = Box::pin(absence.long()).into_stream();
+            let missed = missed.map(|()| Err(Status::from(ApiError::NoLeader)));
+            // Ends with the first end of either.
+            let mut ended = false;
+            let both = stream::select(
+                answers.map(Some).chain(stream::iter([None])),
+                missed.map(Some).chain(stream::iter([None])),
+            );
+            Either::Right(
+                both.take_while(move |answer| {
+                    let go_on = !ended && answer.is_some();
+                    ended |= !matches!(answer, Some(Ok(_)));
+                    ready(go_on)
+                })
+                .filter_map(ready),
+            )
+        }
+    }
+}
+
+/// Counts the call and checks its metadata; a refusal is the whole answer.
+async fn begin(
+    api: &Arc<Api>,
+    method: Method,
+    request: &Request<Incoming>,
+) -> Result<(StreamAccount, Wanted, Call), Box<Response<Body>>> {
+    let mut account = StreamAccount::new(&api.accounts, method);
+    let checked = match metadata::wanted(request.headers()) {
+        Ok(wanted) => wanted.check(api).await.map(|()| wanted),
+        Err(status) => Err(status),
+    };
+    let admission = Admission::of(api, method, request.headers(), request.extensions());
+    let admitted = match checked {
+        Ok(wanted) => match admission.call(api, method).await {
+            Ok(call) => Ok((wanted, call)),
+            Err(refused) => Err(refused.into()),
+        },
+        Err(status) => Err(status),
+    };
+    match admitted {
+        Ok((wanted, call)) => Ok((account, wanted, call)),
+        Err(status) => {
+            account.ended(status.code());
+            Err(Box::new(status.into_http()))
+        }
+    }
+}
+
+/// A stream that ends at once with this status.
+pub(crate) fn refuse(api: &Api, method: Method, status: &Status) -> Response<Body> {
+    let counters = api.accounts.of(method);
+    counters.started.fetch_add(1, Relaxed);
+    counters.handled[status.code() as usize].fetch_add(1, Relaxed);
+    debug_assert_ne!(status.code(), tonic::Code::Ok);
+    status.clone().into_http()
+}

@@ -1,0 +1,172 @@
+//! What comes in over a stream. Between messages it may stand still for ever, as watches and renewals do; a message that
+//! was begun goes on, and has room in memory, or the stream ends.
+//!
+//! A message that came in one piece is decoded where it lies. Knows where messages begin and end (gRPC's
+//! "length-prefixed message"), and nothing of what is in them.
+
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use futures::Stream;
+use futures::future::BoxFuture;
+use hyper::body::{Body as _, Incoming};
+use prost::Message;
+use tonic::Status;
+
+use crate::clients::api::Api;
+use crate::clients::grpc::account::{InwardAccount, Tally};
+use crate::clients::grpc::unary::{PREFIX_BYTES, decoded, unwrapped, wanted_bytes};
+use crate::clients::intake::Unread;
+
+/// The requests of one stream.
+pub(super) struct Inward<M> {
+    source: Source,
+    /// What came and has not been decoded.
+    rest: Bytes,
+    api: Arc<Api>,
+    account: InwardAccount,
+    messages: PhantomData<fn() -> M>,
+}
+
+/// Where the next bytes come from.
+enum Source {
+    Body(Incoming),
+    /// A message that did not come in one piece is being put together.
+    Joining(BoxFuture<'static, Result<(Incoming, Bytes), Status>>),
+    Ended,
+}
+
+impl<M: Message + Default> Inward<M> {
+    pub(super) fn new(body: Incoming, api: Arc<Api>, account: InwardAccount) -> Self {
+        Self {
+            source: Source::Body(body),
+            rest: Bytes::new(),
+            api,
+            account,
+            messages: PhantomData,
+        }
+    }
+
+    /// The first message of what came, if it is there whole.
+    fn whole(&mut self) -> Result<Option<M>, Status> {
+        let Some(message) = split(&mut self.rest, self.api.limits.receive_bytes_max)? else {
+            return Ok(None);
+        };
+        self.account.received(Tally::one(message.len()));
+        decoded(message).map(Some)
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<M>, Status>> {
+        loop {
+            match &mut self.source {
+                Source::Ended => return Poll::Ready(Ok(None)),
+                Source::Joining(joining) => {
+                    let (body, joined) = ready!(joining.as_mut().poll(cx))?;
+                    self.source = Source::Body(body);
+                    self.rest = joined;
+                }
+                Source::Body(_) if !self.rest.is_empty() => {
+                    if let Some(message) = self.whole()? {
+                        return Poll::Ready(Ok(Some(message)));
+                    }
+                    let begun = std::mem::take(&mut self.rest);
+                    if let Source::Body(body) = std::mem::replace(&mut self.source, Source::Ended) {
+                        let joining = joined(Arc::clone(&self.api), body, begun);
+                        self.source = Source::Joining(Box::pin(joining));
+                    }
+                }
+                Source::Body(body) => match ready!(Pin::new(body).poll_frame(cx)) {
+                    None => self.source = Source::Ended,
+                    Some(frame) => {
+                        let frame = frame.map_err(Unread::Broken)?;
+                        // What is no data are trailers, which say nothing here.
+                        self.rest = frame.into_data().unwrap_or_default();
+                    }
+                },
+            }
+        }
+    }
+}
+
+impl<M: Message + Default> Stream for Inward<M> {
+    type Item = Result<M, Status>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        let message = ready!(this.poll(cx));
+        if message.is_err() {
+            this.source = Source::Ended;
+            this.rest = Bytes::new();
+        }
+        Poll::Ready(message.transpose())
+    }
+}
+
+/// Takes the first message off `bytes`, without its prefix, if it is there whole.
+fn split(bytes: &mut Bytes, bytes_max: usize) -> Result<Option<Bytes>, Status> {
+    let wanted = wanted_bytes(bytes, bytes_max)?;
+    if bytes.len() < wanted {
+        return Ok(None);
+    }
+    unwrapped(bytes.split_to(wanted), bytes_max).map(Some)
+}
+
+/// Reads on until the message that `begun` begins with is whole; what came behind it is returned with it.
+async fn joined(
+    api: Arc<Api>,
+    mut body: Incoming,
+    begun: Bytes,
+) -> Result<(Incoming, Bytes), Status> {
+    let bytes_max = api.limits.receive_bytes_max;
+    let mut joined = BytesMut::from(begun);
+    let mut room = None;
+    loop {
+        let wanted = wanted_bytes(&joined, bytes_max)?;
+        if joined.len() >= wanted {
+            return Ok((body, joined.freeze()));
+        }
+        if joined.len() >= PREFIX_BYTES && room.is_none() {
+            room = Some(api.intake.room(wanted).await?);
+            joined.reserve(wanted - joined.len());
+        }
+        match api.intake.piece(&mut body).await? {
+            Some(piece) => joined.put_slice(&piece),
+            None => return Err(Status::internal("grpc: the stream ends inside a message")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_taken_off_one_by_one() {
+        let mut wire = BytesMut::new();
+        let sizes = [0, 1, 300, 0, 7];
+        for size in sizes {
+            wire.put_u8(0);
+            wire.put_u32(size);
+            wire.put_bytes(b'm', size as usize);
+        }
+        let wire = wire.freeze();
+        for cut in 0..=wire.len() {
+            let mut bytes = wire.slice(..cut);
+            let mut taken = 0;
+            while let Some(message) = split(&mut bytes, 300).unwrap() {
+                assert_eq!(message.len(), sizes[taken] as usize);
+                taken += 1;
+            }
+            let ends = sizes.iter().scan(0, |end, size| {
+                *end += PREFIX_BYTES + *size as usize;
+                Some(*end)
+            });
+            assert_eq!(taken, ends.filter(|end| *end <= cut).count(), "{cut}");
+        }
+        let mut large = wire.slice(PREFIX_BYTES + PREFIX_BYTES + 1..);
+        assert!(split(&mut large, 299).is_err());
+    }
+}

@@ -1,0 +1,198 @@
+//! What goes out over a stream: all answers that are ready in one frame, then how it ended.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use futures::Stream;
+use http::HeaderMap;
+use hyper::body::Frame;
+use tonic::{Code, Status};
+
+use crate::clients::grpc::account::{StreamAccount, Tally};
+use crate::clients::grpc::services::Answer;
+use crate::clients::grpc::unary::PREFIX_BYTES;
+
+/// How much of what is ready goes out in one frame: twice what HTTP/2 puts into one of its own, so that what is copied
+/// at once stays in the cache.
+const FRAME_BYTES: usize = 32 * 1024;
+
+/// Answers that are written as they come.
+trait Writes: Send {
+    /// Appends the next answer with its prefix.
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut BytesMut,
+    ) -> Poll<Option<Result<(), Status>>>;
+}
+
+impl<A: Answer, S: Stream<Item = Result<A, Status>> + Send> Writes for S {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut BytesMut,
+    ) -> Poll<Option<Result<(), Status>>> {
+        self.poll_next(cx)
+            .map(|next| next.map(|answer| answer.map(|answer| write(&answer, out))))
+    }
+}
+
+/// Appends an answer with its prefix. One over 4 GiB cannot be said in gRPC; the store's quota and the request limits
+/// keep far below it.
+fn write(answer: &impl Answer, out: &mut BytesMut) {
+    let start = out.len();
+    out.put_bytes(0, PREFIX_BYTES);
+    answer.write(out);
+    let bytes = out.len() - start - PREFIX_BYTES;
+    let length = u32::try_from(bytes).unwrap_or(u32::MAX).to_be_bytes();
+    out[start + 1..][..length.len()].copy_from_slice(&length);
+}
+
+/// The answers of one stream, and the stats kept on it.
+pub(crate) struct Outward {
+    /// `None` once they have ended.
+    answers: Option<Pin<Box<dyn Writes>>>,
+    /// What the client is yet to be told of how it ended.
+    status: Option<Status>,
+    account: StreamAccount,
+}
+
+impl Outward {
+    pub(super) fn new<A: Answer>(
+        answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
+        account: StreamAccount,
+    ) -> Self {
+        Self {
+            answers: Some(Box::pin(answers)),
+            status: None,
+            account,
+        }
+    }
+
+    /// The next frame.
+    pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
+        if let Some(answers) = &mut self.answers {
+            let mut out = BytesMut::new();
+            let mut sent = Tally::default();
+            let ended = loop {
+                let before = out.len();
+                match answers.as_mut().poll_write(cx, &mut out) {
+                    Poll::Ready(Some(Ok(()))) => sent.add(out.len() - before - PREFIX_BYTES),
+                    Poll::Ready(Some(Err(status))) => break Some(status),
+                    Poll::Ready(None) => break Some(Status::new(Code::Ok, "")),
+                    Poll::Pending if out.is_empty() => return Poll::Pending,
+                    Poll::Pending => break None,
+                }
+                if out.len() >= FRAME_BYTES {
+                    break None;
+                }
+            };
+            if ended.is_some() {
+                self.answers = None;
+                self.status = ended;
+            }
+            if !out.is_empty() {
+                self.account.sent(sent);
+                return Poll::Ready(Some(Frame::data(out.freeze())));
+            }
+        }
+        Poll::Ready(self.status.take().map(|status| {
+            self.account.ended(status.code());
+            Frame::trailers(trailers(&status))
+        }))
+    }
+
+    /// Whether there is nothing more to say.
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.answers.is_none() && self.status.is_none()
+    }
+}
+
+/// How a stream ended, as gRPC has it.
+fn trailers(status: &Status) -> HeaderMap {
+    let mut trailers = HeaderMap::with_capacity(2);
+    if status.add_header(&mut trailers).is_err() {
+        // A text that no header can hold, which tonic's encoding rules out: the code is what counts.
+        trailers.insert(
+            crate::clients::body::GRPC_STATUS,
+            (status.code() as u16).into(),
+        );
+    }
+    trailers
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::task::Waker;
+
+    use futures::stream;
+    use prost::Message as _;
+    use store_proto::etcdserverpb::LeaseKeepAliveResponse;
+
+    use super::*;
+    use crate::clients::grpc::account::Accounts;
+    use crate::clients::grpc::method::Method;
+
+    fn answer(id: i64) -> LeaseKeepAliveResponse {
+        LeaseKeepAliveResponse {
+            id,
+            ..Default::default()
+        }
+    }
+
+    /// The messages of a frame, without their prefixes.
+    fn messages(mut frame: &[u8]) -> Vec<&[u8]> {
+        let mut all = Vec::new();
+        while let Some((&[0, a, b, c, d], behind)) = frame.split_first_chunk::<PREFIX_BYTES>() {
+            let (message, behind) = behind.split_at(u32::from_be_bytes([a, b, c, d]) as usize);
+            all.push(message);
+            frame = behind;
+        }
+        assert!(frame.is_empty(), "{frame:?} is no message");
+        all
+    }
+
+    #[test]
+    fn what_is_ready_goes_out_together_and_the_status_behind_it() {
+        let accounts = Arc::new(Accounts::new(false));
+        let account = StreamAccount::new(&accounts, Method::LeaseKeepAlive);
+        let failed = Err(Status::unavailable("gone"));
+        let answers = stream::iter([Ok(answer(0)), Ok(answer(300)), failed, Ok(answer(1))]);
+        let mut outward = Outward::new(answers, account);
+        let mut cx = Context::from_waker(Waker::noop());
+        let mut next = || match outward.poll_frame(&mut cx) {
+            Poll::Ready(frame) => frame,
+            Poll::Pending => panic!("all is ready"),
+        };
+        let data = next().unwrap().into_data().unwrap();
+        let sent = [answer(0), answer(300)].map(|answer| answer.encode_to_vec());
+        assert_eq!(messages(&data), sent);
+        let trailers = next().unwrap().into_trailers().unwrap();
+        assert_eq!(trailers["grpc-status"], "14");
+        assert_eq!(trailers["grpc-message"], "gone");
+        assert!(next().is_none());
+        assert!(outward.has_ended());
+        drop(outward);
+        let counters = accounts.of(Method::LeaseKeepAlive);
+        assert_eq!(counters.sent.load(std::sync::atomic::Ordering::Relaxed), 2);
+        let ended = &counters.handled[Code::Unavailable as usize];
+        assert_eq!(ended.load(std::sync::atomic::Ordering::Relaxed), 1);
+    }
+
+    #[test]
+    fn a_frame_has_a_bound() {
+        let accounts = Arc::new(Accounts::new(false));
+        let account = StreamAccount::new(&accounts, Method::LeaseKeepAlive);
+        let mut outward = Outward::new(stream::repeat_with(|| Ok(answer(1))), account);
+        let mut cx = Context::from_waker(Waker::noop());
+        for _ in 0..3 {
+            let Poll::Ready(Some(frame)) = outward.poll_frame(&mut cx) else {
+                panic!("there is always more");
+            };
+            let bytes = frame.into_data().unwrap().len();
+            assert!((FRAME_BYTES..FRAME_BYTES + 100).contains(&bytes), "{bytes}");
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! The gateway's streams as a WebSocket, as etcd's: each text is an object of the request, each line of the answer a text.
+//! For scripts in pages, which can send nothing while they read an answer.
+//!
+//! What is asked goes through the gateway like any other request, over a connection that never leaves the process.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures::channel::mpsc;
+use futures::{Sink, SinkExt as _, StreamExt as _};
+use http::header::{
+    AUTHORIZATION, CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
+    SEC_WEBSOCKET_VERSION, UPGRADE,
+};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::client::conn::http2 as client;
+use hyper::server::conn::http2 as server;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use sha1::{Digest as _, Sha1};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame as Piece;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{self, Message};
+
+use super::{gateway, text};
+use crate::clients::api::Api;
+use crate::clients::body::Body;
+use crate::clients::caller::Caller;
+use crate::clients::connection::Place;
+use crate::clients::grpc::method::Kind;
+use crate::clients::upload::Upload;
+
+/// What a server proves with that it speaks the protocol (RFC 6455, 1.3).
+const PROOF: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// The word under which a page can send a token: it may set no header but that of protocols.
+const BEARER: &str = "Bearer";
+/// Texts that wait for the gateway: with more, no more are read.
+const WAITING_MAX: usize = 16;
+/// What the two ends inside the process may have under way.
+const INNER_BYTES: usize = 64 << 10;
+
+/// Whether a request wants to go on as a WebSocket.
+pub(crate) fn is_wanted<B>(request: &Request<B>) -> bool {
+    let upgrade = || request.headers().get(UPGRADE);
+    request.version() == Version::HTTP_11
+        && upgrade().is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
+/// Agrees, and carries texts to `/v3/<rpc>` and lines back until either side ends.
+pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> Response<Body> {
+    let headers = request.headers();
+    let version = headers.get(SEC_WEBSOCKET_VERSION);
+    let key = headers.get(SEC_WEBSOCKET_KEY);
+    let (Some(key), Some(b"13")) = (key, version.map(HeaderValue::as_bytes)) else {
+        let mut refused = text(
+            StatusCode::BAD_REQUEST,
+            "Bad Request: not a WebSocket of version 13\n",
+        );
+        let known = HeaderValue::from_static("13");
+        refused.headers_mut().insert(SEC_WEBSOCKET_VERSION, known);
+        return refused;
+    };
+    let proof = Sha1::new().chain_update(key).chain_update(PROOF);
+    let proof = BASE64_STANDARD.encode(proof.finalize());
+    let mut response = Response::new(Body::Empty);
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    let answer = response.headers_mut();
+    answer.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    answer.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    if let Ok(proof) = proof.try_into() {
+        answer.insert(SEC_WEBSOCKET_ACCEPT, proof);
+    }
+    let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL);
+    if protocols.is_some_and(|all| all.as_bytes().starts_with(BEARER.as_bytes())) {
+        answer.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
+    }
+    let mut inner = Request::post(format!("http://localhost/v3/{rpc}"));
+    if let (Some(token), Some(headers)) = (token(headers), inner.headers_mut()) {
+        headers.insert(AUTHORIZATION, token);
+    }
+    let caller = Caller::of_request(request.extensions()).cloned();
+    let place = request.extensions().get::<Place>().cloned();
+    let (closing, upgraded) = (api.closing.clone(), hyper::upgrade::on(&mut request));
+    // All others take one object, and wait for the end of the request, which a page cannot say.
+    let many = gateway::method(rpc).is_some_and(|method| method.kind() == Kind::BidiStream);
+    let (tasks, rpc) = (api.upgraded.clone(), rpc.to_owned());
+    tasks.spawn(async move {
+        // Safe to cancel: a connection that did not get there is dropped.
+        let Some(Ok(upgraded)) = closing.run_until_cancelled(upgraded).await else {
+            return;
+        };
+        // As JSON over HTTP: base64 makes bytes a third longer, and names come on top.
+        let text_bytes_max = Some(api.limits.receive_bytes_max.saturating_mul(2));
+        let config = WebSocketConfig::default()
+            .max_message_size(text_bytes_max)
+            .max_frame_size(text_bytes_max);
+        let socket = TokioIo::new(upgraded);
+        let socket = WebSocketStream::from_raw_socket(socket, Role::Server, Some(config)).await;
+        let _place = place;
+        if let Err(error) = carry(socket, (api, rpc, caller), (inner, many)).await {
+            // Clients come and go; what they break is theirs.
+            tracing::debug!(%error, "a WebSocket ended");
+        }
+    });
+    response
+}
+
+/// The token of a request: in the header for it, or behind the word for it among the protocols.
+fn token(headers: &HeaderMap) -> Option<HeaderValue> {
+    let among_protocols = || {
+        let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
+        let (word, token) = protocols.split_once(',')?;
+        let token = token.trim();
+        (word.trim() == BEARER).then(|| token.parse().ok())?
+    };
+    headers.get(AUTHORIZATION).cloned().or_else(among_protocols)
+}
+
+type Broken = Box<dyn std::error::Error + Send + Sync>;
+
+/// Both ways at once, until either side ends.
+async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
+    socket: WebSocketStream<S>,
+    (api, rpc, caller): (Arc<Api>, String, Option<Arc<Caller>>),
+    (request, many): (http::request::Builder, bool),
+) -> Result<(), Broken> {
+    let (near, far) = tokio::io::duplex(INNER_BYTES);
+    let serve = service_fn(move |mut request: Request<Incoming>| {
+        if let Some(caller) = &caller {
+            request.extensions_mut().insert(Arc::clone(caller));
+        }
+        let (api, rpc) = (Arc::clone(&api), rpc.clone());
+        async move { Ok::<_, Infallible>(gateway::serve(api, &rpc, Upload::of(request)).await) }
+    });
+    let served = server::Builder::new(TokioExecutor::new());
+    let served = served.serve_connection(TokioIo::new(far), serve);
+    let (mut sender, connection) =
+        client::handshake(TokioExecutor::new(), TokioIo::new(near)).await?;
+    let (texts, body) = mpsc::channel(WAITING_MAX);
+    let mut texts = Some(texts);
+    let request = request.body(StreamBody::new(body))?;
+    let (mut out, mut heard) = socket.split();
+    let inward = async {
+        while let Some(message) = heard.next().await {
+            let text: Bytes = match message? {
+                Message::Text(text) => text.into(),
+                Message::Binary(bytes) => bytes,
+                Message::Close(_) => break,
+                // Pings are answered by the library.
+                _ => continue,
+            };
+            let mut object = BytesMut::with_capacity(text.len() + 1);
+            object.put_slice(&text);
+            object.put_u8(b'\n');
+            let object = Ok::<_, Infallible>(Frame::data(object.freeze()));
+            let taken = match &mut texts {
+                Some(texts) => texts.send(object).await.is_ok(),
+                None => continue,
+            };
+            if !many || !taken {
+                texts = None;
+            }
+        }
+        Ok(())
+    };
+    let outward = async {
+        let mut body = sender.send_request(request).await?.into_body();
+        let mut begun = false;
+        while let Some(frame) = body.frame().await {
+            if let Ok(bytes) = frame?.into_data() {
+                lines(&mut out, bytes, &mut begun).await?;
+            }
+        }
+        if begun {
+            out.send(piece(Bytes::new(), true, true)).await?;
+        }
+        out.close().await?;
+        Ok(())
+    };
+    // Safe to cancel, all of them: when one ends, the others have nobody left to speak to.
+    tokio::select! {
+        ended = inward => ended,
+        ended = outward => ended,
+        ended = served => Ok(ended?),
+        ended = connection => Ok(ended?),
+    }
+}
+
+/// Sends lines on as texts, each in as many pieces as it comes in: a long one is never whole in memory. `begun`: the last
+/// text lacks its end.
+async fn lines(
+    out: &mut (impl Sink<Message, Error = tungstenite::Error> + Unpin),
+    mut bytes: Bytes,
+    begun: &mut bool,
+) -> Result<(), tungstenite::Error> {
+    while !bytes.is_empty() {
+        let end = bytes.iter().position(|byte| *byte == b'\n');
+        let line = bytes.split_to(end.unwrap_or(bytes.len()));
+        if end.is_some() {
+            bytes.advance(1);
+        }
+        if line.is_empty() && !*begun {
+            continue;
+        }
+        out.send(piece(line, *begun, end.is_some())).await?;
+        *begun = end.is_none();
+    }
+    Ok(())
+}
+
+fn piece(bytes: Bytes, goes_on: bool, last: bool) -> Message {
+    let kind = if goes_on { Data::Continue } else { Data::Text };
+    Message::Frame(Piece::message(bytes, OpCode::Data(kind), last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_come_in_either_header() {
+        for (name, value, wanted) in [
+            (AUTHORIZATION, "t.1", Some("t.1")),
+            (SEC_WEBSOCKET_PROTOCOL, "Bearer, t.1", Some("t.1")),
+            (SEC_WEBSOCKET_PROTOCOL, "Bearer,t.1", Some("t.1")),
+            (SEC_WEBSOCKET_PROTOCOL, "Bearer", None),
+            (SEC_WEBSOCKET_PROTOCOL, "json, t.1", None),
+        ] {
+            let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
+            let token = token(&headers);
+            assert_eq!(
+                token.as_ref().map(HeaderValue::as_bytes),
+                wanted.map(str::as_bytes)
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn lines_are_texts_however_they_are_cut() {
+        let wanted = ["{\"a\":1}", "{\"b\":2}"];
+        let text = format!("{}\n\n{}\n", wanted[0], wanted[1]);
+        for length in 1..=text.len() {
+            let (mut sent, mut begun) = (Vec::new(), false);
+            let mut out = sent_to(&mut sent);
+            for cut in text.as_bytes().chunks(length) {
+                lines(&mut out, Bytes::copy_from_slice(cut), &mut begun)
+                    .await
+                    .unwrap();
+            }
+            drop(out);
+            assert!(!begun);
+            let mut texts = Vec::new();
+            for piece in &sent {
+                let Message::Frame(piece) = piece else {
+                    panic!("{piece:?}");
+                };
+                match piece.header().opcode {
+                    OpCode::Data(Data::Text) => texts.push(Vec::new()),
+                    other => assert_eq!(other, OpCode::Data(Data::Continue)),
+                }
+                texts.last_mut().unwrap().extend_from_slice(piece.payload());
+            }
+            assert_eq!(
+                texts,
+                wanted.map(|text| text.as_bytes().to_vec()),
+                "by {length}"
+            );
+        }
+    }
+
+    fn sent_to(sent: &mut Vec<Message>) -> impl Sink<Message, Error = tungstenite::Error> + Unpin {
+        sent.sink_map_err(|never| match never {})
+    }
+}

@@ -1,0 +1,8 @@
+//! What all threads share: the log, counters, fatal errors, versions and ids.
+
+pub mod counters;
+pub(crate) mod delays;
+pub mod fatal;
+pub mod identity;
+pub mod logging;
+pub mod version;
