@@ -9,6 +9,7 @@
 )]
 
 mod document;
+mod layers;
 mod manifest;
 mod map;
 mod purity;
@@ -57,6 +58,15 @@ fn pure_rooms_are_pure() {
         ));
     }
     expect_none(&faults);
+}
+
+#[test]
+fn imports_inside_large_crates_point_one_way() {
+    let tree = Tree::read();
+    let sources = Source::all(&tree);
+    let faults = ["confd/src/", "registrator/src/", "store/server/src/"]
+        .map(|folder| layers::faults(folder, tree.text(&format!("{folder}lib.rs")), &sources));
+    expect_none(&faults.concat());
 }
 
 #[test]
