@@ -181,7 +181,7 @@ pub struct Args {
     /// drain, maintenance, weight: why, for people
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
-    /// drain, maintenance: longest wait [default: 30s]
+    /// drain, maintenance: longest wait [default: 30s, and 90s for the requests in flight before --then stop]
     #[arg(long, value_name = "TIME")]
     pub timeout: Option<String>,
     /// Token for Consul's access control
