@@ -8,6 +8,7 @@ use super::{FORMATS, is_comparable, ours, said, same, theirs};
 #[test]
 fn users_and_roles_are_the_same_in_every_format() {
     let _place = processor::busy();
+    // Two blanks stand around an empty key.
     let lines = "role add r
 role grant-permission r read a b
 role grant-permission r readwrite pre --prefix
@@ -21,6 +22,8 @@ role revoke-permission r fk --from-key
 role revoke-permission r single
 role revoke-permission r pre --prefix
 role revoke-permission r nothing
+role grant-permission r read  --from-key
+role revoke-permission r  --from-key
 role add root
 role get root
 user add u:pw

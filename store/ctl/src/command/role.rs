@@ -133,7 +133,8 @@ impl Role {
                 }
                 let role = text(role)?;
                 let (key, range_end) = reach.of(place)?;
-                let what = revoked(&key, &range_end);
+                // As it was typed: an empty key is sent as a zero byte.
+                let what = revoked(place[0].as_encoded_bytes(), &range_end);
                 let line = [
                     &b"Permission of "[..],
                     &what,
