@@ -417,6 +417,14 @@ fn certificates_are_served_by(proxy: &str) {
         &["ok certificate", "200 OK through https://"],
     );
 
+    // The proxy refuses a certificate with another one's key, and serves on.
+    let key = certificates.join("two.key");
+    std::fs::copy(certificates.join("one.key"), &key).expect("copied");
+    scene.prints(&["routes", &host("two")], 0, &["stale"]);
+    scene.prints(&["explain", &host("two")], 1, &["FAILED check"]);
+    gets("https", "two", tls, &format!("{answer} 200"));
+    issue("two", &host("two"));
+
     // One path of a host may stay open to HTTP.
     let spec = Spec::of("muster-demo-web").label("muster.route", &format!("{}/x", host("one")));
     let open = web::start_with(

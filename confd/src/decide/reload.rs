@@ -69,8 +69,9 @@ pub struct NginxSettings {
     pub command: String,
     /// Longest until workers of the new generation are there. nginx tells nobody that it refused: this wait does.
     pub proof_timeout: Duration,
-    /// Whether confd retires the old workers as soon as the new ones run. The master does so 100 ms later.
-    pub retires_workers: bool,
+    /// Whether confd retires the old workers as soon as the new ones run, 100 ms before the master would, and runs the check only
+    /// if they do not appear.
+    pub is_fast: bool,
 }
 
 /// What becomes of containers.

@@ -196,11 +196,17 @@ impl Front {
                 vars["temp_dir"] = json!(self.folder);
                 vars["error_log"] = json!("stderr");
                 vars["access_log"] = json!("off");
-                resource["check_cmd"] = json!(format!("{} -t -q -c {{{{src}}}}", self.program()));
-                // What was checked need not be checked again.
-                resource["reload"] = json!({"driver": "nginx", "pid_file": pid_file, "command": "", "handover": "fast"});
+                // Only this nginx reads the file, and its master checks it on reload. A check before would take as long again.
+                let command = format!("{} -q -c {}", self.program(), Self::word(&self.file()));
+                resource["reload"] = json!({"driver": "nginx", "pid_file": pid_file, "command": command, "handover": "fast"});
                 if let Some(fields) = resource.as_object_mut() {
+                    fields.remove("check_cmd");
                     fields.remove("reload_cmd");
+                }
+                // Routes were validated; certificates were not, and a bad one would keep nginx from starting.
+                if self.tls.is_some() {
+                    resource["check_cmd"] =
+                        json!(format!("{} -t -q -c {{{{src}}}}", self.program()));
                 }
             }
             Proxy::Haproxy => {
@@ -211,7 +217,7 @@ impl Front {
                 vars["group"] = json!(self.user.unwrap_or_default());
                 vars["skip_system_ca"] = json!(self.has_http_client);
                 vars["stats_socket"] = json!(socket);
-                resource["check_cmd"] = json!(format!("{} -c -q -f {{{{src}}}}", self.program()));
+                resource["check_cmd"] = json!(format!("{} -c -f {{{{src}}}}", self.program()));
                 resource["reload"] =
                     json!({"driver": "haproxy_runtime", "socket": socket, "master": master});
             }
@@ -225,6 +231,7 @@ impl Front {
 mod tests {
     use super::*;
     use crate::decide::defaults::Defaults;
+    use crate::decide::reload::Driver;
     use crate::decide::resource;
 
     #[test]
@@ -246,7 +253,11 @@ mod tests {
             assert_eq!(resource.warnings, [""; 0]);
             assert!(sources.contains_key(&resource.src));
             assert_eq!(resource.dest, front.file());
-            assert!(resource.check_cmd.unwrap().starts_with("'/usr/sbin/x y' "));
+            let check = match resource.reload {
+                Some(Driver::Nginx(settings)) => settings.command,
+                _ => resource.check_cmd.unwrap(),
+            };
+            assert!(check.starts_with("'/usr/sbin/x y' "));
             assert!(front.service().command.contains("'/run/a b"));
             let told = format!(
                 "{} serves routes at http://127.0.0.1:8080 (port 80 is taken)",

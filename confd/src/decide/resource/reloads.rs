@@ -132,7 +132,7 @@ impl Table<'_> {
                 pid_file: self.path("pid_file")?.unwrap_or_else(|| NGINX_PID.into()),
                 command: self.text("command")?.unwrap_or_else(|| "nginx".to_owned()),
                 proof_timeout: self.proof_timeout()?,
-                retires_workers: self.one_of("handover", &["nginx", "fast"])? == "fast",
+                is_fast: self.one_of("handover", &["nginx", "fast"])? == "fast",
             }),
             "haproxy_master" => Driver::HaproxyMaster {
                 socket: self.required_path("socket")?,
@@ -304,7 +304,7 @@ mod tests {
                     pid_file: path(NGINX_PID),
                     command: "nginx".to_owned(),
                     proof_timeout: Duration::from_secs(3),
-                    retires_workers: true,
+                    is_fast: true,
                 }),
             ),
             (

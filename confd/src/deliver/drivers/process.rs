@@ -84,9 +84,9 @@ pub(super) async fn systemd(unit: &str, action: &str, resource: &Resource) -> Re
 
 /// nginx's own check, its signal, and the proof that workers of a new generation are there.
 pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Result<(), Fault> {
-    let check = format!("{} -t", settings.command);
+    let mut check = (!settings.command.is_empty()).then(|| format!("{} -t", settings.command));
     let limit = resource.check_cmd_timeout;
-    if !settings.command.is_empty() {
+    if let Some(check) = check.take_if(|_| !settings.is_fast) {
         command::run("nginx -t", &check, limit).await?;
     }
     let master = read_pid(&settings.pid_file)?;
@@ -102,13 +102,16 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
         if began.elapsed() >= settings.proof_timeout {
             break;
         }
-        let hurries = settings.retires_workers && began.elapsed() < OVERLAP;
+        let hurries = settings.is_fast && began.elapsed() < OVERLAP;
         if hurries {
             let old = superseded(&before, &now).into_iter();
             for worker in old.filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
                 // A graceful end ("Controlling nginx"). If it fails, the master asks for the same shortly.
                 let _ = kill_process(worker, Signal::QUIT);
             }
+        } else if let Some(check) = check.take() {
+            // The master checks the file itself and keeps its old configuration if it is bad, but it does not say why.
+            command::run("nginx -t", &check, limit).await?;
         }
         tokio::time::sleep(if hurries { OVERLAP_LOOK } else { LOOK_AGAIN }).await;
     }
@@ -197,6 +200,28 @@ mod tests {
         }
         // Above the largest number the kernel gives out.
         assert!(message(Some("4194305\n")).contains("No such process"));
+    }
+
+    #[tokio::test]
+    async fn a_fast_handover_signals_first_and_asks_for_the_reason_afterwards() {
+        use std::os::unix::process::ExitStatusExt as _;
+        let home = tempfile::tempdir().unwrap();
+        let mut master = std::process::Command::new("/bin/sleep")
+            .arg("100")
+            .spawn()
+            .unwrap();
+        let settings = NginxSettings {
+            pid_file: home.path().join("pid"),
+            command: "echo unknown directive; false".to_owned(),
+            proof_timeout: Duration::from_secs(60),
+            is_fast: true,
+        };
+        std::fs::write(&settings.pid_file, master.id().to_string()).unwrap();
+        let text = "{src: a.tera, dest: /a, keys: [/a]}";
+        let resource = crate::decide::resource::parse("a.yaml", text, &Default::default());
+        let fault = nginx(&settings, &resource.unwrap()).await.unwrap_err();
+        assert!(fault.message.contains("unknown directive"), "{fault:?}");
+        assert_eq!(master.wait().unwrap().signal(), Some(1));
     }
 
     #[tokio::test]
