@@ -1,4 +1,4 @@
-//! The functions that every template has.
+//! Go's built-in template functions, such as `len`, `index`, `printf` and `html`.
 
 use std::cmp::Ordering;
 use std::fmt::Write;
@@ -13,13 +13,12 @@ use crate::value::{Type, Value, Width};
 
 type Result<T = Held> = std::result::Result<T, String>;
 
-/// A built-in function.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Builtin {
     pub(crate) name: &'static str,
-    /// Arguments that must be there.
+    /// Number of required arguments.
     pub(crate) fixed: usize,
-    /// More may follow.
+    /// Whether further arguments may follow.
     pub(crate) is_variadic: bool,
     call: fn(&[Held]) -> Result,
 }
@@ -38,7 +37,7 @@ const fn builtin(
     }
 }
 
-/// `and`, `or` and `call` are here for the number of their arguments; `evaluation.rs` does what they do.
+/// `and`, `or` and `call` are listed only for their argument counts; `evaluation.rs` implements them.
 const BUILTINS: &[Builtin] = &[
     builtin("and", 1, true, last),
     builtin("call", 1, true, last),
@@ -74,7 +73,7 @@ const BUILTINS: &[Builtin] = &[
     builtin("printf", 1, true, |held| {
         let values = values(held);
         let Value::String(format) = &values[0] else {
-            return Err("the format is no string".to_owned());
+            return Err("the format must be a string".to_owned());
         };
         given(formatted(format, &values[1..]).into())
     }),
@@ -94,7 +93,7 @@ impl Builtin {
         (self.call)(arguments)
     }
 
-    /// The type of a parameter, where it is not any.
+    /// The type of parameter `at`; `None` if any type is accepted.
     pub(crate) fn parameter(&self, at: usize) -> Option<Type> {
         (self.name == "printf" && at == 0).then_some(Type::String)
     }
@@ -141,7 +140,7 @@ fn length(held: &[Held]) -> Result {
     given(Value::Int(i64::try_from(length).unwrap_or(i64::MAX)))
 }
 
-/// A place in a slice or text of the given length; its end is one, too.
+/// Converts a value to an index in `0..=length`.
 fn place(held: &Held, length: usize) -> Result<usize> {
     let number = match &held.value {
         Value::Nil if !held.is_boxed => return Err("cannot index slice/array with nil".to_owned()),
@@ -229,7 +228,7 @@ fn slice(held: &[Held]) -> Result {
     })
 }
 
-/// The arguments of a function that escapes text, as `print` joins them.
+/// Joins the arguments of an escaping function as `print` does.
 fn text(held: &[Held]) -> Vec<u8> {
     let shown = |value: &Value| match value {
         Value::Nil => "<no value>".into(),

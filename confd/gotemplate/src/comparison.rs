@@ -1,4 +1,4 @@
-//! `eq`, `lt` and their kin: what can be compared, and how.
+//! The comparison functions (`eq`, `lt` and so on) and Go's rules for which types are comparable.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::format::formatted;
 use crate::value::{Type, Value};
 
-/// A value as comparisons see it: a name of a type does not count, the sign of an integer type does not either.
+/// A value reduced to its basic kind. Comparisons ignore type names and the signedness of integers.
 enum Basic {
     Bool(bool),
     Integer(i64),
@@ -52,7 +52,7 @@ pub(crate) fn equals_any(one: &Value, others: &[Value]) -> Result<bool, String> 
     Ok(false)
 }
 
-#[expect(clippy::float_cmp, reason = "that is what templates ask for")]
+#[expect(clippy::float_cmp, reason = "Go compares floats exactly")]
 fn equals(one: &Value, other: &Value) -> Result<bool, String> {
     Ok(match (Basic::of(one), Basic::of(other)) {
         (Basic::Bool(one), Basic::Bool(other)) => one == other,
@@ -66,7 +66,7 @@ fn equals(one: &Value, other: &Value) -> Result<bool, String> {
     })
 }
 
-/// A value with methods beside a text, in either order.
+/// Compares an object with a string, in either order.
 fn equals_text(one: &Value, other: &Value) -> Option<bool> {
     match (one, other) {
         (Value::Object(object), Value::String(text))
@@ -84,13 +84,13 @@ fn is_nil(value: &Value) -> bool {
     }
 }
 
-/// Whether two types are both slices, both structs and so on. Nothing is of every kind.
+/// Whether both types are slices, both structs and so on. `nil` matches every kind.
 fn same_kind(one: Option<Type>, other: Option<Type>) -> bool {
     one.zip(other)
         .is_none_or(|(one, other)| std::mem::discriminant(&one) == std::mem::discriminant(&other))
 }
 
-/// Structs and pointers can be compared with their like, slices and maps with `nil` only.
+/// Structs and pointers are comparable with values of the same kind; slices and maps only with `nil`.
 fn others_equal(one: &Value, other: &Value) -> Result<bool, String> {
     let is_same_kind = same_kind(one.type_of(), other.type_of());
     if is_same_kind && (is_nil(one) || is_nil(other)) {
@@ -127,7 +127,7 @@ fn others_equal(one: &Value, other: &Value) -> Result<bool, String> {
     }
 }
 
-/// The order of two numbers or texts; none where one of them is not a number.
+/// Orders two numbers or two strings. Returns `None` if either is NaN.
 pub(crate) fn order(one: &Value, other: &Value) -> Result<Option<Ordering>, String> {
     let (basic, other_basic) = (Basic::of(one), Basic::of(other));
     let invalid = |basic: &Basic| matches!(basic, Basic::Other);

@@ -1,4 +1,4 @@
-//! Computes the values of pipelines: constants, variables, fields, and calls with their arguments.
+//! Evaluates pipelines: constants, variables, fields and function calls.
 
 use std::fmt::Display;
 
@@ -9,12 +9,12 @@ use crate::node::{Command, Expression, Operand, Pipe};
 use crate::template::Template;
 use crate::value::{List, Map, Type, Value};
 
-/// A value with what Go knows of its type from where it was found.
+/// A value together with the static type information that Go would have about it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Held {
     pub(crate) value: Value,
-    /// It was found as an `interface {}`: in a map of these, for example. Errors name that type, and nothing is then
-    /// a `nil` of it.
+    /// The static type is `interface {}`, as for an element of a `map[string]interface {}`. Error messages then name
+    /// that type, and `Nil` is a nil interface instead of a missing value.
     pub(crate) is_boxed: bool,
 }
 
@@ -26,7 +26,7 @@ impl Held {
         }
     }
 
-    /// What was found in a slice or map of elements of a type.
+    /// An element of a slice or map with the element type `element`.
     pub(crate) fn element(value: Value, element: &Type) -> Self {
         Self {
             value,
@@ -44,7 +44,7 @@ impl Held {
 
 type Result<T = Held> = std::result::Result<T, Fault>;
 
-/// A part of a template as errors name it.
+/// The position and source text of a node, for error messages.
 #[derive(Clone, Copy)]
 pub(crate) struct At<'t> {
     offset: usize,
@@ -69,7 +69,7 @@ impl<'t> At<'t> {
     }
 }
 
-/// What is called: from outside or built in.
+/// A registered function or a built-in one.
 #[derive(Clone, Copy)]
 enum Callee<'f> {
     Function(&'f Function),
@@ -91,7 +91,7 @@ impl Callee<'_> {
         }
     }
 
-    /// None where values are taken as they were found.
+    /// `None` if the argument is passed without a type check.
     fn parameter(self, at: usize) -> Option<Type> {
         match self {
             Self::Function(function) => Some(function.parameter(at)),
@@ -100,7 +100,7 @@ impl Callee<'_> {
     }
 }
 
-/// The arguments of a call as they stand in the template, and the value of the command before it.
+/// The unevaluated arguments of a call, plus the value piped in from the previous command.
 #[derive(Clone)]
 struct Given<'t> {
     words: &'t [Expression],
@@ -118,16 +118,16 @@ impl Given<'_> {
     }
 }
 
-/// What a running template sees.
+/// The evaluation state of a running template.
 pub(crate) struct Scope<'t> {
     pub(crate) template: &'t Template,
-    /// Name of the template under way; its text may define several.
+    /// Name of the current template; one file may define several.
     pub(crate) name: &'t [u8],
-    /// Names and values, the innermost last.
+    /// The variable stack, innermost last.
     pub(crate) variables: Vec<(&'t str, Held)>,
-    /// Where those of the template under way begin.
+    /// Index in `variables` of the current template's first variable.
     pub(crate) own: usize,
-    /// What was looked at last: errors are said to be there.
+    /// The node evaluated last. Errors are reported at this position.
     pub(crate) at: At<'t>,
 }
 
@@ -156,13 +156,13 @@ impl<'t> Scope<'t> {
         }
     }
 
-    /// Sets a variable that is there.
+    /// Assigns to an existing variable.
     pub(crate) fn assign(&mut self, name: &str, value: Held) -> Result<()> {
         *self.variable(name)? = value;
         Ok(())
     }
 
-    /// The value of the last command; the variables of the pipeline get it.
+    /// Evaluates a pipeline, binds the result to its variables and returns it.
     pub(crate) fn pipe(&mut self, dot: &Held, pipe: &'t Pipe) -> Result {
         self.at = At::new(pipe.offset, pipe);
         let mut value = None;
@@ -215,7 +215,7 @@ impl<'t> Scope<'t> {
         }
     }
 
-    /// A word that may take arguments. `whole` is what an error of a function is said to be in.
+    /// Evaluates an operand that may take arguments. A function's error is reported at `whole`.
     fn called(
         &mut self,
         dot: &Held,
@@ -253,7 +253,7 @@ impl<'t> Scope<'t> {
         }
     }
 
-    /// A row of fields, of which the last one may be a method with arguments.
+    /// Evaluates a chain of fields. The last one may be a method with arguments.
     fn fields(
         &mut self,
         dot: &Held,
@@ -368,7 +368,7 @@ impl<'t> Scope<'t> {
         })
     }
 
-    /// An argument for a parameter of a type, or as it was found.
+    /// Evaluates an argument and checks it against the type `wanted`, if given.
     fn argument(&mut self, dot: &Held, word: &'t Expression, wanted: Option<Type>) -> Result {
         self.at = word.into();
         let value = match &word.kind {
@@ -392,7 +392,7 @@ impl<'t> Scope<'t> {
         self.fitted(value, wanted)
     }
 
-    /// A value that has the wanted type, or that it points to.
+    /// Checks that a value has the type `wanted`, dereferencing a pointer if needed.
     fn fitted(&self, held: Held, wanted: Option<Type>) -> Result {
         let Some(wanted) = wanted.filter(|wanted| *wanted != Type::Any) else {
             return Ok(held);
@@ -413,7 +413,7 @@ impl<'t> Scope<'t> {
         Err(self.fault(message))
     }
 
-    /// A constant as a value of a type.
+    /// Converts a constant to the type `wanted`.
     fn constant(&self, word: &Expression, wanted: Type) -> Result<Value> {
         let expected = match (wanted, &word.kind) {
             (Type::Any | Type::Bool, Operand::Bool(flag)) => return Ok(Value::Bool(*flag)),
@@ -451,7 +451,7 @@ fn nil(wanted: Option<Type>) -> Value {
     }
 }
 
-/// Why `call` fails: no value of a template is a function.
+/// The error message of `call`. It always fails, because template values are never functions.
 fn no_function(given: &Given<'_>, arguments: &[Held]) -> String {
     let value = arguments.first().map(|held| &held.value);
     let name = match (given.words.first(), value) {

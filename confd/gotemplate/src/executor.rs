@@ -1,7 +1,7 @@
-//! Runs through the tree of a template and writes its output.
+//! Executes the syntax tree of a template and collects the output.
 //!
-//! Blocks and templates that are under way stand in a list of their own instead of on the thread's stack: a template may
-//! invoke itself as often as in Go.
+//! Active blocks and templates are kept on an explicit stack instead of the thread's stack, so a template can recurse
+//! as deeply as in Go.
 
 use crate::evaluation::{At, Held, Scope};
 use crate::fault::Fault;
@@ -10,17 +10,17 @@ use crate::printer::{printed, shown};
 use crate::template::Template;
 use crate::value::{Text, Type, Value};
 
-/// Templates that can be under way at once, as in Go.
+/// Maximum depth of template invocations, as in Go.
 const DEPTH_MAX: usize = 100_000;
 
 type Result<T> = std::result::Result<T, Fault>;
 
-/// A row of statements under way.
+/// A statement list that is being executed.
 struct Frame<'t> {
     nodes: &'t [Node],
     next: usize,
     dot: Held,
-    /// Variables that stay when it ends.
+    /// Length of the variable stack to restore when the frame ends.
     variables: usize,
     kind: Kind<'t>,
 }
@@ -28,16 +28,16 @@ struct Frame<'t> {
 enum Kind<'t> {
     Block,
     Loop(Loop<'t>),
-    /// Name of the template that invoked this one, and where its variables begin.
+    /// The name of the calling template and the index of its first variable.
     Template(&'t [u8], usize),
 }
 
-/// A `range`.
+/// The state of a `range` loop.
 struct Loop<'t> {
     branch: &'t Branch,
     items: Items,
     next: usize,
-    /// Variables that each turn begins with.
+    /// Length of the variable stack at the start of each iteration.
     variables: usize,
 }
 
@@ -45,7 +45,7 @@ enum Items {
     /// Elements and their type.
     List(Vec<Value>, &'static Type),
     Map(Vec<(Text, Value)>, &'static Type),
-    /// Numbers from 0, of the type of the last value.
+    /// Counts up from 0. The numbers have the type of the `Value`.
     Count(usize, Value),
 }
 
@@ -58,7 +58,7 @@ impl Items {
         }
     }
 
-    /// Index or key, and element.
+    /// Returns the index or key, and the element.
     fn get(&self, at: usize) -> (Held, Held) {
         let number = i64::try_from(at).unwrap_or(i64::MAX);
         match self {
@@ -82,7 +82,7 @@ impl Items {
     }
 }
 
-/// Runs the template that has its text's name.
+/// Executes the top-level template, which is named after the file.
 pub(crate) fn run(template: &Template, data: Value) -> Result<Vec<u8>> {
     let name = template.file.as_bytes();
     let nodes: &[Node] = template.trees.get(name).map_or(&[], Nodes::as_slice);
@@ -114,13 +114,13 @@ pub(crate) fn run(template: &Template, data: Value) -> Result<Vec<u8>> {
 struct Executor<'t> {
     scope: Scope<'t>,
     frames: Vec<Frame<'t>>,
-    /// Templates under way.
+    /// Current depth of template invocations.
     depth: usize,
     out: Vec<u8>,
 }
 
 impl<'t> Executor<'t> {
-    /// The next statement, once rows that are done have ended; none at the end of all.
+    /// Pops finished frames and returns the next statement, or `None` when execution is complete.
     fn next(&mut self) -> Result<Option<&'t Node>> {
         while let Some(frame) = self.frames.last_mut() {
             if let Some(node) = frame.nodes.get(frame.next) {
@@ -134,7 +134,7 @@ impl<'t> Executor<'t> {
         Ok(None)
     }
 
-    /// Ends the innermost row.
+    /// Pops the innermost frame.
     fn end(&mut self) {
         let Some(frame) = self.frames.pop() else {
             return;
@@ -146,7 +146,7 @@ impl<'t> Executor<'t> {
         }
     }
 
-    /// Begins the next turn of the innermost row; false if it is no loop or has no more.
+    /// Starts the next iteration of the innermost frame. Returns false if it is not a loop or has no items left.
     fn turn(&mut self) -> Result<bool> {
         let Some(frame) = self.frames.last_mut() else {
             return Ok(false);
@@ -280,7 +280,7 @@ impl<'t> Executor<'t> {
             Some(pipe) => self.scope.pipe(dot, pipe)?,
             None => Held::default(),
         };
-        // What the pipeline declares stays with the template that invokes.
+        // Variables declared by the pipeline belong to the calling template.
         let variables = self.scope.variables.len();
         let kind = Kind::Template(self.scope.name, self.scope.own);
         self.depth += 1;
@@ -290,7 +290,7 @@ impl<'t> Executor<'t> {
         Ok(())
     }
 
-    /// Leaves the turn of the innermost loop, or all of it.
+    /// Ends the current iteration of the innermost loop (`continue`), or with `whole` the loop itself (`break`).
     fn leave(&mut self, whole: bool) {
         while let Some(frame) = self.frames.last_mut() {
             if let Kind::Loop(turns) = &mut frame.kind {

@@ -1,18 +1,17 @@
-//! What can be wrong: a template that does not parse, or that fails while it runs. The texts are Go's.
+//! Parse errors and execution errors. The messages are Go's.
 
 use std::fmt::{self, Display};
 
-/// Why a function failed.
+/// The error of a template function.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// The message, as Go words it.
+    /// In Go's wording.
     pub message: String,
-    /// What to do about it. Go has none; it is no part of the text.
+    /// How to fix the error. Kept out of `message`, because Go has no hints.
     pub hint: Option<String>,
 }
 
 impl Failure {
-    /// A failure without a hint.
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -27,31 +26,27 @@ impl From<String> for Failure {
     }
 }
 
-/// When a fault was found.
+/// The stage in which an error occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// While the text was read.
     Parsing,
-    /// While the template ran.
     Running,
 }
 
-/// A fault of a template, shown as Go shows it: `template: a.tmpl:1:2: executing "a.tmpl" at <.A>: …`.
+/// A template error, displayed as in Go: `template: a.tmpl:1:2: executing "a.tmpl" at <.A>: …`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// When it was found.
     pub stage: Stage,
-    /// Name of the text.
     pub file: String,
-    /// Line, from 1.
+    /// 1-based.
     pub line: usize,
-    /// Bytes in front of the place in its line.
+    /// Byte offset within the line, 0-based.
     pub column: usize,
-    /// The message, as Go words it.
+    /// In Go's wording.
     pub message: String,
-    /// What to do about it, if a function said so.
+    /// How to fix the error, if known.
     pub hint: Option<String>,
-    /// The function that does not exist, if that is the fault.
+    /// Set if the error is a call to an undefined function.
     pub unknown_function: Option<String>,
 }
 
@@ -67,7 +62,7 @@ impl Display for Fault {
 
 impl std::error::Error for Fault {}
 
-/// Line from 1, and bytes in front of a place in its line.
+/// Converts a byte offset to a 1-based line and a 0-based byte column.
 pub(crate) fn place(text: &[u8], offset: usize) -> (usize, usize) {
     let head = &text[..offset.min(text.len())];
     let breaks = head.iter().filter(|byte| **byte == b'\n').count();

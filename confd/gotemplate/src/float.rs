@@ -1,18 +1,18 @@
-//! Numbers with a point as Go writes them (`strconv.FormatFloat`), without their sign.
+//! Formats floats like Go's `strconv.FormatFloat`. The caller adds the sign.
 
 use std::fmt::Write;
 
-/// Decimal places a `float64` can have; behind them there are only zeros.
+/// Upper bound on the decimal places of a `float64`; all further digits are zero.
 const PLACES_MAX: usize = 1100;
 
-/// Significant digits without zeros at the end, and the exponent of the first one.
+/// The significant digits without trailing zeros, and the exponent of the first digit.
 struct Decimal {
     digits: String,
     exponent: i32,
 }
 
 impl Decimal {
-    /// The fewest digits that mean the number, or as many as wanted.
+    /// Rounds to `digits` digits. `None` gives the shortest form that round-trips.
     fn of(number: f64, digits: Option<usize>) -> Self {
         let text = match digits {
             None => format!("{number:e}"),
@@ -28,7 +28,7 @@ impl Decimal {
     }
 }
 
-/// A number of zero or more under a verb of Go's: one of `befgxEGX`.
+/// Formats a non-negative number with one of the verbs `befgxEGX`.
 pub(crate) fn formatted(number: f64, verb: char, precision: Option<usize>) -> String {
     if number.is_nan() {
         return "NaN".to_owned();
@@ -49,7 +49,7 @@ pub(crate) fn formatted(number: f64, verb: char, precision: Option<usize>) -> St
     }
 }
 
-/// Adds zeros where more places are wanted than the standard library writes.
+/// Appends a zero for each place beyond `PLACES_MAX`.
 fn lengthened(mut text: String, places: usize) -> String {
     let missing = places.saturating_sub(PLACES_MAX);
     text.extend(std::iter::repeat_n('0', missing));
@@ -77,7 +77,7 @@ fn with_exponent(mut mantissa: String, mark: char, exponent: i32) -> String {
     mantissa
 }
 
-/// Without an exponent where that is short: from 0.0001 up to as many digits as wanted, six if none are.
+/// `%g`: uses scientific notation if the exponent is below -4 or reaches the precision (default 6).
 fn general(number: f64, precision: Option<usize>) -> String {
     let decimal = Decimal::of(number, precision);
     let digits = decimal.digits.len().max(1);
@@ -89,7 +89,7 @@ fn general(number: f64, precision: Option<usize>) -> String {
     let whole = usize::try_from(decimal.exponent + 1).unwrap_or(0);
     let zeros = usize::try_from(-decimal.exponent - 1).unwrap_or(0);
     if digits <= whole {
-        // Rounded to fewer digits than stand in front of the point.
+        // The significant digits end before the decimal point, so pad with zeros.
         return format!("{:0<whole$}", decimal.digits);
     }
     match whole {
@@ -98,7 +98,7 @@ fn general(number: f64, precision: Option<usize>) -> String {
     }
 }
 
-/// Mantissa as a whole number, and its exponent of two.
+/// Splits a float into its integer mantissa and binary exponent.
 fn parts(number: f64) -> (u64, i32) {
     let bits = number.to_bits();
     let mantissa = bits & ((1 << 52) - 1);
@@ -120,7 +120,7 @@ fn hexadecimal(number: f64, places: Option<usize>) -> String {
     if mantissa == 0 {
         exponent = 0;
     } else {
-        // One digit in front of the point, 15 behind it.
+        // Normalize to one hex digit before the point and 15 after it.
         let shift = mantissa.leading_zeros() - 3;
         mantissa <<= shift;
         exponent += 60 - i32::try_from(shift).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Reads the format of `printf` and hands each value to the printer.
+//! Parses a `printf` format string and passes each argument to the printer.
 
 use crate::printer::{Flags, Printer, type_name};
 use crate::quoted::first;
@@ -7,7 +7,7 @@ use crate::value::Value;
 /// Largest width and precision, as in Go.
 const NUMBER_MAX: usize = 1_000_000;
 
-/// What `printf` makes of a format and values.
+/// Go's `fmt.Sprintf`.
 pub(crate) fn formatted(format: &[u8], values: &[Value]) -> Vec<u8> {
     let mut format = Format {
         text: format,
@@ -26,9 +26,9 @@ struct Format<'a> {
     text: &'a [u8],
     at: usize,
     values: &'a [Value],
-    /// The value that comes next.
+    /// Index of the next argument.
     next: usize,
-    /// An index stood somewhere: values that are left over are no mistake.
+    /// The format has an explicit argument index, so unused arguments are not an error.
     is_reordered: bool,
     is_good_index: bool,
     printer: Printer,
@@ -70,7 +70,7 @@ impl Format<'_> {
         self.printer.text(")");
     }
 
-    /// What stands behind a `%`.
+    /// Parses and prints the directive after a `%`.
     fn directive(&mut self) {
         self.is_good_index = true;
         let mut flags = self.flags();
@@ -89,7 +89,7 @@ impl Format<'_> {
             flags.width = self.number();
             self.is_good_index &= !(has_index && flags.width.is_some());
         }
-        // A point at the very end is taken for the verb.
+        // A dot at the very end is treated as the verb.
         if self.peek() == Some(b'.') && self.at + 1 < self.text.len() {
             self.at += 1;
             self.is_good_index &= !has_index;
@@ -170,7 +170,7 @@ impl Format<'_> {
         number
     }
 
-    /// A `*`: the next value is a width or precision.
+    /// Handles `*`: consumes the next argument as a width or precision.
     fn number_of_value(&mut self) -> Option<i64> {
         let value = self.values.get(self.next)?;
         self.next += 1;
@@ -179,7 +179,7 @@ impl Format<'_> {
         (-limit..=limit).contains(&number).then_some(number)
     }
 
-    /// `[3]`: the value to go on with, from 1. True if a good one was there.
+    /// Parses a 1-based argument index such as `[3]`. Returns true if a valid index was found.
     fn index(&mut self) -> bool {
         if self.peek() != Some(b'[') {
             return false;

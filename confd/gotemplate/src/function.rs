@@ -12,13 +12,13 @@ pub type Functions = BTreeMap<String, Function>;
 
 type Body = dyn Fn(&[Value]) -> Result<Value, Failure> + Send + Sync;
 
-/// A function. It is called with as many values as it takes, each of its parameter's type.
+/// A template function. The number and types of its arguments are checked before the call.
 #[derive(Clone)]
 pub struct Function {
     pub(crate) parameters: &'static [Type],
     /// The last parameter may be given any number of times.
     pub(crate) is_variadic: bool,
-    /// Its result is declared as `interface {}`.
+    /// The result type is `interface {}`.
     pub(crate) gives_any: bool,
     body: Arc<Body>,
 }
@@ -37,35 +37,30 @@ impl Function {
         }
     }
 
-    /// The same, whose last parameter may be given any number of times.
+    /// Makes the last parameter variadic.
     #[must_use]
     pub fn variadic(mut self) -> Self {
         self.is_variadic = true;
         self
     }
 
-    /// The same, whose result is declared as `interface {}`.
+    /// Declares the result type as `interface {}`.
     #[must_use]
     pub fn any(mut self) -> Self {
         self.gives_any = true;
         self
     }
 
-    /// Parameters that must be given.
+    /// Number of required parameters.
     pub(crate) fn fixed(&self) -> usize {
         self.parameters.len() - usize::from(self.is_variadic)
     }
 
-    /// The type of one argument.
     pub(crate) fn parameter(&self, at: usize) -> Type {
         let last = self.parameters.last().copied().unwrap_or(Type::Any);
         self.parameters.get(at).copied().unwrap_or(last)
     }
 
-    /// Calls it.
-    ///
-    /// # Errors
-    /// It failed.
     pub fn call(&self, arguments: &[Value]) -> Result<Value, Failure> {
         (self.body)(arguments)
     }

@@ -1,4 +1,4 @@
-//! Cuts a template into tokens: text, and what stands between `{{` and `}}`.
+//! Splits a template into tokens: literal text, and the contents of the actions between `{{` and `}}`.
 
 use crate::characters::{is_printable, is_word};
 use crate::quoted::{code_point, first, quote};
@@ -6,19 +6,17 @@ use crate::quoted::{code_point, first, quote};
 const LEFT: &[u8] = b"{{";
 const RIGHT: &[u8] = b"}}";
 
-/// A piece of a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) kind: Kind,
-    /// Where it begins, in bytes.
+    /// Byte offset of the first character.
     pub(crate) start: usize,
-    /// Where it ends.
+    /// Byte offset after the last character.
     pub(crate) end: usize,
-    /// Line of its beginning, from 1.
+    /// 1-based line of `start`.
     pub(crate) line: usize,
 }
 
-/// What a token is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
     Text,
@@ -48,13 +46,13 @@ pub(crate) enum Kind {
     Pipe,
     Open,
     Close,
-    /// Another character of ASCII, that means nothing by itself.
+    /// Any other printable ASCII character, such as a comma.
     Mark,
     Dot,
     /// `if`, `nil` and such.
     Keyword,
     End,
-    /// What cannot go on; nothing follows it.
+    /// A lexing error. Always the last token.
     Fault(String),
 }
 
@@ -72,7 +70,7 @@ const KEYWORDS: &[&[u8]] = &[
     b"with",
 ];
 
-/// All tokens; the last one is an end or a fault.
+/// Tokenizes a template. The last token is `End` or `Fault`.
 pub(crate) fn tokens(text: &[u8]) -> Vec<Token> {
     let mut lexer = Lexer {
         text,
@@ -91,7 +89,7 @@ pub(crate) fn tokens(text: &[u8]) -> Vec<Token> {
 struct Lexer<'a> {
     text: &'a [u8],
     at: usize,
-    /// Where the token under way begins.
+    /// Start offset of the current token.
     start: usize,
     /// Line of `start`.
     line: usize,
@@ -129,7 +127,7 @@ impl<'a> Lexer<'a> {
         Some(char)
     }
 
-    /// Leaves out what has been read since the last token.
+    /// Discards the input consumed since the last token.
     fn skip(&mut self) {
         let passed = &self.text[self.start..self.at];
         self.line += passed.iter().filter(|byte| **byte == b'\n').count();
@@ -152,7 +150,7 @@ impl<'a> Lexer<'a> {
         self.skip();
     }
 
-    /// Text up to the next action that is no comment; false at the end.
+    /// Lexes text up to the next action, skipping comments. Returns false at the end of the input.
     fn text(&mut self) -> Result<bool, String> {
         let rest = self.rest();
         let Some(length) = rest.windows(2).position(|pair| pair == LEFT) else {
@@ -209,7 +207,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Whether the action ends here, and whether with a mark that trims.
+    /// If the action ends here, returns whether its closing delimiter has a trim marker.
     fn right(&self) -> Option<bool> {
         match self.rest() {
             [space, b'-', behind @ ..] if is_space(*space) && behind.starts_with(RIGHT) => {
@@ -219,7 +217,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Goes behind the end of an action.
+    /// Advances past the closing delimiter.
     fn close(&mut self, trims: bool) {
         if trims {
             self.at += 2;
@@ -228,7 +226,7 @@ impl<'a> Lexer<'a> {
         self.at += RIGHT.len();
     }
 
-    /// One token of an action; true at its end.
+    /// Lexes one token inside an action. Returns true at the end of the action.
     fn inside(&mut self) -> Result<bool, String> {
         if let Some(trims) = self.right() {
             if self.parentheses > 0 {
@@ -294,7 +292,7 @@ impl<'a> Lexer<'a> {
         Ok(false)
     }
 
-    /// Up to the closing mark in the same line.
+    /// Lexes up to the closing quote, which must be on the same line.
     fn quoted(&mut self, mark: char, unterminated: &str) -> Result<Kind, String> {
         loop {
             let char = match self.next() {
@@ -319,7 +317,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A field or variable; `alone` is what its first character is without a name.
+    /// Lexes a field or variable. `alone` is the kind of a bare `.` or `$`.
     fn name(&mut self, named: Kind, alone: Kind) -> Result<Kind, String> {
         if self.is_at_end_of_name() {
             return Ok(alone);
@@ -338,7 +336,7 @@ impl<'a> Lexer<'a> {
         })
     }
 
-    /// Whether what follows may follow a name.
+    /// Whether the next character may terminate a name.
     fn is_at_end_of_name(&self) -> bool {
         let separates = |char| {
             matches!(
@@ -387,7 +385,7 @@ impl<'a> Lexer<'a> {
         })
     }
 
-    /// Anything that looks like a number; false if a letter or digit follows that belongs to none.
+    /// Consumes anything that looks like a number. Returns false if a stray letter or digit follows.
     fn scan_number(&mut self) -> bool {
         self.accept(b"+-");
         let mut radix = 10;

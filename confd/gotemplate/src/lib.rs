@@ -1,9 +1,9 @@
-//! Go's template language: `text/template` with the printing of `fmt`, byte for byte, errors included.
+//! Go's `text/template` with the formatting of `fmt`, compatible byte for byte, including error messages.
 //!
-//! The specification is Go's public documentation, the judge Go itself: `tests/table/` holds templates with what Go makes of
-//! them, `tests/judge/` is the Go program that writes those results. `parser.rs` makes a tree of a text, `executor.rs` runs
-//! through it, `evaluation.rs` computes values, `printer.rs` shows them. It knows nothing of confd: functions and the
-//! values they give come from outside.
+//! Written from Go's public documentation and tested against Go: `tests/table/` holds templates with Go's results,
+//! which the program in `tests/judge/` generates. `parser.rs` builds the syntax tree, `executor.rs` walks it,
+//! `evaluation.rs` computes values and `printer.rs` formats them. The crate is independent of confd; the caller
+//! supplies the functions.
 
 mod builtins;
 mod characters;

@@ -1,4 +1,4 @@
-//! The tree of a template. Each part can be shown as Go shows it in errors.
+//! The syntax tree of a template. `Display` prints a node as Go does in error messages.
 
 use std::fmt::{self, Display};
 
@@ -6,7 +6,6 @@ use crate::number::Number;
 use crate::quoted::quote;
 use crate::value::Text;
 
-/// A row of statements.
 pub(crate) type Nodes = Vec<Node>;
 
 /// A statement.
@@ -22,7 +21,7 @@ pub(crate) enum Node {
     Continue,
 }
 
-/// A statement with a body, and one for when it does not apply.
+/// An `if`, `with` or `range` with its body and its `else` branch.
 #[derive(Debug, Clone)]
 pub(crate) struct Branch {
     pub(crate) pipe: Pipe,
@@ -38,12 +37,12 @@ pub(crate) struct Invocation {
     pub(crate) pipe: Option<Pipe>,
 }
 
-/// Commands whose results are handed on, and the variables that get the last one.
+/// A pipeline, and the variables that receive its result.
 #[derive(Debug, Clone)]
 pub(crate) struct Pipe {
     pub(crate) offset: usize,
     pub(crate) variables: Vec<String>,
-    /// The variables are there already.
+    /// True for an assignment (`=`), false for a declaration (`:=`).
     pub(crate) assigns: bool,
     pub(crate) commands: Vec<Command>,
 }
@@ -55,7 +54,7 @@ pub(crate) struct Command {
     pub(crate) words: Vec<Expression>,
 }
 
-/// An operand and its place in bytes.
+/// An operand with its byte offset in the source.
 #[derive(Debug, Clone)]
 pub(crate) struct Expression {
     pub(crate) offset: usize,
@@ -68,28 +67,27 @@ pub(crate) enum Operand {
     Dot,
     Bool(bool),
     Number(Number),
-    /// A text, and how it is written.
+    /// A string literal: its value and its source text.
     Text(Text, String),
     Identifier(String),
     Field(Vec<String>),
-    /// With the `$`, and the fields behind it.
+    /// The name, including the `$`, and the fields that follow it.
     Variable(String, Vec<String>),
     Pipe(Pipe),
-    /// Fields of what stands in parentheses or is called.
+    /// Field access on a parenthesized pipeline or a function result.
     Chain(Box<Expression>, Vec<String>),
 }
 
 /// A call of a function as it is written in a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// The function.
     pub function: String,
-    /// The first argument, where it is written as a text.
+    /// The first argument, if it is a string literal.
     pub argument: Option<String>,
 }
 
 impl Operand {
-    /// A value that cannot be given arguments; only the first command of a pipeline may be one.
+    /// Constants take no arguments, so only the first command of a pipeline may be one.
     pub(crate) fn is_constant(&self) -> bool {
         matches!(
             self,
@@ -138,7 +136,7 @@ impl Display for Command {
     }
 }
 
-/// An operand among others, where pipelines have parentheses.
+/// Displays an operand, with parentheses if it is a pipeline.
 struct Enclosed<'a>(&'a Expression);
 
 impl Display for Enclosed<'_> {

@@ -1,11 +1,11 @@
-//! Numeric constants. One text can be a number of several types: `1.0` is an int where one is wanted, and so is `'a'`.
+//! Numeric constants. As in Go they are untyped: both `1.0` and `'a'` are accepted where an int is expected.
 
 use std::fmt::{self, Display};
 
 use crate::quoted::{Unit, unescaped};
 use crate::value::Value;
 
-/// A constant with every type it has a value of.
+/// A constant with its value in every type that can represent it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Number {
     text: String,
@@ -55,7 +55,7 @@ impl Number {
     /// A constant like `1+2i`.
     pub(crate) fn complex(text: &str) -> Result<Self, String> {
         let illegal = || format!("illegal number syntax: {text:?}");
-        // The sign between the parts is the last one that belongs to no exponent.
+        // The parts are separated by the last sign that does not belong to an exponent.
         let between = text
             .char_indices()
             .skip(1)
@@ -71,7 +71,7 @@ impl Number {
         Ok(Self::new(text).with_complex(real, imaginary))
     }
 
-    /// Any other constant.
+    /// Parses an integer, float or imaginary constant.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut number = Self::new(text);
         if let Some(imaginary) = text.strip_suffix('i').and_then(float) {
@@ -83,7 +83,7 @@ impl Number {
         };
         number.int = integer(text).and_then(|value| i64::try_from(value).ok());
         if number.uint.is_some() || number.int.is_some() {
-            #[expect(clippy::cast_precision_loss, reason = "a constant of another type")]
+            #[expect(clippy::cast_precision_loss, reason = "Go rounds the constant too")]
             let float = match (number.int, number.uint) {
                 (Some(value), _) => value as f64,
                 (None, value) => value.unwrap_or_default() as f64,
@@ -124,7 +124,7 @@ impl Number {
         }
     }
 
-    /// The value where no type is wanted.
+    /// The value in its default type, for contexts that accept any type.
     pub(crate) fn value(&self) -> Result<Value, String> {
         if let Some((real, imaginary)) = self.complex {
             return Ok(Value::Complex(real, imaginary));
@@ -144,7 +144,7 @@ impl Number {
 /// The first whole number too large for an int.
 const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
 
-/// Go's integer literals: `0x`, `0o`, `0b` and a leading zero choose the base, `_` stands between digits.
+/// Parses a Go integer literal. `0x`, `0o`, `0b` or a leading zero selects the base; `_` may separate digits.
 fn integer(text: &str) -> Option<i128> {
     let (negative, digits) = signed(text);
     let (radix, digits) = match prefix(digits) {
@@ -152,7 +152,7 @@ fn integer(text: &str) -> Option<i128> {
         None if digits.len() > 1 && digits.starts_with('0') => (8, &digits[1..]),
         None => (10, digits),
     };
-    // Between a prefix and the first digit it may stand, too.
+    // `_` is also allowed between a prefix and the first digit.
     let has_prefix = radix != 10;
     let digits = joined(digits, has_prefix)?;
     let value = i128::from(u64::from_str_radix(&digits, radix).ok()?);
@@ -176,7 +176,7 @@ fn prefix(digits: &str) -> Option<(u32, &str)> {
     Some((radix, &digits[2..]))
 }
 
-/// Digits without the `_` between them; none if one stands elsewhere, or if there is no digit.
+/// Removes `_` separators. Returns `None` if one is misplaced or there are no digits.
 fn joined(digits: &str, has_prefix: bool) -> Option<String> {
     let is_digit = |char: Option<char>| char.is_some_and(|char| char.is_ascii_hexdigit());
     let mut before = has_prefix.then_some('0');
@@ -191,7 +191,7 @@ fn joined(digits: &str, has_prefix: bool) -> Option<String> {
     (!digits.is_empty() && !digits.starts_with(['+', '-'])).then_some(digits)
 }
 
-/// Go's literals with a point or an exponent; none beyond the largest number.
+/// Parses a Go float literal. Returns `None` if it is malformed or overflows.
 fn float(text: &str) -> Option<f64> {
     let (negative, digits) = signed(text);
     let value = match prefix(digits) {
@@ -217,7 +217,7 @@ fn parted(digits: &str, marks: [char; 2]) -> (&str, Option<&str>) {
     }
 }
 
-/// The digits in front of the point and behind it.
+/// Returns the digits before and after the point.
 fn fraction(mantissa: &str, has_prefix: bool) -> Option<(String, String)> {
     let (whole, rest) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     if whole.is_empty() && rest.is_empty() {
@@ -237,13 +237,13 @@ fn exponent_digits(exponent: &str) -> Option<String> {
     is_number.then(|| format!("{}{digits}", if negative { "-" } else { "" }))
 }
 
-/// `1.8p1`: the exponent, of two, must be there.
+/// Parses a hexadecimal float such as `1.8p1`. The binary exponent is required.
 fn hexadecimal(digits: &str) -> Option<f64> {
     let (mantissa, exponent) = parted(digits, ['p', 'P']);
     let (whole, rest) = fraction(mantissa, true)?;
     let mut exponent: i64 = exponent_digits(exponent?)?.parse().ok()?;
     exponent = exponent.clamp(-100_000, 100_000) - 4 * i64::try_from(rest.len()).ok()?;
-    // 30 digits fit; the rest only says whether there is more, for the rounding.
+    // 30 digits fit. For rounding it only matters whether any further digit is non-zero.
     let (mut value, mut is_more) = (0_u128, false);
     for (at, digit) in (whole + &rest).trim_start_matches('0').chars().enumerate() {
         let digit = digit.to_digit(16)?;
@@ -254,7 +254,7 @@ fn hexadecimal(digits: &str) -> Option<f64> {
             exponent += 4;
         }
     }
-    #[expect(clippy::cast_precision_loss, reason = "rounded, as it should be")]
+    #[expect(clippy::cast_precision_loss, reason = "rounding is intended")]
     let mut value = (value << 4 | u128::from(is_more)) as f64;
     exponent -= 4;
     while exponent != 0 && value != 0.0 && value.is_finite() {

@@ -1,4 +1,4 @@
-//! Makes trees of a template's tokens: one for the text itself, one for each template that it defines.
+//! Parses tokens into syntax trees: one for the file itself and one for each template that it defines.
 
 mod pipe;
 
@@ -11,24 +11,23 @@ use crate::number::Number;
 use crate::quoted::{quote, unquoted};
 use crate::value::Text;
 
-/// Deepest nesting of blocks and parentheses together. Go allows 10000 parentheses; here each level takes a part of the
-/// thread's stack, and no template written for people comes near.
+/// Maximum combined nesting of blocks and parentheses. Go allows 10000 parentheses, but here each level uses thread
+/// stack, and real templates stay far below this limit.
 const NESTING_MAX: usize = 200;
 
-/// Most branches of one `{{if}}`. They lie in each other, as in Go.
+/// Maximum branches of one `{{if}}`. As in Go, each `else if` nests inside the previous branch.
 const BRANCHES_MAX: usize = 2000;
 
-/// What a text holds.
 #[derive(Debug)]
 pub(crate) struct Parsed {
     pub(crate) trees: BTreeMap<Text, Nodes>,
-    /// In the order of the text.
+    /// In source order.
     pub(crate) calls: Vec<Call>,
 }
 
 type Result<T> = std::result::Result<T, Fault>;
 
-/// Reads a text. `is_known` tells which functions there are.
+/// Parses a file. `is_known` returns whether a function is defined.
 pub(crate) fn parse(file: &str, text: &[u8], is_known: &dyn Fn(&str) -> bool) -> Result<Parsed> {
     let tokens = tokens(text);
     let mut parser = Parser {
@@ -57,22 +56,22 @@ struct Parser<'a> {
     text: &'a [u8],
     tokens: &'a [Token],
     at: usize,
-    /// The last token that was looked at; errors are said to stand in its line.
+    /// Index of the furthest token examined. Errors are reported on its line.
     furthest: usize,
     is_known: &'a dyn Fn(&str) -> bool,
-    /// Those in scope.
+    /// The variables in scope.
     variables: Vec<String>,
-    /// Ranges around the place, in this template.
+    /// Number of enclosing `range` loops in the current template.
     loops: usize,
     depth: usize,
-    /// Line in which the action under way begins.
+    /// The line on which the current action starts.
     action_line: usize,
-    /// Blocks that are not closed yet: their keywords and lines.
+    /// Keyword and line of each unclosed block.
     open: Vec<(&'static str, usize)>,
     parsed: Parsed,
 }
 
-/// What ends a row of statements.
+/// The action that terminates a statement list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stop {
     End,
@@ -158,7 +157,7 @@ impl<'a> Parser<'a> {
         self.fault(token, message)
     }
 
-    /// A token as errors show it: keywords in `<>`, anything else quoted and cut at ten characters.
+    /// Formats a token for an error message: keywords in `<>`, anything else quoted and truncated to ten characters.
     fn shown(&self, token: &Token) -> String {
         let text = self.string(token);
         match token.kind {
@@ -188,7 +187,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The whole text. Templates are defined at its top level only.
+    /// Parses the whole file. `define` is allowed only at the top level.
     fn file(&mut self) -> Result<()> {
         let mut nodes = Nodes::new();
         while self.peek().kind != Kind::End {
@@ -212,7 +211,7 @@ impl<'a> Parser<'a> {
         self.add(self.file.as_bytes().into(), nodes)
     }
 
-    /// Keeps a template. One without content replaces none.
+    /// Registers a template. An empty definition never replaces a non-empty one.
     fn add(&mut self, name: Text, nodes: Nodes) -> Result<()> {
         let trees = &mut self.parsed.trees;
         if trees.get(&name).is_none_or(is_empty) {
@@ -244,7 +243,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The body of a template that sees no variables from outside.
+    /// Parses the body of a `define` or `block`, which cannot access outer variables.
     fn own_scope(&mut self, keyword: &'static str, context: &str) -> Result<Nodes> {
         let variables = std::mem::replace(&mut self.variables, vec!["$".to_owned()]);
         let loops = std::mem::take(&mut self.loops);
@@ -316,7 +315,7 @@ impl<'a> Parser<'a> {
                 return Ok(Err(Stop::End));
             }
             b"else" => {
-                // The keyword of `{{else if}}` is left for the block that it belongs to.
+                // Leave the `if` of `{{else if}}` for the enclosing block to consume.
                 let next = self.peek_solid();
                 if !self.is_keyword(next, "if") && !self.is_keyword(next, "with") {
                     self.expect_right("else")?;
@@ -338,7 +337,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A block with all its branches. What is declared in it ends with it.
+    /// Parses an `if`, `with` or `range` with all its branches. Variables declared in it go out of scope at its end.
     fn control(&mut self, keyword: &'static str) -> Result<Branch> {
         let outside = self.variables.len();
         let mut branches: Vec<(Pipe, Nodes)> = Vec::new();
@@ -410,7 +409,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// A template that is defined where it is used.
+    /// Parses `{{block}}`, which defines a template and invokes it in place.
     fn block(&mut self) -> Result<Invocation> {
         const CONTEXT: &str = "block clause";
         let token = self.next_solid();
@@ -425,7 +424,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// A term and the fields behind it.
+    /// Parses a term and the fields that follow it.
     fn operand(&mut self) -> Result<Option<Expression>> {
         let Some(term) = self.term()? else {
             return Ok(None);
@@ -525,7 +524,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Whether a template has no content: nothing but white space.
+/// Whether a template contains only whitespace.
 fn is_empty(nodes: &Nodes) -> bool {
     nodes.iter().all(|node| match node {
         Node::Text(text) => String::from_utf8_lossy(text).trim().is_empty(),

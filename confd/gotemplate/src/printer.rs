@@ -1,4 +1,4 @@
-//! Shows values as Go's `fmt` does: what a verb makes of each type, with flags, width and precision.
+//! Formats values like Go's `fmt`: each verb for each type, with flags, width and precision.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use crate::float;
 use crate::quoted::{characters, code_point, first, is_raw, quoted};
 use crate::value::{List, Map, Struct, Value, Width};
 
-/// What stands between `%` and the verb.
+/// The flags, width and precision between `%` and the verb.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Flags {
     pub(crate) width: Option<usize>,
@@ -22,7 +22,7 @@ pub(crate) struct Flags {
     pub(crate) as_source: bool,
 }
 
-/// A value as an action of a template prints it.
+/// Formats the result of a template action.
 pub(crate) fn printed(value: &Value) -> Vec<u8> {
     match value {
         Value::Nil => b"<no value>".to_vec(),
@@ -31,14 +31,14 @@ pub(crate) fn printed(value: &Value) -> Vec<u8> {
     }
 }
 
-/// A value under `%v`.
+/// Formats a value with `%v`.
 pub fn shown(value: &Value) -> Vec<u8> {
     let mut printer = Printer::default();
     printer.argument(value, 'v', &Flags::default());
     printer.out
 }
 
-/// What `print` makes: blanks between values that are both no texts.
+/// Go's `fmt.Sprint`: adds a space between two operands if neither is a string.
 pub(crate) fn joined(values: &[Value]) -> Vec<u8> {
     let mut printer = Printer::default();
     let mut was_text = true;
@@ -56,7 +56,7 @@ pub(crate) fn joined(values: &[Value]) -> Vec<u8> {
 #[derive(Debug, Default)]
 pub(crate) struct Printer {
     pub(crate) out: Vec<u8>,
-    /// A verb does not fit: methods are not asked then.
+    /// Set while printing a bad-verb error, during which Go does not call `String` methods.
     is_failing: bool,
 }
 
@@ -65,7 +65,7 @@ impl Printer {
         self.out.extend(text.as_bytes());
     }
 
-    /// A value that was given to a function.
+    /// Prints a top-level argument.
     pub(crate) fn argument(&mut self, value: &Value, verb: char, flags: &Flags) {
         match (value, verb) {
             (Value::Nil, 'T' | 'v') => self.pad(b"<nil>", flags),
@@ -121,7 +121,7 @@ impl Printer {
         }
     }
 
-    /// What lies below a value with a name of its own; errors say that name.
+    /// Prints `inner`, the underlying value of a named type. A bad-verb error mentions the named type.
     fn nested_as(&mut self, value: &Value, inner: &Value, verb: char, flags: &Flags) -> bool {
         let before = self.out.len();
         self.value(inner, verb, flags);
@@ -132,7 +132,7 @@ impl Printer {
         true
     }
 
-    /// `%!d(string=a)`: the verb does not suit the type.
+    /// Prints a bad-verb error such as `%!d(string=a)`.
     fn misfit(&mut self, value: &Value, verb: char, flags: &Flags) {
         self.text(&format!("%!{verb}({}=", type_name(value)));
         let outer = std::mem::replace(&mut self.is_failing, true);
@@ -141,7 +141,7 @@ impl Printer {
         self.out.push(b')');
     }
 
-    /// Fills up to the width, which counts characters.
+    /// Pads to the width, which is counted in characters.
     fn pad(&mut self, text: &[u8], flags: &Flags) {
         let length = match flags.width {
             None => 0,
@@ -225,7 +225,7 @@ impl Printer {
         true
     }
 
-    /// A number as the character that it stands for.
+    /// Prints an integer as a code point (`%c`, `%q`, `%U`).
     fn code(&mut self, number: i64, verb: char, flags: &Flags) {
         let char = u32::try_from(number).ok().and_then(char::from_u32);
         let char = char.unwrap_or(char::REPLACEMENT_CHARACTER);
@@ -264,7 +264,7 @@ impl Printer {
         };
         let width = flags.width.unwrap_or(0);
         if flags.zero && !flags.minus && number.is_finite() && width > text.len() + sign.len() {
-            // The sign stands in front of the zeros.
+            // Zero padding goes after the sign.
             let missing = width - text.len() - sign.len();
             text.insert_str(0, &"0".repeat(missing));
         }
@@ -360,8 +360,8 @@ impl Printer {
         true
     }
 
-    /// A pointer is shown as what it points to. Go does that for the outermost value only and shows addresses further
-    /// inside, which differ from run to run.
+    /// Prints a pointer as the struct it points to. Go does so only at the top level; for nested pointers it prints
+    /// addresses, which differ between runs.
     fn structure(&mut self, one: &Struct, verb: char, flags: &Flags) -> bool {
         self.text(if one.is_pointer { "&" } else { "" });
         let between = match flags.as_source {
@@ -390,7 +390,7 @@ pub(crate) fn type_name(value: &Value) -> String {
         .map_or_else(|| "<nil>".to_owned(), |of| of.to_string())
 }
 
-/// The first characters of a text.
+/// Truncates a string to `precision` characters.
 fn cut(text: &[u8], precision: Option<usize>) -> &[u8] {
     let Some(precision) = precision else {
         return text;
@@ -422,7 +422,7 @@ fn hexadecimal(text: &[u8], uppercase: bool, flags: &Flags) -> String {
     }
 }
 
-/// The `#` flag: a point always, and under `%g` the zeros at the end.
+/// Applies the `#` flag: always prints a decimal point, and keeps trailing zeros for `%g`.
 fn with_point(text: &str, verb: char, precision: Option<usize>) -> String {
     let exponent = match verb {
         'x' | 'X' => text.find(['p', 'P']),
@@ -434,7 +434,7 @@ fn with_point(text: &str, verb: char, precision: Option<usize>) -> String {
         'g' | 'G' | 'x' | 'X' => precision.unwrap_or(6),
         _ => 0,
     };
-    // Go counts from the first character that is no zero, and so the `x` of `0x` too.
+    // Go counts from the first non-zero character, which includes the `x` of `0x`.
     let mut there = mantissa
         .trim_start_matches(['0', '.'])
         .chars()

@@ -1,10 +1,10 @@
-//! Texts and characters as Go quotes them (`strconv.Quote`), and reads them back.
+//! Quotes and unquotes strings and characters like Go's `strconv`.
 
 use std::fmt::Write;
 
 use crate::characters::is_printable;
 
-/// The first character of a text and its length; none and one byte for what is not UTF-8.
+/// Decodes the first character and returns it with its length, or `(None, 1)` for invalid UTF-8.
 pub(crate) fn first(text: &[u8]) -> (Option<char>, usize) {
     let length = text.len().min(4);
     let valid = match std::str::from_utf8(&text[..length]) {
@@ -30,12 +30,12 @@ pub(crate) fn characters(text: &[u8]) -> impl Iterator<Item = char> {
     })
 }
 
-/// A text in double quotes.
+/// Go's `strconv.Quote`.
 pub fn quote(text: &[u8]) -> String {
     quoted(text, '"', false)
 }
 
-/// A text between two marks; with `ascii` all other characters are written as escapes.
+/// Quotes a string with `mark`. With `ascii`, non-ASCII characters are escaped.
 pub(crate) fn quoted(text: &[u8], mark: char, ascii: bool) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push(mark);
@@ -75,7 +75,7 @@ fn escape(out: &mut String, char: char, mark: char, ascii: bool) {
     };
 }
 
-/// Whether a text can stand between back quotes unchanged.
+/// Whether a string can be written in back quotes unchanged.
 pub(crate) fn is_raw(text: &[u8]) -> bool {
     std::str::from_utf8(text).is_ok_and(|text| {
         let fits = |char: char| {
@@ -85,7 +85,7 @@ pub(crate) fn is_raw(text: &[u8]) -> bool {
     })
 }
 
-/// A character as `%U` shows it: `U+0041`, followed by itself if wanted and printable.
+/// Formats a code point for `%U`: `U+0041`, optionally followed by the character if it is printable.
 pub(crate) fn code_point(code: u64, digits: usize, with_character: bool) -> String {
     let mut out = format!("U+{code:0digits$X}");
     let char = u32::try_from(code).ok().and_then(char::from_u32);
@@ -95,7 +95,7 @@ pub(crate) fn code_point(code: u64, digits: usize, with_character: bool) -> Stri
     out
 }
 
-/// What a literal in double or back quotes stands for.
+/// Decodes a string literal in double or back quotes.
 pub(crate) fn unquoted(literal: &[u8]) -> Option<Vec<u8>> {
     let (mark, inner) = literal.split_first()?;
     let (_, mut rest) = inner.split_last()?;
@@ -114,14 +114,14 @@ pub(crate) fn unquoted(literal: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// One character of a literal, or one byte that an escape names.
+/// One decoded character of a literal, or the byte of a hex or octal escape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unit {
     Byte(u8),
     Character(char),
 }
 
-/// The first character of what stands between two marks, and its length.
+/// Decodes the first character or escape inside a literal quoted with `mark`, and returns it with its source length.
 pub(crate) fn unescaped(text: &[u8], mark: u8) -> Option<(Unit, usize)> {
     let byte = *text.first()?;
     if byte == mark || byte == b'\n' {

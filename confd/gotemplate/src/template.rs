@@ -1,4 +1,4 @@
-//! A text with the templates that it defines, ready to be run.
+//! The entry point of the crate: parse a file once, then render it any number of times.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::parser;
 use crate::value::{Text, Value};
 use crate::{builtins, fault};
 
-/// A parsed text.
+/// A parsed file with the templates that it defines.
 #[derive(Debug, Clone)]
 pub struct Template {
     pub(crate) file: String,
@@ -22,10 +22,7 @@ pub struct Template {
 }
 
 impl Template {
-    /// Reads a text, which may call these functions and those that are built in.
-    ///
-    /// # Errors
-    /// The first fault.
+    /// Parses a file that may call `functions` and the built-ins. Stops at the first error.
     pub fn parse(file: &str, text: &[u8], functions: Arc<Functions>) -> Result<Self, Fault> {
         let is_known = |name: &str| functions.contains_key(name) || builtins::find(name).is_some();
         let parsed = parser::parse(file, text, &is_known)?;
@@ -38,15 +35,12 @@ impl Template {
         })
     }
 
-    /// Runs the template. What it wrote before a fault is lost.
-    ///
-    /// # Errors
-    /// The first fault.
+    /// Executes the template. On an error the partial output is discarded.
     pub fn render(&self, data: Value) -> Result<Vec<u8>, Fault> {
         executor::run(self, data)
     }
 
-    /// The calls of functions in the text, in its order.
+    /// The function calls in the file, in source order.
     pub fn calls(&self) -> &[Call] {
         &self.calls
     }

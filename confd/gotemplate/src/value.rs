@@ -1,4 +1,4 @@
-//! Values of templates with the types that Go would give them: `%T`, comparisons and refusals depend on these.
+//! Template values with their Go types. `%T`, comparisons and type errors depend on these types.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display};
@@ -6,18 +6,15 @@ use std::sync::Arc;
 
 use crate::function::Function;
 
-/// Text: bytes, which need not be UTF-8.
+/// A Go string: bytes that need not be UTF-8.
 pub type Text = Arc<[u8]>;
 
-/// A value.
 #[derive(Debug, Clone, Default)]
 pub enum Value {
-    /// Nothing: `nil`, or what a key that does not exist gives.
+    /// `nil`, or the result of looking up a missing key.
     #[default]
     Nil,
-    /// `bool`.
     Bool(bool),
-    /// `int`.
     Int(i64),
     /// An integer of another type.
     Sized(Width, i64),
@@ -25,7 +22,6 @@ pub enum Value {
     Float(f64),
     /// `complex128`: real and imaginary part.
     Complex(f64, f64),
-    /// `string`.
     String(Text),
     /// A slice.
     List(List),
@@ -40,29 +36,23 @@ pub enum Value {
 /// Integer types other than `int`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Width {
-    /// `uint8`.
     Uint8,
-    /// `uint16`.
     Uint16,
-    /// `int64`.
     Int64,
 }
 
 impl Width {
-    /// Whether the type has no sign.
     pub(crate) fn is_unsigned(self) -> bool {
         self != Self::Int64
     }
 }
 
-/// A type, as far as templates can tell.
+/// The Go types that templates can distinguish.
 #[derive(Debug, Clone, Copy)]
 pub enum Type {
     /// `interface {}`: any value.
     Any,
-    /// `bool`.
     Bool,
-    /// `int`.
     Int,
     /// Another integer type.
     Sized(Width),
@@ -70,13 +60,11 @@ pub enum Type {
     Float,
     /// `complex128`.
     Complex,
-    /// `string`.
     String,
     /// A slice of one type.
     List(&'static Type),
     /// A map from strings to one type.
     Map(&'static Type),
-    /// A struct.
     Struct(&'static Layout),
     /// A pointer to a struct.
     Pointer(&'static Layout),
@@ -138,7 +126,7 @@ impl Display for Type {
     }
 }
 
-/// The form of a struct.
+/// The definition of a struct type.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Layout {
     /// Package and name, like `memkv.KVPair`.
@@ -165,7 +153,7 @@ impl Struct {
         }
     }
 
-    /// A pointer to it.
+    /// Converts the struct into a pointer to it.
     #[must_use]
     pub fn pointer(mut self) -> Self {
         self.is_pointer = true;
@@ -177,14 +165,13 @@ impl Struct {
         self.layout.fields.iter().copied().zip(&*self.fields)
     }
 
-    /// A field by its name.
     pub fn get(&self, name: &str) -> Option<&Value> {
         let at = self.layout.fields.iter().position(|field| *field == name)?;
         self.fields.get(at)
     }
 }
 
-/// A slice: a window on elements of one type.
+/// A Go slice: a range of a shared array.
 #[derive(Debug, Clone)]
 pub struct List {
     pub(crate) element: &'static Type,
@@ -215,22 +202,20 @@ impl List {
         }
     }
 
-    /// The elements.
     pub fn items(&self) -> &[Value] {
         &self.items[self.start..self.end]
     }
 
-    /// The type of the elements.
     pub fn element(&self) -> &'static Type {
         self.element
     }
 
-    /// Elements up to the end of what lies behind the slice, which may be longer.
+    /// Go's `cap`: the number of elements up to the end of the backing array.
     pub(crate) fn capacity(&self) -> usize {
         self.items.len() - self.start
     }
 
-    /// Elements from one place to another below the capacity.
+    /// The slice `[from:to]`. Both bounds must be within the capacity.
     pub(crate) fn part(&self, from: usize, to: usize) -> Self {
         Self {
             start: self.start + from,
@@ -240,7 +225,7 @@ impl List {
     }
 }
 
-/// A map from strings to values of one type. It is sorted, as Go's templates go through maps.
+/// A Go map with string keys. Sorted, because Go templates iterate over maps in key order.
 #[derive(Debug, Clone)]
 pub struct Map {
     pub(crate) element: &'static Type,
@@ -266,7 +251,6 @@ impl Map {
         }
     }
 
-    /// Keys and values.
     pub fn entries(&self) -> &BTreeMap<Text, Value> {
         &self.entries
     }
@@ -277,30 +261,30 @@ pub trait Object: Debug + Send + Sync {
     /// Package and name of its type, like `time.Time`.
     fn type_name(&self) -> &'static str;
 
-    /// A method by its name.
     fn method(&self, name: &str) -> Option<Function>;
 
-    /// What it prints as under `%v` and `%s`.
+    /// The text printed for `%v` and `%s`.
     fn text(&self) -> String;
 
-    /// What it is below its name: a number for `time.Month`. Nothing for a struct without visible fields.
+    /// The underlying value of a named type, such as the number of a `time.Month`. `Nil` for an opaque struct.
     fn underlying(&self) -> Value {
         Value::Nil
     }
 
-    /// Whether it equals a text, for a type that may be compared with texts; Go itself refuses that for every type here.
+    /// Compares with a string; `None` if the type does not support that. This is an extension: Go rejects such
+    /// comparisons.
     fn equals_text(&self, _: &[u8]) -> Option<bool> {
         None
     }
 
-    /// A value of the same type for another number: `range` over a number gives those below it.
+    /// A value of the same type with another number, for `range` over an integer type.
     fn with_number(&self, number: i64) -> Value {
         Value::Int(number)
     }
 }
 
 impl Value {
-    /// The type; none for nothing.
+    /// Returns `None` for `nil`.
     pub fn type_of(&self) -> Option<Type> {
         Some(match self {
             Self::Nil => return None,
@@ -318,7 +302,7 @@ impl Value {
         })
     }
 
-    /// Whether `if` takes it for true: neither nothing nor zero nor empty.
+    /// Whether `if` treats the value as true: it is not nil, zero or empty.
     pub fn is_true(&self) -> bool {
         match self {
             Self::Nil => false,
@@ -361,7 +345,7 @@ impl Value {
         Self::Map(Map::new(&Type::Any, entries))
     }
 
-    /// The number of an integer of any type.
+    /// The value as an integer, if it has any integer type.
     pub(crate) fn integer(&self) -> Option<i64> {
         match self {
             Self::Int(number) | Self::Sized(_, number) => Some(*number),
@@ -373,7 +357,7 @@ impl Value {
         }
     }
 
-    /// What a pointer points to; anything else is itself.
+    /// Dereferences a pointer; returns any other value unchanged.
     pub(crate) fn pointee(&self) -> Self {
         match self {
             Self::Struct(one) if one.is_pointer => Self::Struct(Struct {

@@ -1,6 +1,6 @@
 //! Classes of characters of Unicode 15.0.0, written by `go run . characters` in `tests/judge/`.
 
-/// What Go prints as it is: letters, marks, numbers, punctuation, symbols and the blank.
+/// Characters that Go prints unescaped: letters, marks, numbers, punctuation, symbols and the space.
 #[rustfmt::skip]
 pub(super) const PRINTABLE: &[u32] = &[
     0x20, 0x7f, 0xa1, 0xad, 0xae, 0x378, 0x37a, 0x380, 0x384, 0x38b, 0x38c, 0x38d,
@@ -124,7 +124,7 @@ pub(super) const PRINTABLE: &[u32] = &[
     0x30000, 0x3134b, 0x31350, 0x323b0, 0xe0100, 0xe01f0,
 ];
 
-/// Letters and digits, of which names are made.
+/// Letters and digits, as allowed in identifiers.
 #[rustfmt::skip]
 pub(super) const WORD: &[u32] = &[
     0x30, 0x3a, 0x41, 0x5b, 0x61, 0x7b, 0xaa, 0xab, 0xb5, 0xb6, 0xba, 0xbb,

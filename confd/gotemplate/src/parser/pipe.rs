@@ -1,4 +1,4 @@
-//! Reads a pipeline: the variables it declares, and its commands one after the other.
+//! Parses a pipeline: its variable declarations and its commands.
 
 use super::{Parser, Result};
 use crate::lexer::{Kind, Token};
@@ -44,7 +44,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `$x :=`, `$x =`, and two of them with a comma between in a range.
+    /// Parses `$x :=` or `$x =`. A `range` may have two variables, separated by a comma.
     fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> Result<()> {
         loop {
             let start = self.at;

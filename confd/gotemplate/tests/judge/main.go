@@ -177,8 +177,8 @@ func bounds(name, comment string, has func(rune) bool) string {
 
 func characters() error {
 	text := fmt.Sprintf("//! Classes of characters of Unicode %s, written by `go run . characters` in `tests/judge/`.\n\n", unicode.Version) +
-		bounds("PRINTABLE", "What Go prints as it is: letters, marks, numbers, punctuation, symbols and the blank.", strconv.IsPrint) + "\n" +
-		bounds("WORD", "Letters and digits, of which names are made.", func(char rune) bool {
+		bounds("PRINTABLE", "Characters that Go prints unescaped: letters, marks, numbers, punctuation, symbols and the space.", strconv.IsPrint) + "\n" +
+		bounds("WORD", "Letters and digits, as allowed in identifiers.", func(char rune) bool {
 			return unicode.IsLetter(char) || unicode.IsDigit(char)
 		})
 	return os.WriteFile("../../src/characters/classes.rs", []byte(text), 0o644)
