@@ -1,4 +1,4 @@
-//! Pure: From keys to text: the view of a template on the keys, and both template engines.
+//! Pure: Renders keys into text. Contains a template's view of the keys and both template engines.
 
 pub mod calls;
 pub mod engine;

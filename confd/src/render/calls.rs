@@ -1,4 +1,4 @@
-//! Pure: Where templates of either language read keys: the calls in their tags, with the paths that are written out.
+//! Pure: Scans Tera and Go template sources for calls that read keys, and extracts their literal paths.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ pub enum Kind {
     Pattern,
     /// Names below a path.
     Names,
-    /// All below a path.
+    /// The whole subtree below a path.
     Tree,
-    /// Something that is no key, so that the output may change by itself.
+    /// Host state or the time, so the output may change without a key change.
     Outside,
 }
 
@@ -24,17 +24,15 @@ pub enum Kind {
 pub struct Call {
     /// Name of the template.
     pub file: String,
-    /// From 1.
+    /// 1-based.
     pub line: usize,
-    /// The function.
     pub function: &'static str,
-    /// What it reads.
     pub kind: Kind,
-    /// The path, where it is written out whole.
+    /// The path, if it is a single string literal.
     pub path: Option<String>,
 }
 
-/// Functions of both languages that read.
+/// The functions of both languages that read keys or host state.
 const FUNCTIONS: &[(&str, Kind)] = &[
     ("get", Kind::Key),
     ("getv", Kind::Key),
@@ -67,10 +65,10 @@ const FUNCTIONS: &[(&str, Kind)] = &[
     (GO_TIME, Kind::Outside),
 ];
 
-/// The one of Go's that takes no argument, and has methods: `datetime.Format "2006"`.
+/// This Go function takes no arguments and its result has methods: `datetime.Format "2006"`.
 const GO_TIME: &str = "datetime";
 
-/// All calls of some templates of one language, by file and line.
+/// Finds all reading calls in `sources`, ordered by file and line.
 pub fn calls<'a>(
     engine: EngineName,
     sources: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -81,7 +79,7 @@ pub fn calls<'a>(
     for (file, text) in sources {
         for (start, tag) in tags(text) {
             for (at, function, kind) in words(tag) {
-                // Go's `json` takes a text and reads no key, and neither does a filter of Tera.
+                // Go's `json` parses a string and reads no key. Tera filters read no keys either.
                 let filter = tag[..at].trim_end().ends_with('|');
                 if (go && function == "json") || (!go && filter) {
                     continue;
@@ -118,7 +116,7 @@ pub fn calls<'a>(
     found
 }
 
-/// What stands between `{{` and `}}`, and `{%` and `%}`, with its place.
+/// The offset and contents of each `{{ … }}` and `{% … %}` tag.
 fn tags(text: &str) -> Vec<(usize, &str)> {
     let mut found = Vec::new();
     let mut at = 0;
@@ -147,12 +145,12 @@ fn tags(text: &str) -> Vec<(usize, &str)> {
     found
 }
 
-/// The functions named in a tag, outside of its texts.
+/// Finds the function names in a tag, skipping string literals.
 fn words(tag: &str) -> Vec<(usize, &'static str, Kind)> {
     let mut found = Vec::new();
     let mut quote: Option<char> = None;
     let mut word: Option<usize> = None;
-    // A blank behind the end closes the last word.
+    // The appended space terminates the last word.
     for (at, char) in tag.char_indices().chain([(tag.len(), ' ')]) {
         if let Some(end) = quote {
             quote = (char != end).then_some(end);
@@ -162,7 +160,7 @@ fn words(tag: &str) -> Vec<(usize, &'static str, Kind)> {
         match (word, part) {
             (None, true) => word = Some(at),
             (Some(start), false) => {
-                // What is called on its answer is no part of its name.
+                // Ignore method calls on the function's result.
                 let called = tag[start..at].split('.').next();
                 let function = FUNCTIONS.iter().find(|(name, _)| Some(*name) == called);
                 found.extend(function.map(|(name, kind)| (start, *name, *kind)));
@@ -177,7 +175,7 @@ fn words(tag: &str) -> Vec<(usize, &'static str, Kind)> {
     found
 }
 
-/// What Tera's `"/a" is key` and `"/a" is not key` ask about, with the place of the word.
+/// Finds Tera's `"/a" is key` and `"/a" is not key`. Returns the offset of each, with its path if it is a literal.
 fn judged(tag: &str) -> Vec<(usize, Option<String>)> {
     let found = tag.match_indices(" key").filter_map(|(at, word)| {
         let behind = tag[at + word.len()..].chars().next();
@@ -196,7 +194,7 @@ fn judged(tag: &str) -> Vec<(usize, Option<String>)> {
     found.collect()
 }
 
-/// The first argument of a Go call: `Some(None)` if it is not written out, `None` if this is no call.
+/// The first argument of a Go call: `Some(None)` if it is not a literal, `None` if this is not a call.
 fn go_argument(rest: &str) -> Option<Option<String>> {
     let rest = rest.strip_prefix([' ', '\t', '\n'])?.trim_start();
     match rest.chars().next()? {
@@ -206,7 +204,7 @@ fn go_argument(rest: &str) -> Option<Option<String>> {
     }
 }
 
-/// The first text among the arguments of a Tera call.
+/// The first argument of a Tera call. The result is as for [`go_argument`].
 fn tera_argument(rest: &str) -> Option<Option<String>> {
     let inner = rest.trim_start().strip_prefix('(')?;
     let Some(open) = inner.find(['"', '\'', '`', ')']) else {
@@ -220,7 +218,7 @@ fn tera_argument(rest: &str) -> Option<Option<String>> {
     let behind = text
         .as_ref()
         .and_then(|text| inner.get(open + text.len() + 2..));
-    // Joined with something: not the whole path.
+    // A literal that is concatenated with `~` is only part of the path.
     let joined = behind.is_none_or(|behind| behind.trim_start().starts_with('~'));
     Some(text.filter(|_| !joined))
 }

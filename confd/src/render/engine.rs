@@ -1,5 +1,5 @@
-//! Pure: Template engines behind one seam: compile once, render from a window on a snapshot, report faults with their
-//! place. `tera.rs` is the engine for new templates, `gotmpl.rs` that for the Go templates of existing confd set-ups.
+//! Pure: The common interface of the template engines: compile once, render from a snapshot, report errors with their
+//! position. `tera.rs` is the engine for new templates; `gotmpl.rs` runs the Go templates of existing confd setups.
 
 mod filters;
 mod frame;
@@ -24,7 +24,7 @@ pub use self::tera::Tera;
 use crate::render::reads::ReadSet;
 use crate::render::tree::{Reader, Seen};
 
-/// Everything a template may call, as the kind of entry, its language and its name: for `muster reference`.
+/// Lists every function, filter and test as `(kind, "language name")`, for `muster reference`.
 pub(crate) fn names() -> Vec<(&'static str, String)> {
     let named =
         |kind, language: &'static str| move |name: &str| (kind, format!("{language} {name}"));
@@ -45,10 +45,8 @@ pub type Sources = BTreeMap<String, Vec<u8>>;
 
 /// A template language.
 pub trait Engine: Send + Sync {
-    /// Compiles one template with everything it includes. Faults of templates it does not use do not matter.
-    ///
-    /// # Errors
-    /// The first fault, with its place.
+    /// Compiles one template with everything it includes, and stops at the first error. Errors in unused sources are
+    /// ignored.
     fn compile(
         &self,
         name: &str,
@@ -57,34 +55,32 @@ pub trait Engine: Send + Sync {
     ) -> Result<Box<dyn Template>, TemplateError>;
 }
 
-/// How a template is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompileOptions {
-    /// Lines that hold only block tags or comments leave nothing in the output.
+    /// Remove lines that contain only block tags or comments from the output.
     pub trim_blocks: bool,
 }
 
 /// A compiled template.
 pub trait Template: Send + Sync {
-    /// Renders from one window. Runs to the end without waiting for anything.
+    /// Renders synchronously from one snapshot.
     fn render(&self, reader: Reader, globals: &Globals) -> Rendered;
 
     /// Names of the sources it was compiled from.
     fn files(&self) -> &BTreeSet<String>;
 }
 
-/// What templates can see besides keys.
+/// The inputs of a render other than keys.
 #[derive(Debug, Clone)]
 pub struct Globals {
     /// The resource's `vars`.
     pub vars: serde_json::Map<String, serde_json::Value>,
-    /// The environment, as it was at the start.
+    /// The environment at startup.
     pub env: Arc<BTreeMap<String, String>>,
-    /// Name of the host.
     pub hostname: String,
     /// The time of the render.
     pub now: ZonedDateTime,
-    /// The machine's files and names of hosts.
+    /// Access to the host's files and to DNS.
     pub outside: Arc<dyn Outside>,
 }
 
@@ -103,13 +99,12 @@ impl Default for Globals {
 /// The result of one render.
 #[derive(Debug)]
 pub struct Rendered {
-    /// The rendered text, or the error.
     pub result: Result<Vec<u8>, TemplateError>,
-    /// What was read up to the end or the fault.
+    /// The reads up to the end of the render or its error.
     pub reads: ReadSet,
-    /// What was left out and why, one line each.
+    /// One line for each skipped item, with the reason.
     pub notes: Vec<String>,
-    /// The key without which it could not go on, if that was the fault.
+    /// The missing key, if that caused the error.
     pub absent: Option<String>,
 }
 
@@ -133,20 +128,19 @@ impl Rendered {
     }
 }
 
-/// A fault in a template or in what it was given.
+/// An error in a template or in its input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("template {place}: {message}")]
 pub struct TemplateError {
-    /// `name:line:column`, or the name alone where no place is known. Lines and columns count from 1.
+    /// `name:line:column`, or only the name if the position is unknown. Lines and columns are 1-based.
     pub place: String,
-    /// What is wrong.
     pub message: String,
-    /// What to do about it.
+    /// How to fix the error.
     pub hint: Option<String>,
 }
 
 impl TemplateError {
-    /// A fault of a whole file.
+    /// An error without a line and column.
     pub fn of_file(name: &str, message: impl Into<String>) -> Self {
         Self {
             place: name.to_owned(),
@@ -155,21 +149,19 @@ impl TemplateError {
         }
     }
 
-    /// Adds what to do about it.
     #[must_use]
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// What to do about it.
     pub fn hint(&self) -> Option<String> {
         self.hint.clone()
     }
 }
 
-/// The engine for a template file: `.tmpl` is a Go template, as confd's documents name them, anything else is for Tera.
-/// `named` (`tera` or `gotmpl`) overrides that.
+/// Selects the engine: Go templates for `.tmpl`, the extension that confd's documentation uses, and Tera otherwise.
+/// `named` overrides the extension.
 pub fn for_file(name: &str, named: Option<EngineName>) -> &'static dyn Engine {
     match EngineName::of(name, named) {
         EngineName::GoTemplates => &GoTemplates,
@@ -177,7 +169,7 @@ pub fn for_file(name: &str, named: Option<EngineName>) -> &'static dyn Engine {
     }
 }
 
-/// The engines by the names that resources use.
+/// An engine as a resource names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EngineName {
     /// `tera`.
@@ -187,7 +179,7 @@ pub enum EngineName {
 }
 
 impl EngineName {
-    /// Which one a template file is for, and with it all that it includes; see [`for_file`].
+    /// The engine for a template file and everything it includes; see [`for_file`].
     pub fn of(name: &str, named: Option<Self>) -> Self {
         named.unwrap_or(match name.ends_with(".tmpl") {
             true => Self::GoTemplates,

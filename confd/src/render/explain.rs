@@ -1,4 +1,4 @@
-//! Pure: Which keys a render read, at which revision, and which lines of the template asked for them.
+//! Pure: Reports which keys a render read, at which revisions and from which template lines, and lints these reads.
 
 use store_client::mirror::Snapshot;
 
@@ -8,25 +8,25 @@ use crate::render::reads::{Read, ReadSet};
 use crate::render::redact::{HIDDEN, Secrets, is_secret};
 use crate::render::tree::Scope;
 
-/// Longest piece of a value that is shown.
+/// Longer values are truncated for display.
 const VALUE_CHARS_MAX: usize = 60;
 
 /// A key that a render has read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// How it was asked for: a key, a pattern or a directory.
+    /// The key, pattern or directory that the template requested.
     pub asked: String,
-    /// The key in the store; `None` if there was none.
+    /// The key in the store; `None` if no key matched.
     pub key: Option<String>,
-    /// Its value, shortened, secrets hidden.
+    /// The value, truncated and with secrets redacted.
     pub value: String,
-    /// Revision that wrote it.
+    /// The revision of the key's last change.
     pub revision: i64,
-    /// Lines that asked, like `site.tmpl:3`.
+    /// The template lines that read it, like `site.tmpl:3`.
     pub lines: Vec<String>,
 }
 
-/// What a render read, in order of what it asked for.
+/// Lists the keys that a render read, grouped by request.
 pub fn rows(
     reads: &ReadSet,
     calls: &[Call],
@@ -89,7 +89,7 @@ fn covers(read: &Read<'_>, path: &str) -> bool {
     }
 }
 
-/// The calls that say just this; where none does, those whose path is put together while rendering.
+/// The lines of the calls whose literal path equals this read. Falls back to the calls with computed paths.
 fn lines(read: &Read<'_>, calls: &[Call]) -> Vec<String> {
     let kind = match read {
         Read::Key(_) => Kind::Key,
@@ -131,7 +131,7 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// The first call that reads a key named like a secret, or opens a sealed value.
+/// The first call that decrypts a value or reads a key whose name suggests a secret.
 pub fn secret(calls: &[Call]) -> Option<&Call> {
     let is_named = |call: &Call| call.path.as_deref().is_some_and(is_secret);
     calls
@@ -139,8 +139,7 @@ pub fn secret(calls: &[Call]) -> Option<&Call> {
         .find(|call| call.function.starts_with("cget") || is_named(call))
 }
 
-/// What is wrong or worth knowing about the reads of a template, by what stands in it: the reason first, true if it is
-/// a fault.
+/// Checks a template's calls against the resource's `keys`. Returns `(is_error, message)` pairs.
 pub fn remarks(calls: &[Call], keys: &[String]) -> Vec<(bool, String)> {
     let clean = |path: &str| rooted(path).trim_end_matches('/').to_owned();
     let keys: Vec<String> = keys.iter().map(|key| clean(key)).collect();
@@ -158,7 +157,7 @@ pub fn remarks(calls: &[Call], keys: &[String]) -> Vec<(bool, String)> {
         };
         match call.kind {
             Kind::Key => within(&start, key),
-            // `/up*` may mean `/upstream`.
+            // `/up*` may match `/upstream`.
             Kind::Pattern => start.starts_with(key) || key.starts_with(&start),
             _ => within(&start, key) || within(key, &start),
         }
@@ -170,7 +169,7 @@ pub fn remarks(calls: &[Call], keys: &[String]) -> Vec<(bool, String)> {
             remarks.push((
                 false,
                 format!(
-                    "{place}: {} may change by itself, and no pass is made for it",
+                    "{place}: the result of {} can change without triggering a render",
                     call.function
                 ),
             ));
@@ -269,7 +268,7 @@ mod tests {
                 ),
                 (
                     false,
-                    "t.tmpl:1: lookupIP may change by itself, and no pass is made for it"
+                    "t.tmpl:1: the result of lookupIP can change without triggering a render"
                         .to_owned()
                 ),
                 (false, "keys has /c, which no template reads".to_owned()),

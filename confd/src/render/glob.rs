@@ -4,7 +4,7 @@
 /// A parsed pattern.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Glob {
-    /// As it was written.
+    /// The source text.
     pattern: String,
     parts: Vec<Part>,
 }
@@ -31,10 +31,7 @@ pub struct GlobError {
 }
 
 impl Glob {
-    /// Parses a pattern.
-    ///
-    /// # Errors
-    /// An unclosed or empty class, or a backslash at the end.
+    /// Fails on a malformed character class or a trailing backslash.
     pub fn parse(pattern: &str) -> Result<Self, GlobError> {
         let fault = |problem| GlobError {
             pattern: pattern.to_owned(),
@@ -51,7 +48,7 @@ impl Glob {
                 other => Part::Literal(other),
             });
         }
-        // Two stars in a row say what one says.
+        // Consecutive stars are equivalent to one.
         parts.dedup_by(|a, b| *a == Part::Many && *b == Part::Many);
         Ok(Self {
             pattern: pattern.to_owned(),
@@ -59,7 +56,6 @@ impl Glob {
         })
     }
 
-    /// The pattern as it was written.
     pub fn text(&self) -> &str {
         &self.pattern
     }
@@ -68,7 +64,7 @@ impl Glob {
     pub fn matches(&self, text: &str) -> bool {
         let char_at = |at: usize| text.get(at..).and_then(|rest| rest.chars().next());
         let (mut part, mut at) = (0, 0);
-        // Where to go on if the last star takes one character more.
+        // The backtracking point: where to resume if the last star consumes one more character.
         let mut retry: Option<(usize, usize)> = None;
         loop {
             match self.parts.get(part) {
@@ -87,8 +83,8 @@ impl Glob {
                 None if at == text.len() => return true,
                 None => {}
             }
-            // A star stops at a slash, and an earlier star cannot help then: it would have to cross the same slash or
-            // leave the later one less.
+            // A star cannot cross a slash. Backtracking to an earlier star does not help, because it would have to
+            // cross the same slash or leave less input for this star.
             let Some((after, from)) = retry else {
                 return false;
             };
@@ -130,7 +126,7 @@ impl Part {
 }
 
 fn class(rest: &mut std::str::Chars<'_>) -> Result<Part, &'static str> {
-    const OPEN: &str = "a class is not closed";
+    const OPEN: &str = "unclosed character class";
     let mut ranges = Vec::new();
     let mut next = rest.next();
     let negated = next == Some('^');
@@ -139,9 +135,9 @@ fn class(rest: &mut std::str::Chars<'_>) -> Result<Part, &'static str> {
     }
     loop {
         let low = match next.ok_or(OPEN)? {
-            ']' if ranges.is_empty() => return Err("a class is empty"),
+            ']' if ranges.is_empty() => return Err("empty character class"),
             ']' => return Ok(Part::Class { negated, ranges }),
-            '-' => return Err("a class has a range without a start"),
+            '-' => return Err("character range without a start"),
             '\\' => rest.next().ok_or(OPEN)?,
             char => char,
         };
@@ -149,7 +145,7 @@ fn class(rest: &mut std::str::Chars<'_>) -> Result<Part, &'static str> {
         let mut high = low;
         if next == Some('-') {
             high = match rest.next().ok_or(OPEN)? {
-                ']' | '-' => return Err("a class has a range without an end"),
+                ']' | '-' => return Err("character range without an end"),
                 '\\' => rest.next().ok_or(OPEN)?,
                 char => char,
             };

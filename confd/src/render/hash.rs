@@ -1,12 +1,12 @@
-//! Pure: The hash by which contents of files are compared and named.
+//! Pure: The hash that identifies the content of a file.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// What `config_hash()` leaves in the text until that is whole. No text has it by chance, or from a key: NUL is no
-/// character of a configuration.
+/// The placeholder that `config_hash()` emits; it is replaced when the output is complete. It cannot occur by accident,
+/// because configurations contain no NUL.
 pub(crate) const HASH_PLACE: &str = "\0config hash\0";
 
 /// SHA-256 of a file's content.
@@ -15,7 +15,6 @@ pub(crate) const HASH_PLACE: &str = "\0config hash\0";
 pub struct ContentHash([u8; 32]);
 
 impl ContentHash {
-    /// The hash of some content.
     pub fn of(content: &[u8]) -> Self {
         Self(Sha256::digest(content).into())
     }

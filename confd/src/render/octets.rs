@@ -1,16 +1,16 @@
-//! Pure: Bytes as text and back. Values and files need not be UTF-8, but some places work on text: each byte that is not
-//! becomes a character of Unicode's last private area on the way in, and a byte again on the way out.
+//! Pure: Lossless conversion between bytes and strings, for code that needs `str` although values and files need not be
+//! UTF-8. Each invalid byte maps to a character in Unicode's last private use area, and back.
 
 use std::borrow::Cow;
 
-/// The character that stands for byte 0. No byte below 0x80 needs one.
+/// The code point that represents byte 0. Only bytes from 0x80 are ever mapped.
 const FIRST: u32 = 0x10_ff00;
 
 fn stands_for_byte(char: char) -> bool {
     u32::from(char) >= FIRST
 }
 
-/// Text with one character for each byte that is not UTF-8. Characters that would be mistaken for such are taken apart, too.
+/// Encodes each invalid byte as one character. Valid characters in the reserved range are encoded byte by byte too.
 pub(crate) fn text(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(bytes)
         && !text.contains(stands_for_byte)
@@ -31,7 +31,7 @@ pub(crate) fn text(bytes: &[u8]) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// The bytes that a text came from.
+/// The inverse of [`text`].
 pub(crate) fn bytes(text: &str) -> Cow<'_, [u8]> {
     if !text.contains(stands_for_byte) {
         return Cow::Borrowed(text.as_bytes());

@@ -1,7 +1,7 @@
-//! Pure: What a render has read, so that only renders a change can affect are repeated.
+//! Pure: Records the reads of a render, so that a change repeats only the renders that it can affect.
 //!
-//! A template is a function of what it read. If no changed key is in the set, the output cannot change; this also holds
-//! for a render that failed, since it read everything that led to the failure.
+//! The output is a function of the reads: if no changed key is in the set, the output cannot change. This also holds
+//! for a failed render, since it read everything that led to the failure.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -21,15 +21,15 @@ pub struct ReadSet {
     names: BTreeSet<String>,
     /// Paths whose whole subtree was read.
     trees: BTreeSet<String>,
-    /// Whether the time was asked for. No key changes with it, so it wakes nobody.
+    /// Whether the template read the time. The passing of time does not trigger a render.
     time: bool,
-    /// Whether the machine was asked for something. It may answer otherwise later, and tells nobody.
+    /// Whether the template queried the host. The results can change without notification.
     machine: bool,
     /// Present if the template asked for routes.
     pub(crate) routes: Option<Box<RoutesRead>>,
 }
 
-/// The routes that a render has read, as far as other agents need to know.
+/// The part of a render's routes that other agents need to know.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RoutesRead {
     /// Prefix of the records in the store, with a slash at the end.
@@ -38,7 +38,7 @@ pub struct RoutesRead {
     pub drained: BTreeSet<SocketAddr>,
 }
 
-/// One of the things a render has read.
+/// One entry of a [`ReadSet`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Read<'a> {
     /// A key, present or not.
@@ -52,7 +52,6 @@ pub enum Read<'a> {
 }
 
 impl ReadSet {
-    /// All of it, in order.
     pub fn entries(&self) -> impl Iterator<Item = Read<'_>> {
         let keys = self.exact.iter().map(|path| Read::Key(path));
         let patterns = self.globs.iter().map(Read::Pattern);
@@ -61,47 +60,47 @@ impl ReadSet {
         keys.chain(patterns).chain(names).chain(trees)
     }
 
-    /// One key was read, or found absent.
+    /// Records a read of one key, present or not.
     pub fn exact(&mut self, path: &str) {
         self.exact.insert(path.to_owned());
     }
 
-    /// All keys that match were read.
+    /// Records a read of all keys that match.
     pub fn glob(&mut self, glob: Glob) {
         self.globs.insert(glob);
     }
 
-    /// The names at and below `path` were listed.
+    /// Records a listing of the names at and below `path`.
     pub fn names(&mut self, path: &str) {
         self.names.insert(trimmed(path).to_owned());
     }
 
-    /// Everything at and below `path` was read.
+    /// Records a read of everything at and below `path`.
     pub fn tree(&mut self, path: &str) {
         self.trees.insert(trimmed(path).to_owned());
     }
 
-    /// The time was asked for.
+    /// Records a read of the time.
     pub fn time(&mut self) {
         self.time = true;
     }
 
-    /// Whether the output shows the time.
+    /// Whether the output depends on the time.
     pub fn has_time(&self) -> bool {
         self.time
     }
 
-    /// The machine was asked for something.
+    /// Records a query about the host.
     pub fn machine(&mut self) {
         self.machine = true;
     }
 
-    /// Whether the same keys may come to something else, because the machine was asked.
+    /// Whether the output depends on the host, so that the same keys may render differently.
     pub fn has_machine(&self) -> bool {
         self.machine
     }
 
-    /// Joins two sets.
+    /// Adds the reads of `other`.
     pub fn join(&mut self, other: Self) {
         self.exact.extend(other.exact);
         self.globs.extend(other.globs);

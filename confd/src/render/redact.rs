@@ -1,11 +1,11 @@
-//! Pure: Keeps secrets out of what is shown to people: values of keys that are named like secrets, and whatever stands
-//! where such a name stands in the file.
+//! Pure: Redacts secrets from displayed output: the values of keys whose names suggest a secret, and the values of
+//! settings with such names in a rendered file.
 
 use std::collections::BTreeSet;
 
 use crate::render::engine::written;
 
-/// Parts of names that say that a value is secret.
+/// Substrings that mark a name as secret.
 const WORDS: &[&str] = &[
     "password",
     "passwd",
@@ -19,27 +19,27 @@ const WORDS: &[&str] = &[
     "api-key",
 ];
 
-/// What stands in the place of a secret.
+/// The replacement for a secret.
 pub const HIDDEN: &str = "[redacted]";
 
-/// Shorter values are not looked for: they would hide half the file.
+/// Shorter values are not redacted, because they would match too much unrelated text.
 const LENGTH_MIN: usize = 4;
 
 /// The secret values of one resource.
 #[derive(Debug, Clone, Default)]
 pub struct Secrets {
-    /// As they are and as filters write them. Longest first, so that none hides half of another.
+    /// Raw and escaped forms. Longest first, so that replacing one value cannot break up a longer one.
     values: Vec<String>,
 }
 
-/// Whether a key or a name of the file says that its value is secret.
+/// Whether the name of a key or setting suggests a secret.
 pub fn is_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     WORDS.iter().any(|word| name.contains(word))
 }
 
 impl Secrets {
-    /// Of these keys and values.
+    /// Collects the secrets from key-value pairs, including those inside JSON values.
     pub fn of<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let mut values = BTreeSet::new();
         for (key, value) in pairs {
@@ -55,7 +55,7 @@ impl Secrets {
         Self::default().and(values)
     }
 
-    /// And these values.
+    /// Adds more secret values.
     #[must_use]
     pub fn and(self, more: impl IntoIterator<Item = String>) -> Self {
         let more = more.into_iter().collect::<Vec<_>>();
@@ -73,14 +73,14 @@ impl Secrets {
         Self { values }
     }
 
-    /// The text without them.
+    /// Redacts the secret values and the values of settings with secret names.
     pub fn hide(&self, text: &str) -> String {
         text.split_inclusive('\n')
             .map(|line| self.hide_in(line))
             .collect()
     }
 
-    /// A difference without them: the old file's own secrets are known by the lines of the new one in their place.
+    /// Redacts a diff. An old secret is recognized by having the same surrounding text as a secret in an added line.
     pub fn hide_in_difference(&self, difference: &str) -> String {
         let places: Vec<(&str, &str)> = difference
             .lines()
@@ -106,7 +106,8 @@ impl Secrets {
         out
     }
 
-    /// What stands before and behind each secret of a line; nothing if that is not enough to know the line by.
+    /// The text before and after each secret in a line. A secret at the start of the line is skipped: it has too little
+    /// context.
     fn places<'a>(&'a self, line: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.values.iter().filter_map(|value| {
             let (head, tail) = line.split_once(value.as_str())?;
@@ -114,7 +115,7 @@ impl Secrets {
         })
     }
 
-    /// A text that is no file: only the values themselves are hidden, not what stands behind a name.
+    /// Redacts only the known values, not settings with secret names. For text that is not a configuration file.
     pub fn hide_values(&self, text: &str) -> String {
         let hide = |text: String, value: &String| match text.contains(value.as_str()) {
             true => text.replace(value.as_str(), HIDDEN),
@@ -149,7 +150,7 @@ fn secrets_in(json: &serde_json::Value, secret: bool, values: &mut BTreeSet<Stri
     }
 }
 
-/// Where the value stands in a line like `password = x`, `"token": "x",` or `auth_token x;`: start and end in bytes.
+/// The byte range of the value in a line like `password = x`, `"token": "x",` or `auth_token x;`.
 fn named(line: &str) -> Option<(usize, usize)> {
     let body = line.trim_end();
     let start = body.len() - body.trim_start_matches(['+', '-', ' ', '\t']).len();
@@ -204,7 +205,7 @@ mod tests {
         }
     }
 
-    /// What a template makes of `/pw`.
+    /// Renders a template with `secret` as the value of `/pw`.
     fn made(name: &str, engine: &dyn Engine, text: &str, secret: &str) -> String {
         let sources = [(name.to_owned(), text.as_bytes().to_vec())].into();
         let options = CompileOptions { trim_blocks: true };

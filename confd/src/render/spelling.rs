@@ -1,6 +1,6 @@
 //! Pure: "Did you mean": the known name nearest to a misspelt one.
 
-/// The nearest known name, if it is near enough to be meant.
+/// Returns the closest known name, if it is close enough for `name` to be a typo.
 pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     known
         .map(|known| (strsim::damerau_levenshtein(name, known), known))

@@ -1,5 +1,5 @@
-//! Pure: The keys as a template sees them: limited to the resource's `keys`, its prefix stripped, read through
-//! functions that record what was read. The functions are those of confd's key store, edge cases included.
+//! Pure: A template's view of the keys: limited to the resource's `keys`, with its prefix stripped. Every read is
+//! recorded. The functions match those of confd's key store, including edge cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,41 +10,41 @@ use store_client::mirror::{Entry, KeyRange, Snapshot};
 use crate::render::glob::{Glob, GlobError};
 use crate::render::reads::{ReadSet, RoutesRead};
 
-/// Key of a snapshot that holds some spaces of keys, but not yet the one that all see. That a space is there whole is said by
-/// its own name as a key.
+/// Marker key: the snapshot has some named key spaces, but the default space has not been read yet. A named space is
+/// marked as read by a key equal to its name.
 pub const UNREAD: &str = "()";
 
-/// Key of a snapshot in which the keys that begin so are missing, since their source has not shown them yet.
+/// The marker key for a prefix that its backend has not delivered yet.
 pub fn unread(beginning: &str) -> String {
     format!("{UNREAD}{beginning}")
 }
 
-/// Value of such a key if the source has shown that the path itself holds no key, and only what is below it is unknown.
+/// Value of an [`unread`] marker: the path itself is known to hold no key, but the keys below it could not be listed.
 pub const UNLISTED: &str = "unlisted";
 
-/// Which keys a resource may see and how they are named for it.
+/// Selects the keys that a resource can read and maps them to paths.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scope {
-    /// Stands in front of every key; empty for the space that all see.
+    /// The key space, which is prepended to every key; empty for the default space.
     space: String,
     /// Stripped from keys; empty or like `/production`, without a slash at the end.
     prefix: String,
-    /// Paths behind the prefix, like `/services`; the root is empty.
+    /// Paths relative to the prefix, like `/services`; the root is empty.
     keys: Vec<String>,
-    /// Ranges of the store that hold them.
+    /// The store ranges that cover `keys`.
     ranges: Vec<KeyRange>,
-    /// `keys` are beginnings of paths: `/a` also means `/ab`.
+    /// Whether `keys` match as string prefixes, so that `/a` also matches `/ab`.
     by_beginning: bool,
 }
 
 impl Scope {
-    /// `prefix` and `keys` as the resource has them. No keys means an empty view. A key with a slash at the end means
-    /// what is below it, which also a user who may read nothing else can watch.
+    /// Takes the resource's `prefix` and `keys`; no keys give an empty view. A key with a trailing slash selects only
+    /// the keys below it, so a user with read access to just that prefix can watch it.
     pub fn new(prefix: &str, keys: &[String]) -> Self {
         Self::within("", prefix, keys)
     }
 
-    /// The same in a space of keys that stands in front of every key; empty for the one that all see.
+    /// Like [`Scope::new`], in the key space `space`; empty for the default space.
     pub fn within(space: &str, prefix: &str, keys: &[String]) -> Self {
         let prefix = format!("{space}{}", clean(prefix));
         let range = |key: &String| {
@@ -60,7 +60,7 @@ impl Scope {
         }
     }
 
-    /// The same with keys that are beginnings of paths, as the original reads variables and files.
+    /// Like [`Scope::within`], but `keys` match as string prefixes, as in the original's env and file backends.
     pub fn of_beginnings(space: &str, prefix: &str, keys: &[String]) -> Self {
         let scope = Self::within(space, prefix, keys);
         let ranges = scope.keys.iter().map(|key| {
@@ -85,12 +85,12 @@ impl Scope {
         self.ranges.clone()
     }
 
-    /// Whether its backends have been read, so that a key that is missing does not exist.
+    /// Whether the backends have been read completely, so that a key missing from the snapshot does not exist.
     pub fn is_read(&self, snapshot: &Snapshot) -> bool {
         self.may_render(snapshot) && self.missing(snapshot).next().is_none()
     }
 
-    /// The same, except for paths that could not be listed: see [`Scope::unlisted`].
+    /// Like [`Scope::is_read`], but tolerates paths that could not be listed; see [`Scope::unlisted`].
     pub fn may_render(&self, snapshot: &Snapshot) -> bool {
         let is_there = match self.space.is_empty() {
             true => snapshot.get(UNREAD.as_bytes()).is_none(),
@@ -99,7 +99,7 @@ impl Scope {
         is_there && self.missing(snapshot).all(|(_, is_unlisted)| is_unlisted)
     }
 
-    /// Paths of the view below which nothing is known. A render that looks below one of them must not be used.
+    /// The paths whose contents are unknown. A render that reads below one of them must be discarded.
     pub fn unlisted(&self, snapshot: &Snapshot) -> Vec<String> {
         // A path above the prefix hides the whole view.
         let path = |(key, _): (String, bool)| {
@@ -110,7 +110,7 @@ impl Scope {
         self.missing(snapshot).map(path).collect()
     }
 
-    /// Beginnings of keys in the view that were not read, each with whether only its listing is missing.
+    /// The unread prefixes in the view, each with whether only its listing is missing.
     fn missing(&self, snapshot: &Snapshot) -> impl Iterator<Item = (String, bool)> {
         let marks = format!("{}{UNREAD}", self.space);
         let all = snapshot.prefix(marks.as_bytes()).map(|(mark, entry)| {
@@ -126,7 +126,7 @@ impl Scope {
         })
     }
 
-    /// The path of a store key in the view; `None` if the view does not show it (outside, or not text).
+    /// Maps a store key to its path in the view; `None` if it is out of scope or not UTF-8.
     pub fn path<'a>(&self, key: &'a [u8]) -> Option<&'a str> {
         let path = std::str::from_utf8(key)
             .ok()?
@@ -140,14 +140,14 @@ impl Scope {
     }
 }
 
-/// Whether some key may lie in both.
+/// Whether two ranges overlap.
 fn meet(one: &KeyRange, other: &KeyRange) -> bool {
     let begins_before =
         |a: &KeyRange, b: &KeyRange| b.end.as_ref().is_none_or(|end| a.start < *end);
     begins_before(one, other) && begins_before(other, one)
 }
 
-/// A path with one slash in front and none at the end; the root is empty.
+/// Normalizes a path to one leading slash and no trailing slash; the root becomes empty.
 fn clean(path: &str) -> String {
     path.split('/')
         .filter(|name| !name.is_empty())
@@ -155,7 +155,7 @@ fn clean(path: &str) -> String {
         .collect()
 }
 
-/// What follows `directory` in `path`: empty for itself, like `/x` for what is below, `None` for anything else.
+/// Strips `directory` from `path`: empty for the directory itself, like `/x` below it, `None` outside it.
 fn below<'a>(directory: &str, path: &'a str) -> Option<&'a str> {
     let rest = path.strip_prefix(directory)?;
     (rest.is_empty() || rest.starts_with('/')).then_some(rest)
@@ -171,10 +171,7 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// The value as text.
-    ///
-    /// # Errors
-    /// It is not UTF-8.
+    /// Fails if the value is not UTF-8.
     pub fn text(&self) -> Result<&str, ReadError> {
         std::str::from_utf8(&self.value).map_err(|_| ReadError::Binary {
             key: self.key.clone(),
@@ -185,9 +182,7 @@ impl Pair {
 /// A nested view: a directory, or a value. A key that is both has its value under the empty name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Node {
-    /// A value.
     Leaf(String),
-    /// Names and what is below them.
     Directory(BTreeMap<String, Node>),
 }
 
@@ -196,14 +191,13 @@ pub enum Node {
 pub struct Registration {
     /// Path in the view.
     pub key: String,
-    /// The record.
     pub record: Record,
     /// Revision at which the key was created.
     pub created: i64,
 }
 
 impl Registration {
-    /// Where it is reached: `10.0.0.1:80`, `[::1]:80`.
+    /// Formats the address like `10.0.0.1:80` or `[::1]:80`.
     pub fn hostport(&self) -> String {
         std::net::SocketAddr::new(self.record.address, self.record.port).to_string()
     }
@@ -212,50 +206,45 @@ impl Registration {
 /// Why a read failed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ReadError {
-    /// The key does not exist.
     #[error("key {key} does not exist")]
     Absent {
         /// Path in the view.
         key: String,
     },
-    /// The value is not text.
     #[error("the value of {key} is not UTF-8 text")]
     Binary {
         /// Path in the view.
         key: String,
     },
-    /// The pattern does not parse.
     #[error(transparent)]
     Pattern(#[from] GlobError),
 }
 
-/// One render's window on one snapshot; it remembers what was read.
+/// Reads keys from one snapshot for one render, and records the reads.
 #[derive(Debug)]
 pub struct Reader {
     snapshot: Snapshot,
     scope: Scope,
     reads: ReadSet,
-    /// What was skipped and why, one line each: records that do not parse.
+    /// One line for each skipped item, such as a record that does not parse.
     notes: Vec<String>,
-    /// What keys hold that do not exist; none lets a read of one fail.
+    /// The value returned for missing keys. With `None`, reading a missing key fails.
     default: Option<String>,
     /// The first key that was read, did not exist, and had no default.
     absent: Option<String>,
 }
 
-/// What a window has shown.
+/// The data that a [`Reader`] recorded during a render.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// What was read.
     pub reads: ReadSet,
-    /// What was skipped and why, one line each.
+    /// One line for each skipped item, with the reason.
     pub notes: Vec<String>,
     /// The first key that was read, did not exist, and had no default.
     pub absent: Option<String>,
 }
 
 impl Reader {
-    /// A window on `snapshot`.
     pub fn new(snapshot: Snapshot, scope: Scope) -> Self {
         Self {
             snapshot,
@@ -267,14 +256,14 @@ impl Reader {
         }
     }
 
-    /// The same, in which keys that do not exist hold this.
+    /// Sets the value returned for missing keys.
     #[must_use]
     pub fn with_default(mut self, default: Option<&str>) -> Self {
         self.default = default.map(str::to_owned);
         self
     }
 
-    /// What was read and what was skipped.
+    /// Returns the recorded reads and notes.
     pub fn finish(self) -> Seen {
         Seen {
             reads: self.reads,
@@ -283,17 +272,17 @@ impl Reader {
         }
     }
 
-    /// The output shows the time of the render.
+    /// Records that the output depends on the time.
     pub fn time(&mut self) {
         self.reads.time();
     }
 
-    /// The machine was asked for something.
+    /// Records that the output depends on the host.
     pub fn machine(&mut self) {
         self.reads.machine();
     }
 
-    /// Routes were made of these records below `root`.
+    /// Records that routes were built from these records below `root`.
     pub fn routed(&mut self, root: &str, found: &[Registration]) {
         let records = found.iter().map(|one| &one.record);
         let drained =
@@ -306,7 +295,7 @@ impl Reader {
         }));
     }
 
-    /// Something that was read does not count.
+    /// Records why an item was skipped.
     pub fn note(&mut self, note: String) {
         self.notes.push(note);
     }
@@ -316,10 +305,7 @@ impl Reader {
         self.snapshot.revision()
     }
 
-    /// The value of one key.
-    ///
-    /// # Errors
-    /// The key is absent.
+    /// Reads one key. Fails if it is missing and no default is set.
     pub fn get(&mut self, path: &str) -> Result<Pair, ReadError> {
         if let Some(pair) = self.find(path) {
             return Ok(pair);
@@ -358,10 +344,7 @@ impl Reader {
         self.below(&directory).next().is_some()
     }
 
-    /// All pairs whose key matches the pattern, sorted by key.
-    ///
-    /// # Errors
-    /// A bad pattern.
+    /// All pairs whose key matches the pattern, sorted by key. Fails if the pattern is invalid.
     pub fn gets(&mut self, pattern: &str) -> Result<Vec<Pair>, ReadError> {
         let glob = Glob::parse(&rooted(pattern))?;
         self.reads.glob(glob.clone());
@@ -374,10 +357,7 @@ impl Reader {
             .collect())
     }
 
-    /// All values whose key matches the pattern, sorted by value (as confd does).
-    ///
-    /// # Errors
-    /// As [`Reader::gets`].
+    /// Like [`Reader::gets`], but returns only the values, sorted by value as in confd.
     pub fn getvs(&mut self, pattern: &str) -> Result<Vec<Bytes>, ReadError> {
         let mut values: Vec<Bytes> = self
             .gets(pattern)?
@@ -388,7 +368,7 @@ impl Reader {
         Ok(values)
     }
 
-    /// The distinct names directly below a path; for a key the last element of its own path.
+    /// The distinct names directly below a path. If the path is itself a key, its last element is included.
     pub fn ls(&mut self, path: &str) -> Vec<String> {
         let directory = clean(path);
         self.reads.names(&directory);
@@ -396,7 +376,7 @@ impl Reader {
             .below(&directory)
             .map(|(rest, _)| first(rest).0.to_owned())
             .collect();
-        // A slash at the end asks for the directory only.
+        // A trailing slash selects only the directory.
         if !path.ends_with('/') && self.entry(&directory).is_some() {
             names.extend(directory.rsplit('/').next().map(str::to_owned));
         }
@@ -411,7 +391,7 @@ impl Reader {
         leaves.map(|(name, _)| name.to_owned()).collect()
     }
 
-    /// The distinct names directly below a path that have keys below themselves.
+    /// The names of the directories directly below a path.
     pub fn lsdir(&mut self, path: &str) -> Vec<String> {
         let directory = clean(path);
         self.reads.names(&directory);
@@ -425,10 +405,7 @@ impl Reader {
         names.into_iter().collect()
     }
 
-    /// Everything below a path as nested names.
-    ///
-    /// # Errors
-    /// A value that is not text.
+    /// Reads everything below a path as a nested map. Fails if a value is not UTF-8.
     pub fn tree(&mut self, path: &str) -> Result<Node, ReadError> {
         let directory = clean(path);
         self.reads.tree(&directory);
@@ -441,8 +418,8 @@ impl Reader {
         Ok(Node::Directory(root))
     }
 
-    /// Native records of one service, or of all, below `root`; sorted by service and instance. A record that does not
-    /// parse is left out with a note: one bad writer must not take down everybody's configuration.
+    /// The native records of one or all services below `root`, sorted by service and instance. An invalid record is
+    /// skipped with a note, so that one bad writer cannot break the whole configuration.
     pub fn services(&mut self, root: &str, name: Option<&str>) -> Vec<Registration> {
         let root = clean(root);
         let directory = match name {
@@ -499,7 +476,7 @@ impl Reader {
     }
 }
 
-/// What the keys API of etcd 2 leaves where a folder was made: a key with a slash at its end, and no value.
+/// Whether this is a directory marker of the etcd v2 keys API: a key with a trailing slash and an empty value.
 fn is_folder_mark(path: &str, entry: &Entry) -> bool {
     path.ends_with('/') && entry.value.is_empty()
 }
@@ -529,7 +506,7 @@ fn first(rest: &str) -> (&str, &str) {
 fn plant(directory: &mut BTreeMap<String, Node>, rest: &str, value: String) {
     let (name, deeper) = first(rest);
     if deeper.is_empty() {
-        // In key order a value comes before what is below it.
+        // In key order, a key comes before the keys below it.
         directory.insert(name.to_owned(), Node::Leaf(value));
         return;
     }

@@ -1,8 +1,8 @@
-//! Filters of templates: small text helpers, and those of `quote.rs` under their names for Tera.
+//! Tera filters and tests: string and list helpers, and the quoting and validation functions of `quote.rs`.
 
 #![expect(
     clippy::needless_pass_by_value,
-    reason = "Tera hands its arguments over by value"
+    reason = "Tera passes arguments by value"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use super::quote::{self, QUOTES, Refusal};
 use super::tera::with_frame;
 use super::text;
 
-/// Names of all filters, ours and the usual ones of Tera, to guess what a misspelt one means.
+/// Our filters and Tera's common ones, for "did you mean" hints.
 pub(super) const NAMES: &[&str] = &[
     "base",
     "dir",
@@ -85,7 +85,7 @@ pub(super) const NAMES: &[&str] = &[
 
 type Change = fn(&str) -> String;
 
-/// Filters that make a text of a text and take nothing beside.
+/// String-to-string filters without arguments.
 const CHANGES: &[(&str, Change)] = &[
     ("nospace", text::without_space),
     ("snake_case", |text| text::words(text).join("_")),
@@ -94,7 +94,6 @@ const CHANGES: &[(&str, Change)] = &[
     ("sha256", text::sha256),
 ];
 
-/// Adds all filters to an engine.
 pub(super) fn register(tera: &mut Tera) {
     tera.register_filter("base", base);
     tera.register_filter("dir", dir);
@@ -129,7 +128,8 @@ pub(super) fn register(tera: &mut Tera) {
             check(name, &kwargs, &[])?;
             quote(&value.to_string()).map_err(refused)
         });
-        // `{% if s.name is host %}` asks what `{{ s.name | must_host }}` demands, so that one bad record can be left out.
+        // `{% if s.name is host %}` tests what `{{ s.name | must_host }}` enforces, so a template can skip an invalid
+        // record.
         if let Some(noun) = name.strip_prefix("must_") {
             tera.register_test(noun, move |value: &Value, _: Kwargs, _: &State| {
                 quote(&value.to_string()).is_ok()
@@ -146,12 +146,17 @@ pub(super) fn tests() -> Vec<&'static str> {
     ["key", "matching"].into_iter().chain(demands).collect()
 }
 
-/// A value that was sealed for a PGP key of this machine, in the clear.
+/// Decrypts a value with the PGP keyring.
 fn unseal(sealed: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("unseal", &kwargs, &[])?;
     with_frame(|frame| {
         let opened = frame.outside().open(sealed);
-        opened.map_err(|why| hinted(why, "--secret-keyring names the file of keys"))
+        opened.map_err(|why| {
+            hinted(
+                why,
+                "pass the file with the secret keys as --secret-keyring",
+            )
+        })
     })
 }
 
@@ -207,7 +212,7 @@ fn json_encode(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     } else {
         serde_json::to_string(value)
     };
-    text.map_err(|error| Error::message(format!("the value has no JSON form: {error}")))
+    text.map_err(|error| Error::message(format!("cannot encode the value as JSON: {error}")))
 }
 
 fn b64_encode(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
@@ -230,7 +235,7 @@ fn sort_by_length(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Vec<V
     Ok(sorted)
 }
 
-/// A list with one value more; Tera's own lists can only be written out.
+/// Appends a value to a list. Tera itself has only list literals.
 fn append(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Vec<Value>> {
     check("append", &kwargs, &["value"])?;
     let value: Value = kwargs.must_get("value")?;
@@ -242,19 +247,19 @@ fn repeat(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     text::repeated(text, kwargs.must_get("count")?).map_err(Error::message)
 }
 
-/// The pattern that a filter or a test was given.
+/// Compiles the `pat` argument of a filter or test.
 fn pattern(kwargs: &Kwargs) -> TeraResult<regex::Regex> {
     text::regex(kwargs.must_get("pat")?).map_err(Error::message)
 }
 
-/// The first piece of a text that a pattern describes, or nothing.
+/// Returns the first match, or an empty string.
 fn regex_find(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("regex_find", &kwargs, &["pat"])?;
     let found = pattern(&kwargs)?.find(text).map(|found| found.as_str());
     Ok(found.unwrap_or_default().to_owned())
 }
 
-/// Each such piece replaced; `$1` is what its first group holds.
+/// Replaces every match; `$1` refers to the first group.
 fn regex_replace(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("regex_replace", &kwargs, &["pat", "to"])?;
     let to: &str = kwargs.must_get("to")?;
@@ -272,23 +277,23 @@ fn is_key(path: &str, kwargs: Kwargs, _: &State) -> TeraResult<bool> {
     with_frame(|frame| Ok(frame.reader.exists(path)))
 }
 
-/// A value that is among those of a list.
+/// Returns the value if it is in `values`, and fails otherwise.
 fn one_of(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("one_of", &kwargs, &["values"])?;
     let values: Vec<Value> = kwargs.must_get("values")?;
-    // Keys hold texts, and the list may hold numbers.
+    // Compare as strings: values of keys are strings, but the list may contain numbers.
     let text = value.to_string();
     let known: Vec<String> = values.iter().map(ToString::to_string).collect();
     match known.contains(&text) {
         true => Ok(value.clone()),
         false => Err(Error::message(format!(
-            "{text:?} is none of {}",
+            "{text:?} is not one of {}",
             known.join(", ")
         ))),
     }
 }
 
-/// As Tera's own, which takes no `attribute` (and would ignore one): values, or an attribute of them, appear once.
+/// Like Tera's `unique`, but can deduplicate by `attribute`, an argument that Tera's version ignores.
 fn unique(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Vec<Value>> {
     check("unique", &kwargs, &["attribute"])?;
     let attribute: Option<&str> = kwargs.get("attribute")?;
@@ -309,7 +314,7 @@ fn unique(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Vec<Value>> {
     Ok(kept)
 }
 
-/// As Tera's own, but in the order in which groups first appear: Tera's differs from render to render.
+/// Like Tera's `group_by`, but groups keep the order of first appearance. Tera's order varies between renders.
 fn group_by(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("group_by", &kwargs, &["attribute"])?;
     let attribute: &str = kwargs.must_get("attribute")?;
@@ -321,7 +326,7 @@ fn group_by(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Value> {
                 "a value has no attribute {attribute:?}"
             )));
         };
-        // As Tera does it: null belongs to no group.
+        // Skip null, as Tera does.
         if group.is_none() {
             continue;
         }

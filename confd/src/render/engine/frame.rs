@@ -1,21 +1,21 @@
-//! Pure: What functions of a template see of the render under way, shared by all engines.
+//! Pure: Gives the template functions of both engines access to the current render.
 //!
-//! Functions of a compiled template are closures without access to a render's state, so its window stands in a
-//! thread-local slot that [`Slot`] fills and empties; rendering never waits, so it stays on its thread.
+//! Template functions are closures without access to per-render state, so that state lives in a thread-local that
+//! [`Slot`] sets and clears. Rendering is synchronous and never moves to another thread.
 
 use std::cell::RefCell;
 
 use super::{Globals, Outside};
 use crate::render::tree::{Reader, Seen};
 
-/// The window of one render, and what it sees besides keys.
+/// The inputs of one render.
 pub(super) struct Frame {
     pub(super) reader: Reader,
     pub(super) globals: Globals,
 }
 
 impl Frame {
-    /// The machine, of which something is asked.
+    /// Returns the host and records that the render depends on it.
     pub(super) fn outside(&mut self) -> &dyn Outside {
         self.reader.machine();
         &*self.globals.outside
@@ -26,7 +26,7 @@ thread_local! {
     static FRAME: RefCell<Option<Frame>> = const { RefCell::new(None) };
 }
 
-/// Holds the slot filled; emptied on drop too, so that a panic leaves no window behind.
+/// Guard of the thread-local. It also clears it on drop, so a panic leaves no stale state.
 pub(super) struct Slot;
 
 impl Slot {
@@ -36,7 +36,7 @@ impl Slot {
         Self
     }
 
-    /// Ends the render: what it has seen.
+    /// Ends the render and returns its reads.
     pub(super) fn empty(self) -> Seen {
         FRAME
             .take()
@@ -51,7 +51,7 @@ impl Drop for Slot {
     }
 }
 
-/// Runs a function of a template on the render under way. `None` outside of a render.
+/// Runs `call` with the current render's frame. Returns `None` outside a render.
 pub(super) fn with_frame<T>(call: impl FnOnce(&mut Frame) -> T) -> Option<T> {
     FRAME.with_borrow_mut(|frame| frame.as_mut().map(call))
 }

@@ -1,9 +1,9 @@
-//! Functions of templates: confd's, with named arguments, and those over native service records.
-//! Each refuses arguments it does not know; Tera itself would ignore a misspelt one silently.
+//! Tera functions: confd's functions with named arguments, and functions for native service records. Each rejects
+//! unknown arguments, because Tera would silently ignore a misspelt one.
 
 #![expect(
     clippy::needless_pass_by_value,
-    reason = "Tera hands its arguments over by value"
+    reason = "Tera passes arguments by value"
 )]
 
 use jiff::tz::TimeZone;
@@ -14,13 +14,13 @@ use super::routes::{self, Certificate, Fixed, certificate_for};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
 
-/// Separates an error's message from its hint on the way through Tera, which carries one text.
+/// Separates message and hint inside a Tera error, which carries only one string.
 pub(super) const HINT_MARK: &str = "\u{1f}";
 
-/// Where native records stand unless `root` says otherwise.
+/// Default of the `root` argument: the prefix of native records.
 const SERVICES_ROOT: &str = "/services";
 
-/// Names of all functions, ours and Tera's, to guess what a misspelt one means.
+/// Our functions and Tera's, for "did you mean" hints.
 pub(super) const NAMES: &[&str] = &[
     "get",
     "getv",
@@ -48,7 +48,6 @@ pub(super) const NAMES: &[&str] = &[
     "throw",
 ];
 
-/// Adds all functions to an engine.
 pub(super) fn register(tera: &mut Tera) {
     tera.register_function("get", get);
     tera.register_function("getv", getv);
@@ -79,7 +78,7 @@ pub(super) fn hinted(message: impl std::fmt::Display, hint: impl std::fmt::Displ
     Error::message(format!("{message}{HINT_MARK}{hint}"))
 }
 
-/// Refuses arguments that `what` does not know.
+/// Rejects arguments that are not in `known`. `what` is the name of the function or filter.
 pub(super) fn check(what: &str, kwargs: &Kwargs, known: &[&str]) -> TeraResult<()> {
     for (key, _) in kwargs.iter() {
         let name = key.as_str().unwrap_or_default();
@@ -101,14 +100,13 @@ pub(super) fn check(what: &str, kwargs: &Kwargs, known: &[&str]) -> TeraResult<(
 
 fn unread(error: &ReadError) -> Error {
     match error {
-        ReadError::Absent { .. } => hinted(
-            error,
-            "getv(key=…, default=…) gives a value for an absent key",
-        ),
-        ReadError::Binary { .. } => hinted(error, "templates can only show text"),
+        ReadError::Absent { .. } => {
+            hinted(error, "use getv(key=…, default=…) if the key is optional")
+        }
+        ReadError::Binary { .. } => hinted(error, "Tera templates can only read UTF-8 values"),
         ReadError::Pattern(_) => hinted(
             error,
-            "patterns know * ? [a-z] [^a-z] and \\ before any of them",
+            "patterns support * ? [a-z] [^a-z], and \\ to escape them",
         ),
     }
 }
@@ -138,7 +136,7 @@ fn get(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     })
 }
 
-/// The pair of a key, or what the template says in its place.
+/// Looks up a key. The inner result is `Err(default)` if the key is missing and a default was given.
 fn found(
     reader: &mut Reader,
     key: &str,
@@ -246,7 +244,7 @@ fn json(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     })
 }
 
-/// Text as JSON.
+/// Parses JSON. `what` names the value in the error message.
 pub(super) fn parsed(what: &str, text: &str) -> TeraResult<Value> {
     let value: serde_json::Value = serde_json::from_str(text)
         .map_err(|error| Error::message(format!("{what} is not JSON: {error}")))?;
@@ -262,7 +260,7 @@ fn env(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         (None, Some(default)) => Ok(default),
         (None, None) => Err(hinted(
             format!("environment variable {name} is not set"),
-            "env(name=…, default=…) gives a value for it",
+            "set it, or use env(name=…, default=…)",
         )),
     })
 }
@@ -272,7 +270,7 @@ fn hostname(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     with_frame(|frame| Ok(Value::from(frame.globals.hostname.as_str())))
 }
 
-/// The time as text, in RFC 3339's form to the second, or in that of strftime(3).
+/// Formats the current time with a strftime(3) format; the default is RFC 3339 with whole seconds.
 fn now(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("now", &kwargs, &["format", "utc"])?;
     let format: &str = kwargs.get("format")?.unwrap_or("%Y-%m-%dT%H:%M:%S%:z");
@@ -286,8 +284,8 @@ fn now(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         match jiff::fmt::strtime::format(format, &now) {
             Ok(text) => Ok(Value::from(text)),
             Err(error) => Err(hinted(
-                format!("{format:?} is no form of a time: {error}"),
-                "write it as for date(1), like %Y-%m-%d %H:%M",
+                format!("invalid time format {format:?}: {error}"),
+                "use the syntax of date(1), such as %Y-%m-%d %H:%M",
             )),
         }
     })
@@ -299,7 +297,7 @@ fn file_exists(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     with_frame(|frame| Ok(Value::from(frame.outside().file_exists(path))))
 }
 
-/// Addresses of a host as sorted texts; none if it cannot be looked up.
+/// The addresses of a host as sorted strings; empty if the lookup fails.
 fn lookup_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("lookup_ip", &kwargs, &["host"])?;
     let host: &str = kwargs.must_get("host")?;
@@ -310,7 +308,7 @@ fn lookup_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     Ok(Value::from(texts))
 }
 
-/// SRV records (RFC 2782), sorted by target, port, priority and weight; none if they cannot be looked up.
+/// SRV records (RFC 2782), sorted by target, port, priority and weight; empty if the lookup fails.
 fn lookup_srv(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("lookup_srv", &kwargs, &["service", "proto", "name"])?;
     let service: &str = kwargs.get("service")?.unwrap_or_default();
@@ -333,7 +331,7 @@ fn lookup_srv(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     ))
 }
 
-/// The first address of an interface of this machine, of version 4 unless told otherwise.
+/// The first address of a local network interface. `version` defaults to 4.
 fn interface_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("interface_ip", &kwargs, &["name", "version"])?;
     let name: &str = kwargs.must_get("name")?;
@@ -343,8 +341,8 @@ fn interface_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     match wanted.next() {
         Some(ip) => Ok(Value::from(ip.to_string())),
         None => Err(hinted(
-            format!("interface {name:?} has no address of version {version}"),
-            "env(name=…) reads one that is handed over",
+            format!("interface {name:?} has no IPv{version} address"),
+            "check the interface name, or pass the address in a variable and read it with env(name=…)",
         )),
     }
 }
@@ -377,7 +375,7 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         .map(Value::from)
 }
 
-/// `state` is a name or a list of names; a name that no record can have is refused.
+/// Parses `state`, which is one name or a list of names. Unknown states are rejected.
 fn states(kwargs: &Kwargs) -> TeraResult<Option<Vec<String>>> {
     const KNOWN: [&str; 5] = ["starting", "up", "draining", "down", "maintenance"];
     let Some(given) = kwargs.get::<Value>("state")? else {
@@ -389,14 +387,14 @@ fn states(kwargs: &Kwargs) -> TeraResult<Option<Vec<String>>> {
     };
     match names.iter().find(|name| !KNOWN.contains(&name.as_str())) {
         Some(unknown) => Err(hinted(
-            format!("no service has the state {unknown:?}"),
+            format!("unknown service state {unknown:?}"),
             format!("known: {}", KNOWN.join(", ")),
         )),
         None => Ok(Some(names)),
     }
 }
 
-/// The record as it stands in the store, with `key` and `hostport` (`10.0.0.1:80`, `[::1]:80`) beside it.
+/// The stored record plus the fields `key` and `hostport` (`10.0.0.1:80`, `[::1]:80`).
 fn service_value(found: &Registration) -> TeraResult<Value> {
     let value = Value::try_from_serializable(&found.record)?;
     let mut map = value.into_map().unwrap_or_default();
@@ -411,7 +409,8 @@ fn service_names(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     with_frame(|frame| Ok(Value::from(frame.reader.lsdir(root))))
 }
 
-/// The routes that records claim; those of `fixed`, a list of maps with `host`, `path` and `service`, go before them.
+/// The routes that records claim. The routes in `fixed`, a list of maps with `host`, `path` and `service`, take
+/// precedence.
 fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check(
         "routes",
@@ -438,7 +437,7 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     found.map(Value::from)
 }
 
-/// Of a list of maps with `names` and `file`.
+/// Parses a list of maps with `names` and `file`.
 fn certificates(given: &[Value]) -> TeraResult<Vec<Certificate>> {
     let all = given.iter().map(|one| {
         let one = serde_json::to_value(one).unwrap_or_default();
@@ -453,7 +452,7 @@ fn certificates(given: &[Value]) -> TeraResult<Vec<Certificate>> {
             }),
             None => Err(hinted(
                 format!("the certificate {one} has no names or no file"),
-                "each has a list of names, and a file with it and its key",
+                "each certificate needs `names`, a list of hosts, and `file`, which holds the certificate and its key",
             )),
         }
     });
@@ -466,8 +465,8 @@ fn fixed_routes(given: &[Value]) -> TeraResult<Vec<Fixed>> {
         let text = |name: &str| route[name].as_str().unwrap_or_default();
         match text("service") {
             "" => Err(hinted(
-                format!("the route {route} names no service"),
-                "each has a host, a path and a service",
+                format!("the route {route} has no service"),
+                "a route has the fields host, path and service",
             )),
             service => Ok(Fixed::new(text("host"), text("path"), service)),
         }

@@ -1,6 +1,6 @@
-//! Pure: The engine for Go templates, so that the templates of existing confd set-ups run as they are: the language is
-//! `confd-gotemplate`'s, executed without data, with confd's functions in `functions.rs` and those of its fork in
-//! `additions.rs`.
+//! Pure: The Go template engine, which runs the templates of existing confd setups unchanged. `confd-gotemplate`
+//! implements the language; templates are executed with nil data. `functions.rs` has confd's functions and
+//! `additions.rs` those of its fork.
 
 mod additions;
 mod arguments;
@@ -20,10 +20,9 @@ use super::frame::Slot;
 use super::{CompileOptions, Engine, Globals, Rendered, Sources, Template, TemplateError};
 use crate::render::tree::Reader;
 
-/// Levels of `include`, as in confd's fork.
+/// Maximum depth of `include`, as in confd's fork.
 const INCLUDE_DEPTH_MAX: usize = 10;
 
-/// See the module text.
 #[derive(Debug, Clone, Copy)]
 pub struct GoTemplates;
 
@@ -73,7 +72,7 @@ impl Engine for GoTemplates {
     }
 }
 
-/// A fault with its place, whose columns count from 1 here.
+/// Converts an error and makes its column 1-based.
 fn located(fault: Fault) -> TemplateError {
     TemplateError {
         place: format!("{}:{}:{}", fault.file, fault.line, fault.column + 1),
@@ -100,7 +99,7 @@ pub(super) fn names() -> Vec<&'static str> {
     ours.chain(confd_gotemplate::Template::builtins()).collect()
 }
 
-/// Every function of a template, ready to be called.
+/// All template functions except Go's built-ins.
 static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| {
     let tables = functions::FUNCTIONS
         .iter()
@@ -123,12 +122,12 @@ fn callable(function: arguments::Function) -> Function {
     }
 }
 
-/// How far the render on this thread is.
+/// The include state of the render on this thread.
 struct Progress {
     files: Arc<Files>,
-    /// The file being rendered last, those that include it before.
+    /// The include stack, with the current file last.
     open: Vec<String>,
-    /// What went wrong in an included file. Errors travel outwards, so the first one is the cause.
+    /// The first error in an included file. Errors propagate outwards, so this one is the root cause.
     failed: Option<Fault>,
 }
 
@@ -146,8 +145,8 @@ fn include(values: &[Value]) -> Result<Value, Failure> {
         let progress = progress.as_mut().ok_or_else(outside)?;
         if !progress.files.contains_key(name) {
             return Err(arguments::hinted(
-                format!("template {name:?} is not known"),
-                "names of included templates must stand in the template as texts",
+                format!("unknown template {name:?}"),
+                "the name of an included template must be a string literal",
             ));
         }
         if progress.open.iter().any(|open| open == name) {
@@ -155,7 +154,7 @@ fn include(values: &[Value]) -> Result<Value, Failure> {
         }
         if progress.open.len() > INCLUDE_DEPTH_MAX {
             return Err(Failure::new(format!(
-                "includes go deeper than {INCLUDE_DEPTH_MAX} levels"
+                "includes are nested more than {INCLUDE_DEPTH_MAX} levels deep"
             )));
         }
         progress.open.push(name.to_owned());
@@ -178,7 +177,7 @@ fn include(values: &[Value]) -> Result<Value, Failure> {
 fn execute(files: &Files, name: &str, data: Value) -> Result<Vec<u8>, Fault> {
     match files.get(name) {
         Some(file) => file.render(data),
-        // Every file that is named here was compiled.
+        // Unreachable: callers pass only names of compiled files.
         None => Ok(Vec::new()),
     }
 }

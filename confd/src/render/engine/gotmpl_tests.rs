@@ -506,19 +506,19 @@ fn faults_while_rendering_are_gos_with_their_place() {
             "a\n  {{getv \"/no\"}}\n{{getv \"/a/x\"}}",
             "2:5",
             "<getv \"/no\">: error calling getv: key does not exist: /no \
-             | getv \"/key\" \"default\" gives a value for an absent key",
+             | use getv \"/key\" \"default\" if the key is optional",
         ),
         (
             "{{$k := \"/no\"}}{{if exists \"/no\"}}\n{{get $k}}{{end}}\n{{get $k}}",
             "3:3",
             "<get $k>: error calling get: key does not exist: /no \
-             | getv \"/key\" \"default\" gives a value for an absent key",
+             | use getv \"/key\" \"default\" if the key is optional",
         ),
         (
             "{{gets \"/[\"}}",
             "1:3",
-            "<gets \"/[\">: error calling gets: syntax error in pattern: pattern \"/[\": a class is not closed \
-             | patterns know * ? [a-z] [^a-z] and \\ before any of them",
+            "<gets \"/[\">: error calling gets: syntax error in pattern: pattern \"/[\": unclosed character class \
+             | patterns support * ? [a-z] [^a-z], and \\ to escape them",
         ),
         (
             "{{getv}}",
@@ -559,7 +559,7 @@ fn faults_while_rendering_are_gos_with_their_place() {
         (
             "{{seq 1 9999999}}",
             "1:3",
-            "<seq 1 9999999>: error calling seq: seq makes at most 1000000 numbers",
+            "<seq 1 9999999>: error calling seq: seq is limited to 1000000 numbers",
         ),
         (
             "x\n{{index (ls \"/a\") 7}}",

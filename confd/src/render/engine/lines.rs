@@ -1,23 +1,15 @@
-//! Lines that hold only block tags or comments leave nothing in the output.
+//! Implements `trim_blocks`: a line with only block tags or comments, such as `{% endfor %}`, produces no output.
 //!
-//! Tera has `{%-`, which also eats blank lines that were meant; in configuration files the wish is nearly always "this
-//! line is for the template, not for the file". So before compiling, such a line loses its indent and its line break:
-//! ```text
-//!   upstream web {
-//!       {% for s in servers %}        <- gone
-//!       server {{ s }};
-//!       {% endfor %}                  <- gone
-//!   }
-//! ```
-//! A line with any other text, or with `{{ … }}`, stays as it is. Cuts are remembered so that faults are reported at the
-//! place in the file as written. A resource can turn this off with `trim_blocks: false`.
+//! Tera's `{%-` also removes intended blank lines, which configuration files rarely want. Instead, such a line loses
+//! its indentation and line break before compilation. Lines with other text or `{{ … }}` are unchanged. The cuts are
+//! recorded so that errors point to the original position. A resource can set `trim_blocks: false`.
 
-/// A source with its cuts.
+/// A trimmed source that can map positions back to the original.
 #[derive(Debug, Clone)]
 pub(super) struct Trimmed {
     pub(super) text: String,
     original: String,
-    /// For each cut: offset in `text` behind it, bytes cut up to there. Sorted.
+    /// For each cut, in order: its offset in `text` and the total number of bytes cut so far.
     cuts: Vec<(usize, usize)>,
 }
 
@@ -80,7 +72,7 @@ impl Trimmed {
         )
     }
 
-    /// Line and column (from 1, in characters) in the file as written of an offset in `text`.
+    /// Maps an offset in `text` to a line and column of the original (1-based, in characters).
     pub(super) fn place(&self, offset: usize) -> (usize, usize) {
         let before = self.cuts.partition_point(|(at, _)| *at <= offset);
         let shift = before.checked_sub(1).map_or(0, |index| self.cuts[index].1);
@@ -100,8 +92,8 @@ impl Trimmed {
 /// The byte ranges to cut, in order.
 fn cuts(source: &str) -> Vec<std::ops::Range<usize>> {
     let mut cuts = Vec::new();
-    // Of the line being read (a tag may span several, they count as one): where it starts, the blanks in it, whether
-    // it holds a tag, and whether anything else.
+    // State of the current line: its whitespace ranges, whether it has a tag, and whether it has anything else. The
+    // lines of a multi-line tag count as one.
     let mut blanks: Vec<std::ops::Range<usize>> = Vec::new();
     let (mut tagged, mut other) = (false, false);
     for (kind, piece) in pieces(source) {
@@ -133,7 +125,7 @@ fn cuts(source: &str) -> Vec<std::ops::Range<usize>> {
     cuts
 }
 
-/// Cuts a source into pieces. An unclosed tag reaches to the end: the compiler will say so.
+/// Splits a source into text and tags. An unclosed tag extends to the end; the compiler reports it.
 fn pieces(source: &str) -> Vec<(Kind, std::ops::Range<usize>)> {
     let mut pieces = Vec::new();
     let mut at = 0;
@@ -161,7 +153,7 @@ fn pieces(source: &str) -> Vec<(Kind, std::ops::Range<usize>)> {
         let tag = &rest[..length];
         at += length;
         if kind == Kind::Silent && word(tag) == Some("raw") {
-            // Nothing is a tag before the end tag.
+            // Everything up to `endraw` is text.
             let rest = &source[at..];
             let mut end = 0;
             while let Some(next) = rest[end..].find("{%") {
@@ -192,7 +184,7 @@ fn word(tag: &str) -> Option<&str> {
         .next()
 }
 
-/// Length of a tag up to and with `close`, not counting a `close` inside a quoted string.
+/// The length of a tag including `close`. A `close` inside a quoted string is skipped.
 fn tag_length(rest: &str, close: &str) -> usize {
     let mut quote = None;
     let mut chars = rest.char_indices().skip(2);

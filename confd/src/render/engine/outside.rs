@@ -1,30 +1,27 @@
-//! Pure: What templates may ask of the machine they are rendered on. Asked through a trait, so that engines stay pure;
-//! `confd::outside` answers for a real machine.
+//! Pure: The queries that templates can make about the host: files, DNS, interfaces and the keyring. A trait keeps the
+//! engines pure; `system/outside.rs` has the real implementation.
 
 use std::net::IpAddr;
 
-/// Facts about the machine. They may differ from render to render and are not recorded as reads.
+/// Queries about the host. Results may differ between renders and are not recorded in the read set.
 pub trait Outside: Send + Sync + std::fmt::Debug {
-    /// True unless it is certain that nothing stands at the path.
+    /// Returns false only if the path certainly does not exist.
     fn file_exists(&self, path: &str) -> bool;
 
-    /// Addresses of a host by name; none if it cannot be looked up.
+    /// Resolves a host name; empty if the lookup fails.
     fn addresses(&self, host: &str) -> Vec<IpAddr>;
 
-    /// SRV records of a name (RFC 2782); none if they cannot be looked up.
+    /// Resolves SRV records (RFC 2782); empty if the lookup fails.
     fn services(&self, _record: &str) -> Vec<Service> {
         Vec::new()
     }
 
-    /// A value that was sealed for a key of this machine, in the clear.
-    ///
-    /// # Errors
-    /// Why it cannot be opened.
+    /// Decrypts a sealed value with the host's keyring.
     fn open(&self, _sealed: &str) -> Result<String, String> {
-        Err("there is no keyring to open sealed values with".to_owned())
+        Err("cannot decrypt the value: no keyring is configured".to_owned())
     }
 
-    /// Addresses of an interface of this machine, in its order.
+    /// The addresses of a local network interface, in the system's order.
     fn interface(&self, _name: &str) -> Vec<IpAddr> {
         Vec::new()
     }
@@ -33,17 +30,16 @@ pub trait Outside: Send + Sync + std::fmt::Debug {
 /// An SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
-    /// The host, with a dot at its end.
+    /// The host name, with a trailing dot.
     pub target: String,
-    /// The port.
     pub port: u16,
-    /// Lower ones first.
+    /// Lower values are preferred.
     pub priority: u16,
-    /// Share among those of one priority.
+    /// Relative weight among records of the same priority.
     pub weight: u16,
 }
 
-/// The name of a record, as Go's `net.LookupSRV` makes it: that alone if neither service nor protocol is given.
+/// Builds the query name like Go's `net.LookupSRV`: just `name` if both service and protocol are empty.
 pub(super) fn srv_name(service: &str, proto: &str, name: &str) -> String {
     match (service, proto) {
         ("", "") => name.to_owned(),
@@ -51,7 +47,7 @@ pub(super) fn srv_name(service: &str, proto: &str, name: &str) -> String {
     }
 }
 
-/// In the order of target, port, priority and weight as one text, as confd sorts them.
+/// Sorts by the concatenation of target, port, priority and weight, as confd does.
 pub(super) fn sorted_services(mut services: Vec<Service>) -> Vec<Service> {
     services.sort_by_cached_key(|one| {
         let Service {
@@ -65,7 +61,7 @@ pub(super) fn sorted_services(mut services: Vec<Service>) -> Vec<Service> {
     services
 }
 
-/// A machine without files and names.
+/// A host on which no file exists and no name resolves.
 #[derive(Debug, Clone, Copy)]
 pub struct Nowhere;
 

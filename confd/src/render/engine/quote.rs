@@ -1,6 +1,6 @@
-//! Pure: Values as one word of the language that the file is written in, and values that must be what they claim. Keys
-//! come from the store, where anybody who may write a key writes a piece of the configuration; what is quoted here stays
-//! one argument or is refused, and never begins a new directive. Both engines offer these.
+//! Pure: Quotes and validates values for configuration languages; both engines use it. Any client that can write a key
+//! controls part of the rendered file. A value quoted here stays one argument or is rejected, so it cannot inject a
+//! directive.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use regex::Regex;
 
-/// What does not stand in a part of a URL as it is: all but the unreserved characters (RFC 3986, 2.3).
+/// Characters to percent-encode in a URL component: all but the unreserved ones (RFC 3986, 2.3).
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -26,10 +26,10 @@ pub(super) struct Refusal {
 
 type Result<T = String> = std::result::Result<T, Refusal>;
 
-/// A way to quote or to judge a text.
+/// Quotes or validates a string.
 pub(super) type Quote = fn(&str) -> Result;
 
-/// All of one argument, by their names as filters.
+/// The functions that take only the value, by filter name.
 pub(super) const QUOTES: &[(&str, Quote)] = &[
     ("nginx_quote", nginx),
     ("haproxy_arg", haproxy),
@@ -54,11 +54,11 @@ fn refused<T>(message: String) -> Result<T> {
 
 fn control<T>(text: &str, what: &str) -> Result<T> {
     refused(format!(
-        "{text:?} cannot be {what}: it holds a control character"
+        "{text:?} cannot be {what}: it contains a control character"
     ))
 }
 
-/// True for text that no configuration language here reads as anything but one word.
+/// Whether every supported language reads the text as one word without quotes. `extra` lists further safe characters.
 fn is_plain(text: &str, extra: &str) -> bool {
     !text.is_empty()
         && text.chars().all(|char| {
@@ -66,15 +66,15 @@ fn is_plain(text: &str, extra: &str) -> bool {
         })
 }
 
-/// One nginx parameter: bare if plain, else in double quotes. nginx cannot escape `$`, so a value with one is refused
-/// where it would become a variable.
+/// Quotes an nginx parameter with double quotes unless it is plain. Rejects `$`, which nginx expands as a variable and
+/// cannot escape.
 pub(super) fn nginx(text: &str) -> Result {
     if is_plain(text, "=,~^*") {
         return Ok(text.to_owned());
     }
     if text.contains('$') {
         return Err(Refusal {
-            message: format!("{text:?} cannot be an nginx parameter: it holds $"),
+            message: format!("{text:?} cannot be an nginx parameter: it contains $"),
             hint: Some("nginx would read a variable there and has no way to escape it"),
         });
     }
@@ -93,8 +93,8 @@ pub(super) fn nginx(text: &str) -> Result {
     Ok(quoted)
 }
 
-/// One haproxy argument: bare if plain, else in single quotes, where haproxy expands nothing. Its lines cannot hold a
-/// line break in any form.
+/// Quotes a haproxy argument unless it is plain. Uses single quotes, in which haproxy expands nothing. Rejects line
+/// breaks, which cannot be represented.
 pub(super) fn haproxy(text: &str) -> Result {
     if text.chars().any(char::is_control) {
         return control(text, "a haproxy argument");
@@ -113,7 +113,7 @@ pub(super) fn shell(text: &str) -> Result {
     }
 }
 
-/// One word for a POSIX shell; `None` for a NUL, which no argument can hold.
+/// Quotes a word for a POSIX shell. Returns `None` if it contains NUL, which arguments cannot.
 pub(crate) fn shell_quote(text: &str) -> Option<String> {
     if text.contains('\0') {
         return None;
@@ -130,13 +130,16 @@ fn single_quoted(text: &str) -> String {
 }
 
 /// A string that JSON, YAML and TOML all read as the same text.
-#[expect(clippy::unnecessary_wraps, reason = "one of a table, others refuse")]
+#[expect(
+    clippy::unnecessary_wraps,
+    reason = "must match the signature of `Quote`"
+)]
 pub(super) fn double(text: &str) -> Result {
     let quoted = serde_json::Value::from(text).to_string();
     let mut out = String::with_capacity(quoted.len());
     for char in quoted.chars() {
         match char {
-            // JSON allows these bare, TOML and YAML do not.
+            // JSON allows these unescaped; TOML and YAML do not.
             '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' => {
                 out.push_str(&format!("\\u{:04x}", u32::from(char)));
             }
@@ -146,8 +149,8 @@ pub(super) fn double(text: &str) -> Result {
     Ok(out)
 }
 
-/// How a value may stand in a file or a message once a filter or function of either engine has written it, without the
-/// quotes around it. For who looks for it there.
+/// The forms that a value can take after a filter or function has escaped it, without surrounding quotes. Redaction
+/// uses them to find secrets in files and messages.
 pub(crate) fn written(text: &str) -> BTreeSet<String> {
     let inner = |quoted: String| {
         let ends = quoted.starts_with(['"', '\'']) && quoted.len() > 1;
@@ -163,13 +166,13 @@ pub(crate) fn written(text: &str) -> BTreeSet<String> {
         .map(inner)
         .collect();
     let json = inner(serde_json::Value::from(text).to_string());
-    // As Go writes JSON.
+    // Go's JSON encoding.
     found.insert(replaced(
         &json,
         &[("&", "\\u0026"), ("<", "\\u003c"), (">", "\\u003e")],
     ));
     found.insert(json);
-    // As faults tell it.
+    // The form used in error messages.
     found.insert(inner(format!("{text:?}")));
     let tags = [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;")];
     for (double, single) in [("&quot;", "&#x27;"), ("&#34;", "&#39;")] {
@@ -201,12 +204,12 @@ fn replaced(text: &str, pairs: &[(&str, &str)]) -> String {
         .fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
 }
 
-/// As a part of a URL.
+/// Percent-encodes a URL component.
 fn in_address(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-/// A whole number within bounds.
+/// Accepts an integer within the given bounds.
 pub(super) fn must_int(text: &str, min: Option<i64>, max: Option<i64>) -> Result<i64> {
     let Ok(number) = text.trim().parse::<i64>() else {
         return refused(format!("{text:?} is not a whole number"));
@@ -218,10 +221,10 @@ pub(super) fn must_int(text: &str, min: Option<i64>, max: Option<i64>) -> Result
     }
 }
 
-/// A text that a pattern describes whole.
+/// Accepts a string if the pattern matches all of it.
 pub(super) fn must_match(text: &str, pattern: &str) -> Result {
     let regex = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| Refusal {
-        message: format!("{pattern:?} is no pattern: {error}"),
+        message: format!("invalid pattern {pattern:?}: {error}"),
         hint: None,
     })?;
     match regex.is_match(text) {
@@ -233,18 +236,18 @@ pub(super) fn must_match(text: &str, pattern: &str) -> Result {
 pub(super) fn must_port(text: &str) -> Result {
     match text.parse::<u16>() {
         Ok(1..) => Ok(text.to_owned()),
-        _ => refused(format!("{text:?} is no port, 1 to 65535")),
+        _ => refused(format!("{text:?} is not a port (1 to 65535)")),
     }
 }
 
 pub(super) fn must_ip(text: &str) -> Result {
     match text.parse::<IpAddr>() {
         Ok(_) => Ok(text.to_owned()),
-        Err(_) => refused(format!("{text:?} is no IP address")),
+        Err(_) => refused(format!("{text:?} is not an IP address")),
     }
 }
 
-/// A network: an IP address and how many of its bits are the network's (RFC 4632, 4291).
+/// Accepts a network in CIDR notation (RFC 4632, 4291).
 pub(super) fn must_cidr(text: &str) -> Result {
     let good = text.split_once('/').is_some_and(|(address, bits)| {
         let bits_max = match address.parse::<IpAddr>() {
@@ -257,12 +260,11 @@ pub(super) fn must_cidr(text: &str) -> Result {
     });
     match good {
         true => Ok(text.to_owned()),
-        false => refused(format!("{text:?} is no network like 10.0.0.0/8")),
+        false => refused(format!("{text:?} is not a network like 10.0.0.0/8")),
     }
 }
 
-/// An IP address, or a host name by RFC 1123: labels of letters, digits and hyphens. Underscores are let through, for
-/// container names have them.
+/// Accepts an IP address or an RFC 1123 host name. Underscores are allowed too, because container names have them.
 pub(super) fn must_host(text: &str) -> Result {
     let label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -275,11 +277,11 @@ pub(super) fn must_host(text: &str) -> Result {
     let name = text.len() <= 253 && text.split('.').all(label);
     match name || text.parse::<IpAddr>().is_ok() {
         true => Ok(text.to_owned()),
-        false => refused(format!("{text:?} is no host")),
+        false => refused(format!("{text:?} is not a host name or IP address")),
     }
 }
 
-/// A host and a port; an IPv6 address stands in brackets.
+/// Accepts `host:port`. An IPv6 address must be in brackets.
 pub(super) fn must_hostport(text: &str) -> Result {
     let parts = text.rsplit_once(':');
     let good = parts.is_some_and(|(host, port)| {
@@ -294,11 +296,11 @@ pub(super) fn must_hostport(text: &str) -> Result {
     });
     match good {
         true => Ok(text.to_owned()),
-        false => refused(format!("{text:?} is no host:port")),
+        false => refused(format!("{text:?} is not a valid host:port")),
     }
 }
 
-/// A text that needs no quotes anywhere.
+/// Accepts a string that needs no quoting in any supported language.
 pub(super) fn must_word(text: &str) -> Result {
     match is_plain(text, "") {
         true => Ok(text.to_owned()),

@@ -1,5 +1,5 @@
-//! Pure: The routes that records claim, beside those that the template was given, in the form that both engines hand to
-//! templates. A claim that does not count becomes a note of the render.
+//! Pure: Builds the route list for both engines from the template's fixed routes and the routes that records claim.
+//! Each rejected claim becomes a note of the render.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +12,18 @@ use crate::render::tree::{Reader, Registration};
 /// A route for a template.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Entry {
-    /// All but its instances.
+    /// All fields except `instances`.
     pub(super) fields: Map<String, Value>,
-    /// The instances behind it, whatever their state.
+    /// The instances that serve the route, in any state.
     pub(super) instances: Vec<Registration>,
 }
 
 impl Entry {
-    /// All of it in one value.
+    /// The fields and the instances as one JSON object.
     pub(super) fn to_json(&self) -> Value {
         let mut fields = self.fields.clone();
         let instances = self.instances.iter().map(|one| {
-            // A record has names for keys, so it always has this form.
+            // Cannot fail: all map keys of a record are strings.
             let mut record = serde_json::to_value(&one.record).unwrap_or_default();
             record["key"] = one.key.as_str().into();
             record["hostport"] = one.hostport().into();
@@ -34,7 +34,8 @@ impl Entry {
     }
 }
 
-/// A route that the template was given: a host, a path and all instances of a service. It goes before any claim.
+/// A route from the template's variables: a host and path that lead to all instances of a service. It takes precedence
+/// over claims.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Fixed {
     pub(super) host: String,
@@ -43,10 +44,10 @@ pub(super) struct Fixed {
 }
 
 impl Fixed {
-    /// Reads one; an empty path is all paths, an empty host all hosts.
+    /// An empty path matches all paths; an empty host matches all hosts.
     pub(super) fn new(host: &str, path: &str, service: &str) -> Self {
         let path = if path.is_empty() { "/" } else { path };
-        // What is no route by our rules is the business of who wrote it into the template's variables.
+        // A host that fails our validation is passed through: the operator controls the template's variables.
         let host = match Route::new(host, "/") {
             Ok(route) => route.host,
             Err(_) => host.to_owned(),
@@ -59,14 +60,14 @@ impl Fixed {
     }
 }
 
-/// A certificate that the template was given: the names it is for, and its file.
+/// A certificate from the template's variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Certificate {
     pub(super) names: Vec<String>,
     pub(super) file: String,
 }
 
-/// The file of the certificate for a host: one with its name before one for all names at its place (RFC 6125 6.4.3).
+/// Finds the certificate file for a host. An exact name wins over a wildcard (RFC 6125 6.4.3).
 pub(super) fn certificate_for<'a>(host: &str, all: &'a [Certificate]) -> Option<&'a str> {
     let pattern = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
     let wanted = [Some(host.to_owned()), pattern];
@@ -75,8 +76,8 @@ pub(super) fn certificate_for<'a>(host: &str, all: &'a [Certificate]) -> Option<
     found.map(|one| one.file.as_str())
 }
 
-/// All of them, in the order in which they are to be tried. `per_host` is for proxies that choose a host first and never look
-/// at another: the routes of patterns are repeated for each host that they cover.
+/// Returns all routes in matching order. `per_host` repeats wildcard routes for each host that they cover, for proxies
+/// that select one host first and never fall back to another.
 pub(super) fn routes(
     reader: &mut Reader,
     root: &str,
@@ -92,7 +93,7 @@ pub(super) fn routes(
     let table = Table::new(claims);
     for refused in &table.refused {
         reader.note(format!(
-            "route {} of {} does not count: {}",
+            "route {} of {} is ignored: {}",
             refused.route, refused.record.instance, refused.why
         ));
     }
@@ -181,13 +182,13 @@ fn fields(
         "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}});
     match value {
         Value::Object(fields) => fields,
-        // It is one, above.
+        // Unreachable: the literal above is an object.
         _ => Map::new(),
     }
 }
 
-/// The paths that a proxy has to match: what is taken away from a path ends at a slash, so that is a path and what is below
-/// it.
+/// The `(path, exact)` pairs that a proxy must match. A stripped prefix must end at a slash, so `strip` needs both the
+/// exact path and everything below it.
 fn places(route: &Route) -> Vec<(String, bool)> {
     match route.strip {
         false => vec![(route.path.clone(), route.exact)],
@@ -198,7 +199,7 @@ fn places(route: &Route) -> Vec<(String, bool)> {
     }
 }
 
-/// For each host, the routes of wider patterns that get the requests which its own routes leave.
+/// For each host, the wildcard routes that receive the requests which the host's own routes do not match.
 fn inherited<'a>(table: &'a Table<'a>) -> Vec<(&'a str, &'a Served<'a>)> {
     let is_pattern =
         |served: &&Served<'_>| served.route.host == ANY_HOST || served.route.host.starts_with('*');

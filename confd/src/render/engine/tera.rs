@@ -1,5 +1,5 @@
-//! Pure: The Tera 2 engine: nothing is escaped, an undefined variable is a fault, functions read through the render's
-//! window in [`super::frame`].
+//! Pure: The Tera 2 engine. Autoescaping is off and an undefined variable is an error. Functions read keys through
+//! [`super::frame`].
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,9 @@ use super::{
 };
 use crate::render::tree::Reader;
 
-/// Levels of includes. 16: deeper is a mistake, and the chain is followed before Tera can report a circle.
+/// Maximum include depth. More than 16 is a mistake, and includes are followed here before Tera can report a cycle.
 const INCLUDE_DEPTH_MAX: usize = 16;
 
-/// See the module text.
 #[derive(Debug, Clone, Copy)]
 pub struct Tera;
 
@@ -55,7 +54,8 @@ impl Engine for Tera {
     }
 }
 
-/// Collects a template and what it names in `include` and `extends`, parents behind children as Tera accepts any order.
+/// Collects a template and everything it includes or extends. Parents come after their children; Tera accepts any
+/// order.
 fn gather(
     name: &str,
     asked_by: &str,
@@ -70,7 +70,7 @@ fn gather(
     if depth > INCLUDE_DEPTH_MAX {
         return Err(TemplateError::of_file(
             asked_by,
-            format!("includes go deeper than {INCLUDE_DEPTH_MAX} levels"),
+            format!("includes are nested more than {INCLUDE_DEPTH_MAX} levels deep"),
         ));
     }
     let Some(source) = sources.get(name) else {
@@ -82,7 +82,7 @@ fn gather(
             },
         );
     };
-    // Programs that read the rendered file may not expect the byte-order mark of an editor.
+    // Strip a byte-order mark: programs that read the rendered file may not expect one.
     let source = textfile::decode(source.clone())
         .map_err(|why| TemplateError::of_file(name, why.to_string()))?;
     let trimmed = if options.trim_blocks {
@@ -140,7 +140,7 @@ impl Template for Compiled {
     }
 }
 
-/// Runs a function of a template on the render under way.
+/// Runs `call` with the current render's frame.
 pub(super) fn with_frame<T>(
     call: impl FnOnce(&mut Frame) -> Result<T, tera::Error>,
 ) -> Result<T, tera::Error> {
@@ -148,7 +148,7 @@ pub(super) fn with_frame<T>(
         .unwrap_or_else(|| Err(tera::Error::message("called outside of a render")))
 }
 
-/// Translates Tera's report into one line with its place in the file as written.
+/// Converts Tera's report into a one-line error with its position in the original source.
 fn fault(name: &str, sources: &[(String, Trimmed)], error: &tera::Error) -> TemplateError {
     match error.kind() {
         ErrorKind::SyntaxError(report) | ErrorKind::RenderingError(report) => {
@@ -166,7 +166,7 @@ fn fault(name: &str, sources: &[(String, Trimmed)], error: &tera::Error) -> Temp
     }
 }
 
-/// `file:line:column` with the place in the file as written.
+/// Formats `file:line:column` with the position in the original source.
 fn placed(
     sources: &[(String, Trimmed)],
     file: &str,
@@ -182,7 +182,8 @@ fn placed(
     }
 }
 
-/// Names that do not exist are found when all templates are put together, and come as one text of finished reports:
+/// Parses an error about an unknown name. Tera detects these when it links the templates, and returns only formatted
+/// text:
 /// ```text
 /// error: Unknown function `getz`
 ///  --> t.tera:1:4
@@ -218,7 +219,7 @@ fn unknown_name(name: &str, sources: &[(String, Trimmed)], text: &str) -> Templa
     }
 }
 
-/// Our style: message without capital and full stop; what is known, or what was meant, as hint.
+/// Splits a Tera message into a message and a hint. The message loses its initial capital and its final full stop.
 fn reworded(message: &str) -> (String, Option<String>) {
     let (head, hint) = match message.split_once(functions::HINT_MARK) {
         Some((head, hint)) => (head, Some(hint.to_owned())),
@@ -238,7 +239,7 @@ fn reworded(message: &str) -> (String, Option<String>) {
         .trim_end_matches('.');
     let mut chars = head.chars();
     let message = match chars.next() {
-        // Messages of ours begin with small letters, or with a name that must keep its letters.
+        // Lowercase an ordinary first word, but not a name such as `JSON`.
         Some(first) if chars.as_str().starts_with(|next: char| next.is_lowercase()) => {
             first.to_lowercase().chain(chars).collect()
         }

@@ -152,7 +152,7 @@ fn faults_while_rendering_have_their_place_and_a_hint() {
     for (template, wanted) in [
         (
             "a\n  {% if true %}\n  {{ getv(key='/no') }}\n  {% endif %}\n",
-            "t.tera:3:6: key /no does not exist | getv(key=…, default=…) gives a value for an absent key",
+            "t.tera:3:6: key /no does not exist | use getv(key=…, default=…) if the key is optional",
         ),
         (
             "{{ getv(key='/a/x', defualt='') }}",
@@ -176,29 +176,29 @@ fn faults_while_rendering_have_their_place_and_a_hint() {
         ),
         (
             "{{ 'a$b' | nginx_quote }}",
-            "t.tera:1:12: \"a$b\" cannot be an nginx parameter: it holds $ \
+            "t.tera:1:12: \"a$b\" cannot be an nginx parameter: it contains $ \
              | nginx would read a variable there and has no way to escape it",
         ),
         (
             "{{ '10.0.0.1; x' | must_ip }}",
-            "t.tera:1:20: \"10.0.0.1; x\" is no IP address",
+            "t.tera:1:20: \"10.0.0.1; x\" is not an IP address",
         ),
         (
             "{{ 'a\nb' | haproxy_arg }}",
-            "t.tera:2:6: \"a\\nb\" cannot be a haproxy argument: it holds a control character",
+            "t.tera:2:6: \"a\\nb\" cannot be a haproxy argument: it contains a control character",
         ),
         (
             "{{ gets(pattern='[') }}",
-            "t.tera:1:4: pattern \"/[\": a class is not closed \
-             | patterns know * ? [a-z] [^a-z] and \\ before any of them",
+            "t.tera:1:4: pattern \"/[\": unclosed character class \
+             | patterns support * ? [a-z] [^a-z], and \\ to escape them",
         ),
         (
             "{{ env(name='NO') }}",
-            "t.tera:1:4: environment variable NO is not set | env(name=…, default=…) gives a value for it",
+            "t.tera:1:4: environment variable NO is not set | set it, or use env(name=…, default=…)",
         ),
         (
             "{{ services(state='upp') }}",
-            "t.tera:1:4: no service has the state \"upp\" | known: starting, up, draining, down, maintenance",
+            "t.tera:1:4: unknown service state \"upp\" | known: starting, up, draining, down, maintenance",
         ),
         ("{{ getv() }}", "t.tera:1:4: missing keyword argument `key`"),
         (

@@ -1,14 +1,13 @@
-//! Pure: Text rules that templates of every engine share: those of Go's standard library for paths and truth values, and what
-//! functions and filters of the same purpose do.
+//! Pure: String functions shared by both engines. Paths and booleans follow the rules of Go's standard library.
 
 use regex::Regex;
 
 use crate::render::hash::ContentHash;
 
-/// Largest text a template makes out of a number and a small one, in bytes. 16 MiB, as the largest template.
+/// Maximum size of a string built by repeating or indenting. 16 MiB, the same as the largest template.
 pub(super) const TEXT_BYTES_MAX: usize = 16 << 20;
 
-/// The last name of a path, as Go's `path.Base`: `.` for nothing, `/` for slashes only.
+/// Go's `path.Base`: the last element; `.` for an empty path, `/` for only slashes.
 pub(super) fn base(path: &str) -> &str {
     let name = path
         .trim_end_matches('/')
@@ -22,7 +21,7 @@ pub(super) fn base(path: &str) -> &str {
     }
 }
 
-/// All but the last name of a path, as Go's `path.Dir`: the shortest path that means the same.
+/// Go's `path.Dir`: all but the last element, cleaned.
 pub(super) fn dir(path: &str) -> String {
     let above = path.rfind('/').map_or("", |slash| &path[..=slash]);
     let rooted = above.starts_with('/');
@@ -53,17 +52,17 @@ pub(super) fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Pieces between separators, as Go's `strings.Split`: an empty separator gives the characters.
+/// Go's `strings.Split`: an empty separator splits into characters.
 pub(super) fn split<'a>(text: &'a str, separator: &str) -> Vec<&'a str> {
     if separator.is_empty() {
-        // Splitting at nothing gives an empty piece at either end.
+        // Rust's `split("")` yields an empty piece at each end.
         let pieces = text.split("");
         return pieces.filter(|piece| !piece.is_empty()).collect();
     }
     text.split(separator).collect()
 }
 
-/// A pattern; what is wrong with it in a line.
+/// Compiles a pattern. The error is a single line.
 pub(super) fn regex(pattern: &str) -> Result<Regex, String> {
     Regex::new(pattern).map_err(|error| {
         let reason = error.to_string();
@@ -72,7 +71,7 @@ pub(super) fn regex(pattern: &str) -> Result<Regex, String> {
     })
 }
 
-/// A text several times over; nothing for a count below one.
+/// Repeats a string. A count below one gives an empty string.
 pub(super) fn repeated(text: &str, count: i64) -> Result<String, String> {
     let count = usize::try_from(count).unwrap_or(0);
     match text.len().saturating_mul(count) > TEXT_BYTES_MAX {
@@ -83,17 +82,17 @@ pub(super) fn repeated(text: &str, count: i64) -> Result<String, String> {
     }
 }
 
-/// All but the blanks, tabs and line breaks.
+/// Removes all whitespace.
 pub(super) fn without_space(text: &str) -> String {
     text.chars().filter(|char| !char.is_whitespace()).collect()
 }
 
-/// In hexadecimal digits.
+/// Returns the hex digest.
 pub(super) fn sha256(text: &str) -> String {
     ContentHash::of(text.as_bytes()).to_string()
 }
 
-/// Its words in one, capitals where the later ones begin.
+/// Converts to lowerCamelCase.
 pub(super) fn camel(text: &str) -> String {
     let words = words(text);
     let mut words = words.iter();
@@ -101,8 +100,7 @@ pub(super) fn camel(text: &str) -> String {
     words.fold(first, |name, word| name + &capital(word))
 }
 
-/// The words of a name in small letters: split at `_`, `-` and blanks, before a capital that follows none, and before
-/// the last capital of a row that goes on in small letters (`HTTPServer` is `http` and `server`).
+/// Splits a name into lowercase words at `_`, `-`, spaces and case changes. `HTTPServer` becomes `http` and `server`.
 pub(super) fn words(text: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut before = None;

@@ -1,4 +1,4 @@
-//! Pure: The functions that confd's fork has beside the original's: defaults, JSON, text, regular expressions, maps.
+//! Pure: The functions that confd's fork adds to the original: defaults, JSON, strings, regular expressions and maps.
 
 use std::net::IpAddr;
 
@@ -20,7 +20,7 @@ const STRING: &[Type] = &[Type::String];
 const STRINGS: &[Type] = &[Type::String, Type::String];
 const NUMBER_AND_STRING: &[Type] = &[Type::Int, Type::String];
 
-/// All of them but `include`, which is the engine's own.
+/// `include` is missing here because the engine implements it.
 pub(super) const FUNCTIONS: &[Function] = &[
     function("hostname", NONE, |_| {
         with_frame(|frame| string(frame.globals.hostname.as_str())).ok_or_else(outside)
@@ -142,7 +142,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The first address of an interface of one of the two versions; nothing if there is none.
+/// The first IPv4 or IPv6 address of an interface, or an empty string.
 fn interface(args: &Arguments<'_>, wanted: fn(&IpAddr) -> bool) -> Result {
     let name = &args.text(0)?;
     let found = with_frame(|frame| frame.outside().interface(name)).ok_or_else(outside)?;
@@ -161,7 +161,7 @@ fn repeat(args: &Arguments<'_>) -> Result {
         .map_err(Failure::new)
 }
 
-/// Spaces in front of every line.
+/// Indents every line.
 fn indented(spaces: i64, text: &str) -> Result<String> {
     if text.is_empty() {
         return Ok(String::new());

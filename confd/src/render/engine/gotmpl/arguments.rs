@@ -1,4 +1,4 @@
-//! Pure: Functions of templates with the types of their parameters, and what they are given.
+//! Pure: Declarations of Go template functions, and typed access to their arguments.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -10,17 +10,14 @@ use crate::render::octets;
 /// A function that templates can call.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Function {
-    /// Its name in templates.
     pub(super) name: &'static str,
-    /// Types of its parameters.
     pub(super) parameters: &'static [Type],
-    /// The last parameter may be given any number of times, none included.
+    /// The last parameter may be given zero or more times.
     pub(super) is_variadic: bool,
-    /// What it does.
     pub(super) call: fn(&Arguments<'_>) -> Result<Value, Failure>,
 }
 
-/// A row of a table of functions: name, parameters, what it does.
+/// Builds an entry of a function table.
 pub(super) const fn function(
     name: &'static str,
     parameters: &'static [Type],
@@ -34,7 +31,7 @@ pub(super) const fn function(
     }
 }
 
-/// The same, whose last parameter may be given any number of times.
+/// Like [`function`], with a variadic last parameter.
 pub(super) const fn variadic(
     name: &'static str,
     parameters: &'static [Type],
@@ -46,7 +43,6 @@ pub(super) const fn variadic(
     }
 }
 
-/// A failure with what to do about it.
 pub(super) fn hinted(message: impl Into<String>, hint: impl Into<String>) -> Failure {
     Failure {
         hint: Some(hint.into()),
@@ -61,7 +57,7 @@ pub(super) fn outside() -> Failure {
 /// A key or the name of a field, and its value.
 type Entry<'a> = (Cow<'a, [u8]>, &'a Value);
 
-/// The arguments of one call. Invariant: as many as the function takes, of its types.
+/// The arguments of one call. Invariant: their number and types match the function's parameters.
 pub(super) struct Arguments<'a> {
     values: &'a [Value],
 }
@@ -71,27 +67,24 @@ impl<'a> Arguments<'a> {
         Self { values }
     }
 
-    /// All of them.
     pub(super) fn all(&self) -> &'a [Value] {
         self.values
     }
 
-    /// One that may be absent.
     pub(super) fn get(&self, at: usize) -> Option<&'a Value> {
         self.values.get(at)
     }
 
-    /// One of any type.
     pub(super) fn value(&self, at: usize) -> &'a Value {
         self.values.get(at).unwrap_or(&Value::Nil)
     }
 
-    /// A string, see `octets.rs`.
+    /// A string argument, with invalid UTF-8 encoded as described in `octets.rs`.
     pub(super) fn text(&self, at: usize) -> Result<Cow<'a, str>, Failure> {
         self.bytes(at).map(octets::text)
     }
 
-    /// A string as it is.
+    /// A string argument as raw bytes.
     pub(super) fn bytes(&self, at: usize) -> Result<&'a [u8], Failure> {
         match self.value(at) {
             Value::String(text) => Ok(text),
@@ -99,12 +92,12 @@ impl<'a> Arguments<'a> {
         }
     }
 
-    /// A text that may be absent.
+    /// An optional string argument.
     pub(super) fn text_or_none(&self, at: usize) -> Result<Option<Cow<'a, str>>, Failure> {
         self.get(at).map(|_| self.text(at)).transpose()
     }
 
-    /// Any value as `print` shows it.
+    /// An argument of any type, formatted as by `print`.
     pub(super) fn shown(&self, at: usize) -> String {
         octets::text(&shown(self.value(at))).into_owned()
     }
@@ -160,12 +153,12 @@ fn wrong(wanted: &str, got: &Value) -> Failure {
     })
 }
 
-/// A text as a value.
+/// Converts to a Go string, reversing the encoding of `octets.rs`.
 pub(super) fn string(text: impl AsRef<str>) -> Value {
     octets::bytes(text.as_ref()).as_ref().into()
 }
 
-/// Texts as a slice of strings.
+/// Converts to a Go `[]string`.
 pub(super) fn texts<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Value {
     let texts = texts.into_iter().map(string);
     Value::List(List::new(&Type::String, texts.collect::<Arc<[Value]>>()))

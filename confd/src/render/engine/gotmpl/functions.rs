@@ -1,5 +1,5 @@
-//! Pure: The functions of the original confd, edge cases included. Keys are read through the render's window, which
-//! records them.
+//! Pure: The functions of the original confd, including their edge cases. Keys are read through the render's `Reader`,
+//! which records each read.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -17,10 +17,10 @@ use crate::render::tree::{Pair, ReadError, Reader};
 
 type Result<T = Value> = std::result::Result<T, Failure>;
 
-/// Longest list `seq` makes. A million: more is a mistake, and would fill the memory.
+/// Maximum length of a `seq` result. More than a million is a mistake and could exhaust memory.
 const SEQUENCE_MAX: i64 = 1_000_000;
 
-/// A key and its value, under the name that the original's type has in `%T` and `%#v`.
+/// A key-value pair, with the type name that the original prints for `%T` and `%#v`.
 const PAIR: Layout = Layout {
     name: "memkv.KVPair",
     fields: &["Key", "Value"],
@@ -36,7 +36,6 @@ const STRING: &[Type] = &[Type::String];
 const STRINGS: &[Type] = &[Type::String, Type::String];
 const INTS: &[Type] = &[Type::Int, Type::Int];
 
-/// All of them.
 pub(super) const FUNCTIONS: &[Function] = &[
     function("exists", STRING, |args| {
         let key = &args.text(0)?;
@@ -89,7 +88,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     function("cgetvs", STRING, |args| {
         let pattern = &args.text(0)?;
-        // In the order of the sealed values, as the original.
+        // Sorted by the encrypted values, as in the original.
         let values = read(|reader| reader.getvs(pattern))?;
         let values: Result<Vec<String>> = values.iter().map(|value| opened(value)).collect();
         values.map(texts)
@@ -211,7 +210,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The original lists keys right below the root only, and no folders there.
+/// The root is a special case in the original: it lists only the keys directly below it, and no directories.
 fn is_root(path: &str) -> bool {
     path.starts_with('/') && path.trim_matches('/').is_empty()
 }
@@ -223,7 +222,7 @@ fn unparsed(function: &str, args: &Arguments<'_>) -> Failure {
     ))
 }
 
-/// Each character by itself, as Go maps them: none becomes two.
+/// Maps character by character. As in Go, one character never expands to several.
 fn mapped(text: &str, map: impl Fn(char) -> char) -> String {
     text.chars().map(map).collect()
 }
@@ -241,17 +240,17 @@ fn read<T>(call: impl FnOnce(&mut Reader) -> std::result::Result<T, ReadError>) 
         .map_err(|error| unread(&error))
 }
 
-/// In the original's words, which people have looked up before.
+/// Uses the original's wording, which users know and can search for.
 fn unread(error: &ReadError) -> Failure {
     match error {
         ReadError::Absent { key } => hinted(
             format!("key does not exist: {key}"),
-            "getv \"/key\" \"default\" gives a value for an absent key",
+            "use getv \"/key\" \"default\" if the key is optional",
         ),
         ReadError::Binary { .. } => Failure::new(error.to_string()),
         ReadError::Pattern(_) => hinted(
             format!("syntax error in pattern: {error}"),
-            "patterns know * ? [a-z] [^a-z] and \\ before any of them",
+            "patterns support * ? [a-z] [^a-z], and \\ to escape them",
         ),
     }
 }
@@ -279,13 +278,16 @@ fn getv(args: &Arguments<'_>) -> Result {
     })
 }
 
-/// A value that was sealed for a PGP key.
+/// Decrypts a value with the PGP keyring.
 fn opened(sealed: &[u8]) -> Result<String> {
     let sealed = String::from_utf8_lossy(sealed);
     let opened = with_frame(|frame| frame.outside().open(&sealed));
-    opened
-        .ok_or_else(outside)?
-        .map_err(|why| hinted(why, "--secret-keyring names the file of keys"))
+    opened.ok_or_else(outside)?.map_err(|why| {
+        hinted(
+            why,
+            "pass the file with the secret keys as --secret-keyring",
+        )
+    })
 }
 
 fn opened_pair(pair: Pair) -> Result<Pair> {
@@ -301,7 +303,7 @@ fn replace(args: &Arguments<'_>) -> Result {
     }))
 }
 
-/// JSON of one kind; null is an empty one, as Go's typed nil.
+/// Parses JSON of the same kind as `empty`. `null` yields `empty`, like Go's typed nil.
 fn parsed(text: &[u8], empty: Value, go_type: &str) -> Result {
     let value = json::parsed(text)?;
     let kind = json::kind(&value);
@@ -333,14 +335,14 @@ fn getenv(args: &Arguments<'_>) -> Result {
     let default = default.as_deref().unwrap_or_default();
     with_frame(|frame| {
         let value = frame.globals.env.get(&*name).map(String::as_str);
-        // As confd: set to nothing is not set.
+        // As in confd, an empty variable counts as unset.
         string(value.filter(|value| !value.is_empty()).unwrap_or(default))
     })
     .ok_or_else(outside)
 }
 
 fn base64_decode(args: &Arguments<'_>) -> Result {
-    // Go skips line breaks, which files of keys are full of.
+    // Go ignores line breaks, which are common in key files.
     let text = args.bytes(0)?.iter().copied();
     let text: Vec<u8> = text.filter(|byte| !b"\r\n".contains(byte)).collect();
     let bytes = BASE64.decode(text);
@@ -348,7 +350,7 @@ fn base64_decode(args: &Arguments<'_>) -> Result {
     Ok(bytes.into())
 }
 
-/// Records as Go's `net.SRV`.
+/// Looks up SRV records and returns them as Go's `[]*net.SRV`.
 fn services(args: &Arguments<'_>) -> Result {
     let record = srv_name(&args.text(0)?, &args.text(1)?, &args.text(2)?);
     let found = with_frame(|frame| sorted_services(frame.outside().services(&record)))
@@ -367,7 +369,7 @@ fn services(args: &Arguments<'_>) -> Result {
     Ok(Value::List(List::new(&Type::Pointer(&SRV), found)))
 }
 
-/// Sorted texts; none where nothing was found.
+/// The addresses of a host as sorted strings; empty if the lookup fails.
 fn lookup(args: &Arguments<'_>, keep: fn(&String) -> bool) -> Result {
     let host = &args.text(0)?;
     let found = with_frame(|frame| frame.outside().addresses(host)).ok_or_else(outside)?;
@@ -402,7 +404,7 @@ fn seq(args: &Arguments<'_>) -> Result {
     let (first, last) = (args.int(0)?, args.int(1)?);
     if last.saturating_sub(first) >= SEQUENCE_MAX {
         return Err(Failure::new(format!(
-            "seq makes at most {SEQUENCE_MAX} numbers"
+            "seq is limited to {SEQUENCE_MAX} numbers"
         )));
     }
     let numbers: Vec<Value> = (first..=last).map(Value::Int).collect();

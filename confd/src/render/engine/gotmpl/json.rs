@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 
 use confd_gotemplate::{Failure, Text, Value};
 
-/// Floats of whole value below this have an exact integer of 64 bits, written without a point. 2^53.
+/// 2^53. Whole floats below this are exact integers and are written without a decimal point.
 const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// Text as a value.
 pub(super) fn parsed(text: &[u8]) -> Result<Value, Failure> {
     let text = String::from_utf8_lossy(text);
     let value: serde_json::Value = serde_json::from_str(&text)
@@ -17,7 +16,7 @@ pub(super) fn parsed(text: &[u8]) -> Result<Value, Failure> {
     Ok(value_of(value))
 }
 
-/// A value of JSON, as templates see it.
+/// Converts a JSON value to a template value.
 pub(super) fn value_of(value: serde_json::Value) -> Value {
     match value {
         serde_json::Value::Null => Value::Nil,
@@ -37,7 +36,7 @@ pub(super) fn value_of(value: serde_json::Value) -> Value {
     }
 }
 
-/// What kind of JSON a value is, in Go's words.
+/// The JSON kind of a value, as Go's error messages name it.
 pub(super) fn kind(value: &Value) -> &'static str {
     match value {
         Value::Nil => "null",
@@ -49,7 +48,7 @@ pub(super) fn kind(value: &Value) -> &'static str {
     }
 }
 
-/// A value as text, on one line or indented by two spaces.
+/// Encodes a value as JSON, either compact or indented by two spaces.
 pub(super) fn written(value: &Value, pretty: bool) -> Result<String, Failure> {
     let value = json_of(value)?;
     let text = if pretty {
@@ -58,8 +57,8 @@ pub(super) fn written(value: &Value, pretty: bool) -> Result<String, Failure> {
         serde_json::to_string(&value)
     };
     let text =
-        text.map_err(|error| Failure::new(format!("the value has no JSON form: {error}")))?;
-    // These stand in strings only.
+        text.map_err(|error| Failure::new(format!("cannot encode the value as JSON: {error}")))?;
+    // These characters occur only inside JSON strings, so replacing them everywhere is safe.
     Ok(text
         .chars()
         .fold(String::with_capacity(text.len()), |mut out, char| {
@@ -86,9 +85,7 @@ fn json_of(value: &Value) -> Result<serde_json::Value, Failure> {
             (*number as i64).into()
         }
         Value::Float(number) if !number.is_finite() => {
-            return Err(Failure::new(
-                "json: unsupported value: a number without end",
-            ));
+            return Err(Failure::new("json: unsupported value: NaN or infinity"));
         }
         Value::Float(number) => (*number).into(),
         Value::String(text) => String::from_utf8_lossy(text).into(),

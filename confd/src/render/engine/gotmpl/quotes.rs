@@ -1,5 +1,5 @@
-//! Pure: Quoting and judging of values for Go templates. Neither confd has these; the names are those of the filters for
-//! Tera in Go's spelling.
+//! Pure: Quoting and validation functions for Go templates. Neither confd nor its fork has them; they are named like
+//! the Tera filters, in camel case.
 
 use confd_gotemplate::{Failure, Type, Value};
 
@@ -10,7 +10,6 @@ type Result<T = Value> = std::result::Result<T, Failure>;
 
 const ANY: &[Type] = &[Type::Any];
 
-/// All of them.
 pub(super) const FUNCTIONS: &[Function] = &[
     function("nginxQuote", ANY, |args| quoted(args, quote::nginx)),
     function("haproxyArg", ANY, |args| quoted(args, quote::haproxy)),
@@ -35,7 +34,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic("mustInt", &[Type::Any, Type::Int], |args| {
         if args.all().len() > 3 {
             return Err(Failure::new(
-                "mustInt takes a value, the least and the most",
+                "mustInt takes at most a value, a minimum and a maximum",
             ));
         }
         let bound = |at| args.get(at).map(|_| args.int(at)).transpose();

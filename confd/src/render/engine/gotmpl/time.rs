@@ -34,7 +34,7 @@ const DAYS: [&str; 7] = [
 #[derive(Debug)]
 struct Time(ZonedDateTime);
 
-/// A time as templates have it.
+/// Wraps a time as a template value.
 pub(super) fn value(time: ZonedDateTime) -> Value {
     Value::Object(Arc::new(Time(time)))
 }
@@ -84,7 +84,7 @@ impl Object for Time {
 
 type Result<T = Value> = std::result::Result<T, Failure>;
 
-/// Another time as the only parameter.
+/// The parameter list of methods that take another time.
 const OTHER: &[Type] = &[Type::Object("time.Time")];
 
 fn failure(error: &jiff::Error) -> Failure {
@@ -102,7 +102,7 @@ fn int(value: &Value) -> Result<i64> {
     }
 }
 
-/// The time that a method is given, by way of its text: a value does not say what it is made of.
+/// Extracts a time argument through its `UnixNano` method, because objects cannot be downcast.
 fn other(args: &[Value]) -> Result<ZonedDateTime> {
     let Value::Object(object) = &args[0] else {
         return Err(wrong("time.Time"));
@@ -114,9 +114,9 @@ fn other(args: &[Value]) -> Result<ZonedDateTime> {
     Ok(timestamp.to_zoned_datetime(TimeZone::UTC))
 }
 
-/// What a method without parameters gives.
+/// Evaluates a method without parameters.
 fn member(time: &ZonedDateTime, name: &str) -> Option<Value> {
-    // An int64 in Go; as an int it can be calculated with.
+    // Go returns an int64. An int lets templates pass the result to `add`, `sub` and so on.
     let number = Value::Int;
     let timestamp = time.timestamp();
     Some(match name {
@@ -201,7 +201,7 @@ impl Object for Named {
         Value::Int(self.number)
     }
 
-    /// `eq datetime.Month "January"`, which Go refuses, has always been answered here.
+    /// Go rejects `eq datetime.Month "January"`; muster has always accepted it.
     fn equals_text(&self, text: &[u8]) -> Option<bool> {
         Some(self.text().as_bytes() == text)
     }
@@ -211,7 +211,7 @@ impl Object for Named {
     }
 }
 
-/// As Go: the 31st of a month that has 30 days is the first of the next.
+/// Normalizes like Go: day 31 of a 30-day month is the first day of the next month.
 fn add_date(
     time: &ZonedDateTime,
     years: i64,
@@ -243,11 +243,10 @@ fn text(time: &ZonedDateTime) -> String {
     format(time, "2006-01-02 15:04:05.999999999 -0700 MST")
 }
 
-/// How a part of a time is written.
+/// Formats one component of a time.
 type Show = fn(&ZonedDateTime) -> String;
 
-/// Parts of a layout that stand for something, longer ones before those that they begin with. Those of seconds' fractions
-/// are in [`fraction`].
+/// The layout elements. Each comes before any element that is a prefix of it. [`fraction`] handles fractional seconds.
 const PARTS: &[(&str, Show)] = &[
     ("January", |time| month(time).to_owned()),
     ("Jan", |time| month(time)[..3].to_owned()),
@@ -264,7 +263,7 @@ const PARTS: &[(&str, Show)] = &[
     ("15", |time| format!("{:02}", time.hour())),
     ("1", |time| time.month().to_string()),
     ("2006", |time| format!("{:04}", time.year())),
-    // A line in front of a year is one.
+    // An underscore before a year is literal.
     ("_2006", |time| format!("_{:04}", time.year())),
     ("__2", |time| format!("{:3}", time.day_of_year())),
     ("_2", |time| format!("{:2}", time.day())),
@@ -293,7 +292,7 @@ fn format(time: &ZonedDateTime, layout: &str) -> String {
     while let Some(first) = rest.chars().next() {
         let part = PARTS.iter().find(|(name, _)| {
             let behind = rest.strip_prefix(name);
-            // `Jan` in `Janus` is none.
+            // The `Jan` in `Janus` is not a month.
             let is_short = matches!(*name, "Jan" | "Mon");
             behind.is_some_and(|behind| {
                 !is_short || !behind.starts_with(|letter: char| letter.is_ascii_lowercase())
@@ -313,7 +312,8 @@ fn format(time: &ZonedDateTime, layout: &str) -> String {
     out
 }
 
-/// `.000` or `,999`: that many digits, those of nines without zeros at the end. Behind them no digit may stand.
+/// Formats fractional seconds such as `.000` or `,999`; nines drop trailing zeros. The element must not be followed by
+/// a digit.
 fn fraction<'a>(time: &ZonedDateTime, rest: &'a str) -> Option<(String, &'a str)> {
     let point = rest.chars().next().filter(|first| ".,".contains(*first))?;
     let digits = &rest[1..];
@@ -349,7 +349,7 @@ fn half(time: &ZonedDateTime) -> &'static str {
     if time.hour() < 12 { "AM" } else { "PM" }
 }
 
-/// Hours, minutes and seconds from UTC, as many of them as wanted.
+/// Formats the UTC offset with the first `parts` of hours, minutes and seconds.
 fn offset(time: &ZonedDateTime, parts: usize, between: &str) -> String {
     let seconds = time.offset().seconds();
     let sign = if seconds < 0 { '-' } else { '+' };
@@ -369,7 +369,7 @@ fn zulu(time: &ZonedDateTime, parts: usize, between: &str) -> String {
     }
 }
 
-/// The zone's short name, or its distance where it has none.
+/// The zone's abbreviation, or its UTC offset if it has no abbreviation.
 fn zone(time: &ZonedDateTime) -> String {
     let info = time.time_zone().to_offset_info(time.timestamp());
     match info.abbreviation() {
@@ -382,7 +382,7 @@ fn zone(time: &ZonedDateTime) -> String {
 mod tests {
     use super::*;
 
-    /// What Go 1.26 makes of them.
+    /// The expected values come from Go 1.26.
     #[test]
     fn layouts_are_gos() {
         let layouts = [
