@@ -9,7 +9,7 @@ dest: /etc/envoy/rds.yaml
 mode: "0644"
 keys: [/services]
 vars:
-  # Longest silence of a service, unless its route says otherwise.
+  # Idle timeout of a request, unless its route sets one.
   timeout_seconds: 60
 output_format: yaml
 quiet_max: 2s

@@ -1,4 +1,4 @@
-# The whole configuration of nginx 1.27.3 or later, with instances from `muster dns`: one that comes or goes needs neither confd nor
+# The whole configuration of nginx 1.27.3 or later, with instances from `muster dns`: instance changes need neither confd nor
 # a reload. Only a new service does.
 src: nginx-dns.conf.tera
 dest: /etc/nginx/nginx.conf
@@ -6,7 +6,7 @@ mode: "0644"
 keys: [/services]
 vars:
   listen: 0.0.0.0:80
-  # Where `muster dns` answers, and its domain.
+  # Address and domain of `muster dns`.
   dns: 127.0.0.1:53
   domain: muster.internal
   # Every service is reached as NAME.localhost.
@@ -16,7 +16,7 @@ vars:
   pid: /run/nginx.pid
   error_log: /var/log/nginx/error.log
   access_log: /var/log/nginx/access.log
-  # Where bodies are buffered; empty for nginx's own places.
+  # Where bodies are buffered; empty for nginx's defaults.
   temp_dir: ""
 check_cmd: nginx -t -q -c {{src}}
 reload_cmd: nginx -s reload

@@ -1,6 +1,6 @@
 # Targets for Prometheus' file based discovery:
 #   scrape_configs: [{job_name: muster, file_sd_configs: [{files: [/etc/prometheus/muster.json]}]}]
-# Prometheus reads the file anew by itself when it is replaced.
+# Prometheus reloads the file automatically when it is replaced.
 src: targets.json.tera
 dest: /etc/prometheus/muster.json
 mode: "0644"
@@ -8,7 +8,7 @@ keys: [/services]
 vars:
   # Services to scrape; empty for every service.
   only: []
-  # Where their metrics are.
+  # The metrics endpoint of each instance.
   metrics_path: /metrics
   scheme: http
 output_format: json

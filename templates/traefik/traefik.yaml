@@ -1,18 +1,18 @@
 # Dynamic configuration for Traefik's file provider:
 #   providers: {file: {directory: /etc/traefik/dynamic, watch: true}}
-# Traefik reads it anew by itself when it is replaced.
+# Traefik reloads the file automatically when it is replaced.
 src: traefik.yaml.tera
 dest: /etc/traefik/dynamic/muster.yaml
 mode: "0644"
 keys: [/services]
 vars:
-  # Which service answers for which rule, in Traefik's own words; `entry_points` may be left out.
+  # Maps Traefik rules to services; `entry_points` is optional.
   routes:
     - {name: web, rule: "PathPrefix(`/`)", service: web, entry_points: [web]}
   scheme: http
-  # A path that answers 200 on every instance; empty: Traefik does not check.
+  # A path that returns 200 on every instance. Empty disables Traefik's health check.
   health_path: ""
   pass_host_header: true
 output_format: yaml
-# Traefik gathers changes for two seconds itself: more often would be for nothing.
+# Traefik batches changes for two seconds itself, so more frequent updates gain nothing.
 quiet_max: 2s

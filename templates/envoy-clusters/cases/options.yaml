@@ -1,4 +1,4 @@
-# TLS and headers, paths that meet, and a pattern that gets what a host's own routes leave.
+# TLS and headers, overlapping paths, and a wildcard that gets the requests that a host's own routes do not match.
 services:
   - {name: api, instance: a, address: 10.0.0.1, port: 80, route: shop.test/api, strip: true, timeout: 9, body_max: 1000}
   - {name: old, instance: b, address: 10.0.0.2, port: 80, route: shop.test/api/, state: draining}

@@ -1,4 +1,4 @@
-# Priorities become 0, 1, … without gaps, as Envoy wants them; what drains is told; nobody gives an empty list.
+# Priorities become 0, 1, … without gaps, as Envoy requires; draining is reported; no instances give an empty list.
 vars:
   clusters: [web, dns, nobody]
 services:

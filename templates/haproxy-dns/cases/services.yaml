@@ -1,4 +1,4 @@
-# Two services, one of them with two instances; what is no label or no TCP has no part in it.
+# Two services, one of them with two instances; UDP and names that are not DNS labels are left out.
 vars:
   routes:
     - {host: example.org, path: /api/, service: api_v1}

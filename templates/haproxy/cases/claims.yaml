@@ -1,5 +1,5 @@
-# Containers claim routes with their labels: two with one image and different routes, a second claim, a pattern of names, a
-# path that the service does not see. The route of the variables stays whose it is.
+# Containers claim routes with their labels: two with one image and different routes, a second claim, a wildcard host, a
+# stripped path. A claim cannot take over the route from `vars`.
 vars:
   listen: 127.0.0.1:8080
   stats_socket: ""

@@ -1,4 +1,4 @@
-# Nobody is up: who stands by is the same as before, so that nothing but weights has changed.
+# No instance is up: the backups stay the same, so only weights change.
 services:
   - {name: web, instance: a, address: 10.0.0.1, port: 80, state: draining}
   - {name: web, instance: b, address: 10.0.0.2, port: 80, state: draining}

@@ -1,4 +1,4 @@
-# No route but those of labels, one of them for every host.
+# Only routes from labels, one of them for every host.
 vars:
   stats_socket: ""
   routes: []

@@ -1,4 +1,4 @@
-# Draining keeps what it has, maintenance is shown but off, starting and down are left out, weights stay within bounds.
+# Draining gets weight 0, maintenance is disabled, starting and down are left out, weights stay within bounds.
 services:
   - {name: web, instance: a, address: 10.0.0.1, port: 80}
   - {name: web, instance: b, address: 10.0.0.2, port: 80, state: draining}

@@ -1,4 +1,4 @@
-# HTTPS for the hosts with a certificate, one of them by a name for all below another; the others stay as they are.
+# HTTPS for the hosts with a certificate, one of them through a wildcard; the others stay as they are.
 vars:
   listen: 127.0.0.1:8080
   listen_tls: 127.0.0.1:8443

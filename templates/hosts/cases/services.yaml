@@ -1,4 +1,4 @@
-# Each address once, whichever port; both families; only what is up.
+# Each address once, whichever port; both families; only instances that are up.
 services:
   - {name: web, instance: a, address: 10.0.0.1, port: 80}
   - {name: web, instance: a-tls, address: 10.0.0.1, port: 443}

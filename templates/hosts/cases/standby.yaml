@@ -1,4 +1,4 @@
-# A name cannot say who stands by: those of the best priority have it, and the others when they are alone.
+# Only the best priority is listed; standby instances appear when no other is up.
 services:
   - {name: db, instance: a, address: 10.0.0.1, port: 5432, priority: 5}
   - {name: db, instance: b, address: 10.0.0.2, port: 5432, priority: 50}

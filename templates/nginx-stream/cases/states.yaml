@@ -1,4 +1,4 @@
-# Both protocols; what drains or is down gets nothing new, a lower priority waits as backup, nobody leaves a dead end.
+# Both protocols; draining and down are left out, a lower priority is a backup, no instances give a placeholder.
 vars:
   listeners:
     - {listen: "127.0.0.1:21302", service: postgres, proto: tcp}

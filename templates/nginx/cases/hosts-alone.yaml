@@ -1,4 +1,4 @@
-# No route for every host: who asks for another one meets nobody. The name is longer than nginx's own hash takes.
+# No catch-all route: other hosts get a 404. The name is too long for nginx's default hash bucket.
 vars:
   routes:
     - {host: shop-frontend-staging.eu-west-1.internal.example.com, path: /, service: web}

@@ -1,4 +1,4 @@
-# No route but those of labels: a host with one path, whose other paths are nowhere.
+# Only routes from labels: a host with one path, whose other paths get a 404.
 vars:
   routes: []
 services:

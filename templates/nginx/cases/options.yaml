@@ -1,4 +1,4 @@
-# TLS and headers, paths that meet, and a pattern that gets what a host's own routes leave.
+# TLS and headers, overlapping paths, and a wildcard that gets the requests that a host's own routes do not match.
 vars:
   routes: []
 services:

@@ -1,4 +1,4 @@
-# Several hosts and paths, IPv6, a backup by priority, own places for files.
+# Several hosts and paths, IPv6, a backup by priority, custom file paths.
 vars:
   listen: 127.0.0.1:8080
   temp_dir: tmp dir

@@ -1,2 +1,2 @@
-# An empty list is a list.
+# No instances give an empty list.
 services: []

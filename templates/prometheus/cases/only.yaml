@@ -1,4 +1,4 @@
-# Of many services those that were named.
+# Only the services named in `only`.
 vars:
   only: [node-exporter]
 services:

@@ -1,4 +1,4 @@
-# One target for each instance, also while it drains; what is down or speaks UDP is none.
+# One target for each instance, also while it drains; down and UDP instances are left out.
 services:
   - {name: web, instance: a, address: 10.0.0.1, port: 80}
   - {name: web, instance: b, address: "fd00::5", port: 80, state: draining}

@@ -1,4 +1,4 @@
-# Routes that containers claim with their labels, beside one of the variables.
+# Routes that containers claim with their labels, plus one from `vars`.
 vars:
   routes:
     - {name: own, rule: "Host(`own.test`)", service: web}

@@ -1,4 +1,4 @@
-# The best priority alone, what drains is left out, a service without anybody keeps its router.
+# Only the best priority; draining is left out; a service without instances keeps its router.
 vars:
   routes:
     - {name: shop, rule: "Host(`shop.example`) && PathPrefix(`/`)", service: shop, entry_points: [web, websecure]}
