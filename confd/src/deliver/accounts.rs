@@ -1,5 +1,5 @@
-//! User and group names to ids, from the system's account files. Directory services are not asked: the files answer at
-//! once and without leaving the process, and who needs more can write the number.
+//! Resolves user and group names through `/etc/passwd` and `/etc/group`. Directory services are not queried, so a
+//! lookup is fast and stays in the process. Accounts from such a service can be given by numeric id.
 
 use std::io;
 use std::path::Path;
@@ -9,17 +9,14 @@ use crate::decide::resource::Account;
 const PASSWD: &str = "/etc/passwd";
 const GROUP: &str = "/etc/group";
 
-/// An account that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AccountError {
-    /// No line of the file has the name.
     #[error("{kind} {name:?} does not exist in {file}")]
     Unknown {
         kind: &'static str,
         name: String,
         file: &'static str,
     },
-    /// The file cannot be read.
     #[error("read {file}")]
     Unreadable {
         file: &'static str,
@@ -52,7 +49,7 @@ fn look_up(account: &Account, kind: &'static str, file: &'static str) -> Result<
     })
 }
 
-/// The third field of the line with this name, in both files.
+/// Returns the id for `name`, which is the third field in both files.
 fn find(text: &str, name: &str) -> Option<u32> {
     text.lines().find_map(|line| {
         let mut fields = line.split(':');

@@ -1,5 +1,5 @@
-//! Runs `check_cmd` and `reload_cmd` by `/bin/sh -c`, in a process group of their own: with a time limit after which the
-//! whole group is told to end and then made to, and with output kept up to a limit whatever floods out.
+//! Runs `check_cmd` and `reload_cmd` with `/bin/sh -c` in a new process group. On timeout the whole group gets SIGTERM,
+//! then SIGKILL. Captured output is bounded.
 
 use std::io;
 use std::path::Path;
@@ -14,66 +14,64 @@ use tokio::time::Instant;
 
 use crate::render::engine::shell_quote;
 
-/// Output kept for messages and logs: the end, where programs say what is wrong. The rest is read and dropped, so that
-/// nobody blocks on a full pipe.
+/// How much output is kept for messages and logs. The end is kept, because errors appear there. The rest is read and
+/// discarded so that the command never blocks on a full pipe.
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
-/// Time between telling a group to end and making it: what cleans up after itself needs milliseconds.
+/// Time between SIGTERM and SIGKILL. Cleanup handlers normally need milliseconds.
 const KILL_GRACE: Duration = Duration::from_secs(2);
-/// After the shell has ended, a process it left behind may hold the pipe open; what it still says is not waited for.
+/// How long to keep reading after the shell exits. A background process may hold the pipe open indefinitely.
 const DRAIN: Duration = Duration::from_millis(50);
 
 /// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// It could not be started.
     #[error("{what} could not be started")]
     Start {
         /// `check_cmd` or `reload_cmd`.
         what: &'static str,
-        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// It ended with another status than 0.
+    /// The command exited with a non-zero status.
     #[error("{what} failed ({status}){}", said(output))]
     Failed {
         /// `check_cmd` or `reload_cmd`.
         what: &'static str,
-        /// How it ended.
         status: ExitStatus,
-        /// The end of what it said.
+        /// The tail of stdout and stderr.
         output: String,
     },
-    /// It did not end in time and was killed with all its children.
+    /// The command timed out and its process group was killed.
     #[error("{what} was killed after {after:?}{}", said(output))]
     TimedOut {
         /// `check_cmd` or `reload_cmd`.
         what: &'static str,
         /// The time limit.
         after: Duration,
-        /// The end of what it said.
+        /// The tail of stdout and stderr.
         output: String,
     },
 }
 
 impl CommandError {
-    /// What to do about it.
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::Start { .. } => "commands are run by /bin/sh".to_owned(),
             Self::Failed { status, .. } if status.code() == Some(127) => {
-                "the shell did not find the program; name it with its full path".to_owned()
+                "the shell did not find the program; use its full path".to_owned()
             }
             Self::Failed {
                 what: "check_cmd", ..
-            } => "the old file stays in force".to_owned(),
-            // What follows a failed reload depends on the content there was before: the pass says it.
+            } => "the old file is unchanged".to_owned(),
+            // The pass adds this hint, because the outcome of a failed reload depends on the previous content.
             Self::Failed { .. } => return None,
-            Self::TimedOut { what, .. } => format!("it hangs, or needs a larger {what}_timeout"),
+            Self::TimedOut { what, .. } => {
+                format!("check whether the command hangs, or raise {what}_timeout")
+            }
         })
     }
 
-    /// The end of what the command said.
+    /// The tail of stdout and stderr.
     pub fn output(&self) -> &str {
         match self {
             Self::Start { .. } => "",
@@ -82,7 +80,7 @@ impl CommandError {
     }
 }
 
-/// The line that says most: the first that speaks of an error, else the last.
+/// Picks the line for the error message: the first that mentions an error, otherwise the last.
 fn said(output: &str) -> String {
     let lines = || {
         output
@@ -102,7 +100,7 @@ fn said(output: &str) -> String {
     }
 }
 
-/// Puts paths into a command: `{{src}}` (the staged file) and `{{dest}}`, also in confd's spelling `{{.src}}`.
+/// Substitutes `{{src}}` (the staged file) and `{{dest}}` in a command. confd's spelling `{{.src}}` works too.
 pub fn expand(command: &str, src: &Path, dest: &Path) -> String {
     let places = Places {
         src,
@@ -113,27 +111,27 @@ pub fn expand(command: &str, src: &Path, dest: &Path) -> String {
     places.in_command(command)
 }
 
-/// The paths that a command or text of a resource may name.
+/// The values of the path placeholders in a resource's commands and texts.
 #[derive(Debug, Clone, Copy)]
 pub struct Places<'a> {
     /// `{{src}}`, the staged file.
     pub src: &'a Path,
     /// `{{dest}}`.
     pub dest: &'a Path,
-    /// `{{set}}`, the folder in which the files of a set stand as they will below the root.
+    /// `{{set}}`, a directory that holds the files of a set at their destination paths.
     pub set: Option<&'a Path>,
-    /// `{{wrap}}`, the file that takes in the staged one.
+    /// `{{wrap}}`, the wrapper file that includes the staged file.
     pub wrap: Option<&'a Path>,
 }
 
 impl Places<'_> {
-    /// Quoted for the shell.
+    /// Substitutes the paths with shell quoting.
     pub fn in_command(&self, command: &str) -> String {
-        // A path cannot hold the NUL that quoting refuses.
+        // Quoting fails only for NUL, which a path cannot contain.
         self.fill(command, |path| shell_quote(path).unwrap_or_default())
     }
 
-    /// As they are.
+    /// Substitutes the paths without quoting.
     pub fn in_text(&self, text: &str) -> String {
         self.fill(text, str::to_owned)
     }
@@ -173,13 +171,13 @@ impl Places<'_> {
     }
 }
 
-/// Kills the group if the command is dropped half way (the agent stops).
+/// Kills the process group if the future is dropped early, as on shutdown.
 struct Group(Option<Pid>);
 
 impl Group {
     fn signal(&self, signal: Signal) {
         if let Some(group) = self.0 {
-            // Fails only if nobody is left to kill.
+            // Fails only if the group has already exited.
             let _ = kill_process_group(group, signal);
         }
     }
@@ -191,7 +189,7 @@ impl Drop for Group {
     }
 }
 
-/// The end of what a command says.
+/// The last bytes of a command's output.
 #[derive(Default)]
 struct Tail {
     bytes: Vec<u8>,
@@ -223,10 +221,7 @@ impl Tail {
     }
 }
 
-/// Runs a command to its end or its time limit.
-///
-/// # Errors
-/// See [`CommandError`]. After a time-out no process of the group is left.
+/// Runs a command until it exits or times out. After a timeout no process of its group remains.
 pub async fn run(what: &'static str, command: &str, timeout: Duration) -> Result<(), CommandError> {
     let start = |source| CommandError::Start { what, source };
     let (mut child, mut output) = spawn(command).map_err(start)?;
@@ -251,7 +246,7 @@ pub async fn run(what: &'static str, command: &str, timeout: Duration) -> Result
         )
         .await
         .map_err(start)?;
-        // Also when the shell obeyed: its children may not have.
+        // Kill even if the shell has exited: its children may have ignored SIGTERM.
         group.signal(Signal::KILL);
         if ended.is_none() {
             let _ = child.wait().await;
@@ -264,7 +259,7 @@ pub async fn run(what: &'static str, command: &str, timeout: Duration) -> Result
             output: tail.text(),
         });
     };
-    // What the command has started on purpose (a daemon) lives on.
+    // Leave background processes running; the command may have started a daemon.
     group.0 = None;
     drain(&mut output, &mut tail).await;
     match status.success() {
@@ -278,7 +273,7 @@ pub async fn run(what: &'static str, command: &str, timeout: Duration) -> Result
 }
 
 fn spawn(command: &str) -> io::Result<(Child, pipe::Receiver)> {
-    // One pipe for both, so that lines stay in their order.
+    // stdout and stderr share one pipe, which keeps the lines in order.
     let (reader, writer) = io::pipe()?;
     let child = Command::new("/bin/sh")
         .arg("-c")
@@ -291,7 +286,7 @@ fn spawn(command: &str) -> io::Result<(Child, pipe::Receiver)> {
     Ok((child, pipe::Receiver::from_owned_fd(reader.into())?))
 }
 
-/// Waits for the end while reading; `None` at the deadline.
+/// Waits for the exit while reading the output. Returns `None` at the deadline.
 async fn wait(
     child: &mut Child,
     output: &mut pipe::Receiver,
@@ -303,11 +298,11 @@ async fn wait(
     loop {
         tokio::select! {
             biased;
-            // Can be asked again until it has answered.
+            // Cancel safe: the exit status stays available.
             status = child.wait() => return status.map(Some),
-            // Holds no state.
+            // Cancel safe: the deadline is absolute.
             () = tokio::time::sleep_until(deadline) => return Ok(None),
-            // A read that did not complete has taken nothing.
+            // Cancel safe: an incomplete read consumes nothing.
             read = output.read(&mut buffer), if open => match read {
                 Ok(0) | Err(_) => open = false,
                 Ok(count) => tail.push(&buffer[..count]),
@@ -387,7 +382,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_hangs_is_killed_with_its_children() {
-        // The shell and one child ignore the polite signal.
+        // The shell and one child ignore SIGTERM.
         let command = "trap '' TERM; sleep 100 & echo $!; sleep 100";
         let started = Instant::now();
         let error = run("reload_cmd", command, Duration::from_millis(100))

@@ -8,110 +8,73 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, XattrFlags, fallocate, getxattr, listxattr, setxattr};
 use rustix::io::Errno;
 
-/// Most that the names of a file's extended attributes, or the value of one of them, take: the kernel's own bounds (xattr(7)).
+/// The kernel's limit on a file's list of extended attribute names, and on one value (xattr(7)).
 const EXTENDED_BYTES_MAX: usize = 64 << 10;
 
-/// What stands at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stat {
-    /// What it is.
     pub kind: Kind,
     /// Permission bits.
     pub mode: u32,
-    /// Owner.
     pub uid: u32,
-    /// Group.
     pub gid: u32,
     /// Size in bytes.
     pub len: u64,
 }
 
-/// Kinds of files, as far as they matter here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A regular file.
     File,
-    /// A directory.
     Directory,
-    /// A symbolic link, itself.
+    /// A symbolic link (not followed).
     Link,
     /// A device, socket or pipe.
     Special,
 }
 
-/// Mode and owner a file shall have.
+/// The mode and owner to give a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Attributes {
     /// Permission bits.
     pub mode: u32,
-    /// Owner to set; `None` leaves that of the process.
+    /// Owner to set; `None` keeps the process's user.
     pub uid: Option<u32>,
     /// Group to set.
     pub gid: Option<u32>,
-    /// True if a refused change of owner is a fault, not a note: it was configured, not just preserved.
+    /// Whether a denied `chown` is an error. True for a configured owner, false for one that is only being preserved.
     pub owner_required: bool,
 }
 
 /// Operations on files.
 pub trait Disk: Send + Sync {
-    /// What stands at the path itself (links are not followed); `None` for nothing.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Does not follow symlinks. Returns `None` if the path does not exist.
     fn stat(&self, path: &Path) -> io::Result<Option<Stat>>;
-    /// The path behind all links.
-    ///
-    /// # Errors
-    /// As the system says; a link to nothing is `NotFound`.
+    /// Resolves all symlinks. A dangling link is `NotFound`.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf>;
-    /// The content of a file.
-    ///
-    /// # Errors
-    /// As the system says.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// Creates directories, with 0755.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Creates a directory and its missing parents.
     fn make_dirs(&self, path: &Path) -> io::Result<()>;
-    /// Writes a file that must not exist yet, with these attributes, and makes it durable. Returns false if a change of
-    /// owner that is not required was refused.
-    ///
-    /// # Errors
-    /// As the system says; the file may exist then.
+    /// Creates a new file with these attributes and syncs it. Returns false if an optional `chown` was denied. After an
+    /// error the file may exist.
     fn write_new(&self, path: &Path, content: &[u8], attributes: Attributes) -> io::Result<bool>;
-    /// Writes into an existing file, not atomically, and makes it durable.
-    ///
-    /// # Errors
-    /// As the system says; the file holds what it held then. Where that cannot be had back, the text says so and the kind is
-    /// `Other`.
+    /// Overwrites an existing file in place, not atomically, and syncs it. After an error the old content is restored.
+    /// If that fails too, the error reports it and has the kind `Other`.
     fn overwrite(&self, path: &Path, content: &[u8], attributes: Attributes) -> io::Result<bool>;
-    /// Gives a file the extended attributes of another, and makes that durable. Lists of access (`system.posix_acl_…`),
-    /// which hold permission bits too, only if those are to stay as well.
-    ///
-    /// # Errors
-    /// As the system says; some may be set then.
+    /// Copies extended attributes and syncs the file. ACLs (`system.posix_acl_…`) also contain permission bits, so they
+    /// are copied only with `with_access`. After an error some attributes may be set.
     fn copy_extended(&self, _from: &Path, _to: &Path, _with_access: bool) -> io::Result<()> {
         Ok(())
     }
-    /// Moves a file over another, atomically.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Atomically replaces `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Makes the names in a directory durable.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Makes a directory's entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Removes a file; one that does not exist is fine.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Succeeds if the file does not exist.
     fn remove(&self, path: &Path) -> io::Result<()>;
 }
 
-/// The real one.
+/// The real file system.
 #[derive(Debug, Clone, Copy)]
 pub struct OsDisk;
 
@@ -150,7 +113,7 @@ impl Disk for OsDisk {
     }
 
     fn write_new(&self, path: &Path, content: &[u8], attributes: Attributes) -> io::Result<bool> {
-        // Nobody else may read it before its owner is set.
+        // Keep the file private until its owner is set.
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -162,14 +125,14 @@ impl Disk for OsDisk {
     fn overwrite(&self, path: &Path, content: &[u8], attributes: Attributes) -> io::Result<bool> {
         let old = fs::read(path)?;
         let mut file = OpenOptions::new().write(true).open(path)?;
-        // Before anything is lost: a full disk refuses here.
+        // Reserve space first, so that a full disk fails before the old content is touched.
         let written = reserve(&file, content.len())
             .and_then(|()| fill(&mut file, content, attributes))
             .and_then(|owned| end_at(&file, content.len()).map(|()| owned));
         written.map_err(|error| match put_back(&mut file, &old) {
             Ok(()) => error,
             Err(other) => io::Error::other(format!(
-                "{error}; the old content could not be put back: {other}; the file is damaged until a pass succeeds"
+                "{error}; failed to restore the old content: {other}; the file is damaged until a pass succeeds"
             )),
         })
     }
@@ -206,7 +169,7 @@ impl Disk for OsDisk {
     }
 }
 
-/// Names of a file's extended attributes; none where the file system knows of none.
+/// The names of a file's extended attributes; empty if the file system does not support them.
 fn extended(path: &Path) -> io::Result<Vec<Vec<u8>>> {
     let mut names = vec![0; EXTENDED_BYTES_MAX];
     let len = match listxattr(path, &mut names[..]) {
@@ -220,7 +183,7 @@ fn extended(path: &Path) -> io::Result<Vec<Vec<u8>>> {
         .collect())
 }
 
-/// Has the file system set room aside for so many bytes. One that cannot is found out while writing.
+/// Preallocates `len` bytes. Without `fallocate` support, a full disk is detected only while writing.
 fn reserve(file: &File, len: usize) -> io::Result<()> {
     if len == 0 {
         return Ok(());
@@ -231,13 +194,13 @@ fn reserve(file: &File, len: usize) -> io::Result<()> {
     }
 }
 
-/// Cuts off what an older, longer content has left, and room that was set aside and not used.
+/// Truncates the file, dropping the rest of a longer old content and any unused preallocated space.
 fn end_at(file: &File, len: usize) -> io::Result<()> {
     file.set_len(len as u64)?;
     file.sync_all()
 }
 
-/// Its blocks are still there on most file systems, so this takes no room.
+/// Restores the old content. On most file systems its blocks are still allocated, so this needs no free space.
 fn put_back(file: &mut File, old: &[u8]) -> io::Result<()> {
     file.rewind()?;
     file.write_all(old)?;
@@ -260,7 +223,7 @@ fn fill(file: &mut File, content: &[u8], attributes: Attributes) -> io::Result<b
             result => result?,
         }
     }
-    // Behind the owner: changing that clears the set-id bits.
+    // Set the mode last, because `chown` clears the set-id bits.
     file.set_permissions(Permissions::from_mode(attributes.mode))?;
     file.sync_all()?;
     Ok(owned)

@@ -1,5 +1,5 @@
-//! Performs what `reload.rs` describes: tells the service, and comes back only when it has taken its file or when it is
-//! known that it has not.
+//! Executes the reload drivers that `decide/reload.rs` describes. A driver notifies the service and returns once the
+//! service has accepted or rejected the new file.
 
 mod haproxy;
 mod http;
@@ -15,10 +15,8 @@ use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::command;
 
-/// Makes the service read its file. `running` is the content it is known to run on.
-///
-/// # Errors
-/// It has not taken it, or it is not known that it has.
+/// Reloads the service. `running` is the content that it is known to be using. Fails if the reload is rejected or
+/// cannot be confirmed.
 pub(crate) async fn reload(
     resource: &Resource,
     driver: &Driver,
@@ -28,8 +26,8 @@ pub(crate) async fn reload(
     match tokio::time::timeout(limit, perform(resource, driver, running)).await {
         Ok(result) => result,
         Err(_) => Err(Fault {
-            message: format!("the reload did not end within {limit:?}"),
-            hint: Some("the service hangs, or needs a larger reload_cmd_timeout".to_owned()),
+            message: format!("the reload timed out after {limit:?}"),
+            hint: Some("check whether the service hangs, or raise reload_cmd_timeout".to_owned()),
         }),
     }
 }
@@ -69,24 +67,23 @@ async fn perform(
                     let limit = resource.reload_cmd_timeout;
                     Ok(command::run("reload_cmd", &command, limit).await?)
                 }
-                // Refused where the resource is read.
-                (None, None) => Err(fault("there is no way to reload haproxy")),
+                // Unreachable: parsing rejects such a resource.
+                (None, None) => Err(fault(
+                    "cannot reload haproxy: neither `master` nor `reload_cmd` is set",
+                )),
             }
         }
     }
 }
 
-/// Asks an address until it answers with a status of 200 to 299 and what is wanted, or the time limit of the resource is
-/// over.
-///
-/// # Errors
-/// What it said last.
+/// Polls `url` until it returns a 2xx response whose body satisfies `is_wanted`. Returns the last error when
+/// `reload_cmd_timeout` expires.
 pub(crate) async fn verify(
     resource: &Resource,
     url: &str,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<(), Fault> {
-    let mut last = fault("it was not asked");
+    let mut last = fault("no response within reload_cmd_timeout");
     let asking = async {
         loop {
             match http::ask("GET", url).await {
@@ -94,8 +91,8 @@ pub(crate) async fn verify(
                 Ok(answer) => {
                     let said: String = answer.trim().chars().take(SHOWN_CHARS_MAX).collect();
                     last = hinted(
-                        format!("{url}: {said:?} does not stand in the file"),
-                        "the service runs on an older one, or does not answer with config_hash()",
+                        format!("{url}: the response {said:?} does not appear in the file"),
+                        "the service still uses an older file, or the URL does not return config_hash()",
                     );
                 }
                 Err(fault) => last = fault,
@@ -109,18 +106,15 @@ pub(crate) async fn verify(
     }
 }
 
-/// What an address answers.
-///
-/// # Errors
-/// It does not, or not with a status of 200 to 299.
+/// Returns the body of a GET response. Fails unless the status is 2xx.
 pub(crate) async fn fetch(url: &str) -> Result<String, Fault> {
     http::ask("GET", url).await
 }
 
-/// Longest piece of an answer that is shown: a hash, and what is longer is none.
+/// How much of a response an error message shows. Enough for the expected hash.
 const SHOWN_CHARS_MAX: usize = 80;
 
-/// Between two looks at a service that is on its way. 20 ms: a new generation of workers needs about that.
+/// Poll interval while a service reloads. 20 ms is about the time that new workers need to start.
 const LOOK_AGAIN: std::time::Duration = std::time::Duration::from_millis(20);
 
 fn fault(message: impl Into<String>) -> Fault {

@@ -1,4 +1,4 @@
-//! Errors as one line for people: the operation, then its causes, each said once.
+//! Converts errors into one-line messages: the operation followed by its causes, without repetition.
 
 use diagnostics::chain;
 

@@ -1,8 +1,8 @@
-//! Durable, atomic replacement of one file: staged beside the target, compared, checked by others, then moved in place.
+//! Replaces one file atomically and durably: compare, stage next to the target, let the caller check it, rename.
 //!
-//! Mode and owner of the existing file are kept unless the resource sets them. A link as destination is followed, so
-//! that the link stays a link; it must lead somewhere, and not into a directory that everybody may write to. A target
-//! that is itself a mount point cannot be replaced by a move; it is then written in place, and a note says so.
+//! The existing mode and owner are kept unless the resource sets them. A symlink is followed and stays a symlink; it
+//! must not dangle or point into a world-writable directory. A target that is a mount point cannot be renamed over, so
+//! it is overwritten in place and a note reports that.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,26 +11,25 @@ use crate::decide::resource::{Account, Resource};
 use crate::deliver::accounts::{self, AccountError};
 use crate::deliver::disk::{Attributes, Disk, Kind, Stat};
 
-/// Permissions of a new file unless the resource says otherwise.
+/// Mode of a new file unless the resource sets one.
 const MODE_DEFAULT: u32 = 0o644;
 
-/// What staging found.
+/// The result of [`stage`].
 #[derive(Debug)]
 pub enum Staging {
-    /// The file is as it shall be; nothing was written.
+    /// The file is up to date; nothing was written.
     Same,
-    /// The new content is durable beside the target.
+    /// The new content has been written and synced next to the target.
     Staged(Staged),
 }
 
-/// A staged file.
 #[derive(Debug, Clone)]
 pub struct Staged {
     /// The destination it was staged for.
     pub dest: PathBuf,
     /// The staged file.
     pub path: PathBuf,
-    /// The file it will replace: the destination behind its links.
+    /// The file to replace: `dest` with symlinks resolved.
     pub target: PathBuf,
     attributes: Attributes,
     notes: Vec<String>,
@@ -39,23 +38,18 @@ pub struct Staged {
 /// Why a file was not staged or replaced.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// A file operation failed.
     #[error("{verb} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         verb: &'static str,
-        /// On what.
         path: PathBuf,
-        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The destination is no place for a file.
+    /// The destination is not a regular file, or is an unsafe symlink.
     #[error("dest {} {problem}", path.display())]
     Unfit {
-        /// The destination.
         path: PathBuf,
-        /// Why.
         problem: &'static str,
     },
     /// The owner or group does not exist.
@@ -64,24 +58,23 @@ pub enum FileError {
 }
 
 impl FileError {
-    /// What to do about it.
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Io { source, .. } => match source.kind() {
                 io::ErrorKind::PermissionDenied => Some(
-                    "confd needs to write to the directory of the file, or run as another user"
+                    "give confd write access to the directory of the file, or run it as another user"
                         .to_owned(),
                 ),
                 io::ErrorKind::StorageFull => {
-                    Some("the disk is full; the old file stays in force".to_owned())
+                    Some("the disk is full; the old file is unchanged".to_owned())
                 }
                 io::ErrorKind::ReadOnlyFilesystem => Some(
-                    "mount the folder for writing, or write into one that is (a volume)".to_owned(),
+                    "mount the directory read-write, or move dest to a writable volume".to_owned(),
                 ),
                 _ => None,
             },
-            Self::Unfit { .. } => Some("name the path of a regular file as dest".to_owned()),
-            Self::Account(_) => Some("create it, or write its number as uid or gid".to_owned()),
+            Self::Unfit { .. } => Some("set dest to the path of a regular file".to_owned()),
+            Self::Account(_) => Some("create the account, or set a numeric uid or gid".to_owned()),
         }
     }
 }
@@ -103,7 +96,7 @@ impl From<AccountError> for FileError {
     }
 }
 
-/// The destination behind its links and what stands there.
+/// The destination with symlinks resolved, and its metadata if it exists.
 struct Target {
     path: PathBuf,
     stat: Option<Stat>,
@@ -117,21 +110,21 @@ fn target(disk: &dyn Disk, dest: &Path) -> Result<Target, FileError> {
         })
     };
     let mut path = dest.to_owned();
-    let mut stat = disk.stat(&path).map_err(io_error("look at", dest))?;
+    let mut stat = disk.stat(&path).map_err(io_error("stat", dest))?;
     if stat.is_some_and(|stat| stat.kind == Kind::Link) {
         path = match disk.resolve(dest) {
             Ok(path) => path,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return unfit("is a link that leads nowhere");
+                return unfit("is a dangling symlink");
             }
             Err(error) => return Err(io_error("follow", dest)(error)),
         };
         let parent = path.parent().unwrap_or(Path::new("/"));
-        let parent_stat = disk.stat(parent).map_err(io_error("look at", parent))?;
+        let parent_stat = disk.stat(parent).map_err(io_error("stat", parent))?;
         if parent_stat.is_some_and(|stat| stat.mode & 0o002 != 0) {
-            return unfit("is a link into a directory that everybody may write to");
+            return unfit("is a symlink into a world-writable directory");
         }
-        stat = disk.stat(&path).map_err(io_error("look at", &path))?;
+        stat = disk.stat(&path).map_err(io_error("stat", &path))?;
     }
     match stat.map(|stat| stat.kind) {
         Some(Kind::Directory) => unfit("is a directory"),
@@ -140,21 +133,15 @@ fn target(disk: &dyn Disk, dest: &Path) -> Result<Target, FileError> {
     }
 }
 
-/// Whether nothing stands at a destination.
-///
-/// # Errors
-/// It cannot be looked at.
+/// Whether the destination does not exist.
 pub fn is_gone(disk: &dyn Disk, dest: &Path) -> Result<bool, FileError> {
-    let stat = disk.stat(dest).map_err(io_error("look at", dest))?;
+    let stat = disk.stat(dest).map_err(io_error("stat", dest))?;
     Ok(stat.is_none())
 }
 
-/// Removes a file for good: what it was stays away also when the machine fails. Of a link only the link goes.
-///
-/// # Errors
-/// It cannot be removed, or is no file.
+/// Removes a file durably. For a symlink, only the link is removed. Fails for directories and special files.
 pub fn remove(disk: &dyn Disk, dest: &Path) -> Result<(), FileError> {
-    let stat = disk.stat(dest).map_err(io_error("look at", dest))?;
+    let stat = disk.stat(dest).map_err(io_error("stat", dest))?;
     if stat.is_some_and(|stat| matches!(stat.kind, Kind::Directory | Kind::Special)) {
         return Err(FileError::Unfit {
             path: dest.to_owned(),
@@ -166,8 +153,8 @@ pub fn remove(disk: &dyn Disk, dest: &Path) -> Result<(), FileError> {
     disk.sync_dir(folder).map_err(io_error("sync", folder))
 }
 
-/// The id of an account that the file shall have. The original writes the file also where this machine lacks the account or
-/// confd may not give files away, so a resource in TOML goes without, which is noted.
+/// Resolves the configured owner or group. The original confd writes the file even if the account is missing or `chown`
+/// is not permitted, so for a TOML resource both cases only produce a note.
 fn id_of(
     resource: &Resource,
     account: Option<&Account>,
@@ -177,22 +164,22 @@ fn id_of(
 ) -> Result<Option<u32>, FileError> {
     let id = match account.map(look_up).transpose() {
         Err(error @ AccountError::Unknown { .. }) if resource.lenient => {
-            notes.push(format!(
-                "{error}; the file has the owner it has without that"
-            ));
+            notes.push(format!("{error}; the setting is ignored"));
             return Ok(None);
         }
         id => id?,
     };
     let may_give = !resource.lenient || rustix::process::geteuid().is_root();
     if let Some(id) = id.filter(|id| !may_give && *id != own) {
-        notes.push(format!("only root can give the file to {id}"));
+        notes.push(format!(
+            "only root can change the file's owner or group to {id}"
+        ));
         return Ok(None);
     }
     Ok(id)
 }
 
-/// Mode and owner the file shall have.
+/// Combines the configured mode and owner with those of the existing file.
 fn attributes(
     resource: &Resource,
     stat: Option<Stat>,
@@ -222,7 +209,7 @@ fn is_same(
     let Some(stat) = target.stat else {
         return Ok(false);
     };
-    // A preserved owner is the existing one, so this compares what was configured.
+    // Preserved attributes equal the existing ones, so only configured attributes can differ.
     let attributes_same = stat.mode == wanted.mode
         && wanted.uid.is_none_or(|uid| uid == stat.uid)
         && wanted.gid.is_none_or(|gid| gid == stat.gid);
@@ -234,10 +221,8 @@ fn is_same(
             == content)
 }
 
-/// Compares the content with the destination, and unless they are the same puts it durable beside it.
-///
-/// # Errors
-/// A file operation failed, or the destination is unfit; nothing was changed but perhaps a staged file written.
+/// Writes and syncs the content next to the destination, unless the destination is up to date. An error leaves the
+/// destination unchanged but may leave a staged file.
 pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Staging, FileError> {
     let target = target(disk, &resource.dest)?;
     let mut notes = Vec::new();
@@ -248,7 +233,7 @@ pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Sta
     let directory = target.path.parent().unwrap_or(Path::new("/"));
     if disk
         .stat(directory)
-        .map_err(io_error("look at", directory))?
+        .map_err(io_error("stat", directory))?
         .is_none()
     {
         disk.make_dirs(directory)
@@ -257,7 +242,7 @@ pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Sta
     }
     let path = staged_path(&target.path);
     let written = match disk.write_new(&path, content, attributes) {
-        // Left behind by a life that ended here.
+        // Left over from a crash.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             disk.remove(&path).map_err(io_error("remove", &path))?;
             disk.write_new(&path, content, attributes)
@@ -290,8 +275,8 @@ pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Sta
     }))
 }
 
-/// One fixed name per target, so that leftovers are found. It begins with a dot: programs that read whole directories
-/// leave such names out.
+/// The name is fixed per target so that leftovers can be found. It starts with a dot because programs that load whole
+/// directories skip such names.
 fn staged_path(target: &Path) -> PathBuf {
     let mut name = std::ffi::OsString::from(".");
     name.push(target.file_name().unwrap_or_default());
@@ -299,11 +284,10 @@ fn staged_path(target: &Path) -> PathBuf {
     target.with_file_name(name)
 }
 
-/// Puts a staged file in place, durable. Returns notes on what was not done as wished.
+/// Moves a staged file into place durably. Returns warnings.
 ///
-/// # Errors
-/// A file operation failed. The destination is then the old file or, if making it durable failed, the new one; written
-/// in place it holds the old content unless the error says otherwise.
+/// After an error the destination is the old file, or the new one if only the sync failed. A file that was overwritten
+/// in place has its old content, unless the error reports otherwise.
 pub fn replace(disk: &dyn Disk, staged: &Staged) -> Result<Vec<String>, FileError> {
     let mut notes = staged.notes.clone();
     if !move_over(disk, &staged.path, &staged.target, staged.attributes)? {
@@ -315,10 +299,7 @@ pub fn replace(disk: &dyn Disk, staged: &Staged) -> Result<Vec<String>, FileErro
     Ok(notes)
 }
 
-/// Moves a file over another, durable; false if it had to be written in place instead, with these attributes.
-///
-/// # Errors
-/// As [`replace`].
+/// Renames durably. Returns false if `to` had to be overwritten in place, with `attributes`. Fails like [`replace`].
 pub(crate) fn move_over(
     disk: &dyn Disk,
     from: &Path,
@@ -354,10 +335,7 @@ pub fn discard(disk: &dyn Disk, staged: &Staged) {
     }
 }
 
-/// The difference to what stands at the destination as unified diff; `None` if there is none.
-///
-/// # Errors
-/// The destination is unfit or cannot be read.
+/// A unified diff from the destination to `content`; `None` if the destination is up to date.
 pub fn difference(
     disk: &dyn Disk,
     resource: &Resource,

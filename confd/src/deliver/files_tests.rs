@@ -134,7 +134,7 @@ fn links_are_followed_with_care() {
     assert!(
         error
             .to_string()
-            .ends_with("broken.conf is a link that leads nowhere"),
+            .ends_with("broken.conf is a dangling symlink"),
         "{error}"
     );
 
@@ -146,7 +146,7 @@ fn links_are_followed_with_care() {
     symlink(open.join("trap"), &trap).unwrap();
     let error = apply(&OsDisk, &resource(&trap, ""), "x").unwrap_err();
     assert!(
-        error.to_string().ends_with("everybody may write to"),
+        error.to_string().ends_with("world-writable directory"),
         "{error}"
     );
 }

@@ -1,5 +1,5 @@
-//! Copies of what destinations held when their services were proven to run on it, to go back to. Named by their content,
-//! so equal ones are one; readable by us alone, for a configuration may hold secrets.
+//! Keeps copies of contents that a service is known to have accepted, for rollback. Copies are named by content hash,
+//! which deduplicates them. Only confd's user can read them, because they may contain secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,20 +9,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::render::hash::ContentHash;
 
-/// Copies in a directory, or in memory where there is none to write to.
+/// The copies: on disk, or in memory if there is no state directory.
 #[derive(Debug)]
 pub(crate) enum Generations {
-    /// One file for each.
+    /// One file per copy.
     Directory(PathBuf),
-    /// Gone with the process, so there is nothing to go back to after a restart.
+    /// Lost on exit, so no rollback is possible after a restart.
     Memory(Mutex<BTreeMap<ContentHash, Arc<[u8]>>>),
 }
 
 impl Generations {
-    /// Below the directory for state.
-    ///
-    /// # Errors
-    /// It cannot be made.
+    /// Creates the directory `generations` in the state directory, if there is one.
     pub(crate) fn open(state: Option<PathBuf>) -> io::Result<Self> {
         let Some(state) = state else {
             return Ok(Self::Memory(Mutex::default()));
@@ -35,10 +32,7 @@ impl Generations {
         Ok(Self::Directory(directory))
     }
 
-    /// Keeps content.
-    ///
-    /// # Errors
-    /// The copy cannot be written.
+    /// Stores a copy unless it already exists.
     pub(crate) fn keep(&self, hash: ContentHash, content: &[u8]) -> io::Result<()> {
         match self {
             Self::Memory(copies) => {
@@ -51,7 +45,7 @@ impl Generations {
                 if path.exists() {
                     return Ok(());
                 }
-                // Moved into place, so that what is there is whole.
+                // Write and rename, so that a partial copy is never visible.
                 let new = path.with_extension("new");
                 let mut options = std::fs::OpenOptions::new();
                 let mut file = options
@@ -66,11 +60,7 @@ impl Generations {
         }
     }
 
-    /// The content of this hash; an error where the copy is something else, which goes then, so that a good one can take its
-    /// place.
-    ///
-    /// # Errors
-    /// There is no copy, or it is not of this content.
+    /// Returns the content with this hash. A corrupt copy is an error and is deleted, so that it can be stored again.
     pub(crate) fn content(&self, hash: ContentHash) -> io::Result<Arc<[u8]>> {
         let content: Arc<[u8]> = match self {
             Self::Memory(copies) => {
@@ -83,7 +73,7 @@ impl Generations {
             return Ok(content);
         }
         self.forget(hash);
-        let what = "the copy is of something else";
+        let what = "the saved copy does not match its hash";
         Err(io::Error::new(io::ErrorKind::InvalidData, what))
     }
 
@@ -94,13 +84,13 @@ impl Generations {
                 copies.remove(&hash);
             }
             Self::Directory(directory) => {
-                // What stays is refused again.
+                // If the removal fails, the next read rejects the copy again.
                 let _ = std::fs::remove_file(directory.join(hash.to_string()));
             }
         }
     }
 
-    /// Forgets all others.
+    /// Deletes all copies that are not in `kept`.
     pub(crate) fn retain(&self, kept: &BTreeSet<ContentHash>) {
         match self {
             Self::Memory(copies) => copies
@@ -115,7 +105,7 @@ impl Generations {
                     let name = entry.file_name().to_string_lossy().into_owned();
                     let stale = ContentHash::try_from(name).is_ok_and(|hash| !kept.contains(&hash));
                     if stale {
-                        // What stays takes room and nothing else.
+                        // A failed removal only wastes disk space.
                         let _ = std::fs::remove_file(entry.path());
                     }
                 }
@@ -159,7 +149,7 @@ mod tests {
         std::fs::write(&path, "other").unwrap();
         assert_eq!(
             generations.content(hash).unwrap_err().to_string(),
-            "the copy is of something else"
+            "the saved copy does not match its hash"
         );
         generations.keep(hash, b"secret").unwrap();
         assert_eq!(&*generations.content(hash).unwrap(), b"secret");

@@ -1,7 +1,7 @@
-//! Keeps the book of applied files over restarts, in one small JSON file.
+//! Persists the record of applied files across restarts, in one small JSON file.
 //!
-//! Written by a move, without forcing it to disk: it has to survive a crash of this process. After a crash of the machine
-//! the services start anew and read the files that are there, so what the book would say no longer matters.
+//! The file is renamed into place without fsync, since it only has to survive a crash of this process. After a host
+//! crash the services restart and load the current files, so the record no longer matters.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,19 +9,18 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::decide::plan::Book;
 
-/// Its name in the state directory.
+/// File name in the state directory.
 const NAME: &str = "state.json";
 
-/// The file with the book.
 #[derive(Debug)]
 pub(crate) struct StateFile {
     path: Option<PathBuf>,
-    /// Version of the book written last. Held while writing: an older book must not overwrite a newer one.
+    /// The version written last. Locked while writing, so that an older version cannot overwrite a newer one.
     written: Mutex<u64>,
 }
 
 impl StateFile {
-    /// In this directory, created if missing; `None` keeps nothing.
+    /// Loads the state, creating the directory if needed. With `None` nothing is persisted.
     pub(crate) fn open(directory: Option<PathBuf>) -> io::Result<(Self, Book)> {
         let nowhere = Self {
             path: None,
@@ -40,7 +39,7 @@ impl StateFile {
         Ok((file, book))
     }
 
-    /// The book as it was written last, to be looked at: nothing is created.
+    /// Loads the state without creating anything.
     pub(crate) fn read(directory: Option<&Path>) -> io::Result<Book> {
         let Some(directory) = directory else {
             return Ok(Book::default());
@@ -52,7 +51,7 @@ impl StateFile {
         }
     }
 
-    /// Writes the book unless a newer one was written already.
+    /// Writes the state unless this version or a newer one has been written.
     pub(crate) fn save(&self, book: &Book) -> io::Result<()> {
         let Some(path) = &self.path else {
             return Ok(());

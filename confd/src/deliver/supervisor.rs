@@ -1,5 +1,5 @@
-//! Performs what `child.rs` orders: one process in a group of its own, signals for it, and what the first process of a
-//! container owes to others: waiting for those whose parent has ended.
+//! Executes the effects of `decide/child.rs`: runs the service in a new process group and signals it. As PID 1 of a
+//! container, it also reaps orphaned processes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,23 +18,23 @@ use crate::decide::child::{Effect, Input, Machine, Settings};
 use crate::decide::env_file;
 use crate::deliver::drivers::signal_number;
 
-/// 1 s between two looks for ended processes that are nobody's: none hurts in so short a time.
+/// Interval between scans for orphaned zombies. They are harmless for 1 s.
 const REAP: Duration = Duration::from_secs(1);
 
-/// What people ask of it.
+/// An external request to the supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// End it, and then all.
+    /// Stop the child, then the supervisor.
     Stop,
-    /// Hand a signal on.
+    /// Forward a signal to the child.
     Signal(Signal),
 }
 
-/// All files are in place, or have changed: answered when the child was started, or told, or with the reason why it goes on
-/// as it was.
+/// Reports that all files are in place or have changed. The reply is `Ok` once the child has been started or signalled,
+/// or the reason why it keeps running unchanged.
 pub(crate) type Change = oneshot::Sender<Result<(), String>>;
 
-/// Keeps the child until it was told to stop.
+/// Keeps the child running until it is ordered to stop.
 pub(crate) async fn supervise(
     settings: Settings,
     mut changes: mpsc::Receiver<Change>,
@@ -63,7 +63,7 @@ pub(crate) async fn supervise(
         }
         if machine.is_told() {
             for change in unanswered.drain(..) {
-                // Fails only if nobody waits any more.
+                // Fails only if the caller has stopped waiting.
                 let _ = change.send(Ok(()));
             }
         }
@@ -73,16 +73,16 @@ pub(crate) async fn supervise(
         let deadline = machine.next_deadline().map(|deadline| begun + deadline);
         input = loop {
             tokio::select! {
-                // A change stays in the channel until received.
+                // Cancel safe: a change stays in the channel until received.
                 Some(change) = changes.recv() => match keeper.objection() {
-                    // Fails only if nobody waits any more.
+                    // Fails only if the caller has stopped waiting.
                     Some(objection) => _ = change.send(Err(objection)),
                     None => {
                         unanswered.push(change);
                         break Input::Changed;
                     }
                 },
-                // Waiting for a child again gives the same answer.
+                // Cancel safe: the exit status stays available.
                 ended = keeper.wait() => {
                     match machine.is_ending() {
                         true => tracing::info!("the service ended: {ended}"),
@@ -91,12 +91,12 @@ pub(crate) async fn supervise(
                     break Input::Ended;
                 }
                 () = sleep_until(deadline) => break Input::Tick,
-                // An order stays in the channel until received.
+                // Cancel safe: an order stays in the channel until received.
                 order = orders.recv() => match order {
                     Some(Order::Signal(signal)) => keeper.signal(signal),
                     Some(Order::Stop) | None => break Input::Stop,
                 },
-                // A tick that was not seen comes at once.
+                // Cancel safe: a missed tick fires immediately.
                 _ = reaping.tick() => keeper.reap(),
             }
         };
@@ -113,28 +113,28 @@ async fn sleep_until(deadline: Option<Instant>) {
 struct Keeper {
     command: String,
     env_file: Option<PathBuf>,
-    /// A change is a new start, for which the file must be good before the child is ended.
+    /// A change restarts the child, so the env file must be validated before the child is stopped.
     starts_anew: bool,
     child: Option<Child>,
-    /// Ended processes that nobody had waited for at the last look.
+    /// The zombies found by the previous scan.
     ended: BTreeSet<i32>,
 }
 
 impl Keeper {
-    /// False if there is no child to be waited for.
+    /// Returns false if the child failed to start.
     fn perform(&mut self, effect: Effect) -> bool {
         match effect {
             Effect::Start => return self.start(),
             Effect::Signal(name) => {
                 if let Some(signal) = signal_number(name) {
-                    tracing::info!("the service is sent SIG{name}");
+                    tracing::info!("sending SIG{name} to the service");
                     self.signal(signal);
                 }
             }
             Effect::Kill => {
-                tracing::warn!("the service does not end: it is killed");
+                tracing::warn!("the service did not stop in time; killing it");
                 if let Some(pid) = self.pid() {
-                    // Fails only if it has ended.
+                    // Fails only if the group has exited.
                     let _ = kill_process_group(pid, Signal::KILL);
                 }
             }
@@ -144,7 +144,7 @@ impl Keeper {
 
     fn start(&mut self) -> bool {
         let mut command = Command::new("/bin/sh");
-        // The shell becomes the service, so that signals reach it.
+        // `exec` replaces the shell, so that signals reach the service.
         command.arg("-c").arg(format!("exec {}", self.command));
         command.process_group(0).kill_on_drop(true);
         let environment = self.environment();
@@ -162,17 +162,17 @@ impl Keeper {
         }
     }
 
-    /// Why a child that runs is not to be ended for a new start: its environment cannot be. What confd itself writes there was
-    /// looked at before; this is for what others do.
+    /// Returns an error message if the running child must not be restarted because its env file is invalid. confd
+    /// validates the files that it renders; this catches edits by others.
     fn objection(&self) -> Option<String> {
         if !self.starts_anew || self.child.is_none() {
             return None;
         }
         let error = self.environment().err()?;
-        Some(format!("the service goes on as it was: {error}"))
+        Some(format!("the service was not restarted: {error}"))
     }
 
-    /// What stands in the file now.
+    /// Reads the variables from the env file.
     fn environment(&self) -> io::Result<Vec<(String, String)>> {
         let Some(path) = &self.env_file else {
             return Ok(Vec::new());
@@ -196,12 +196,12 @@ impl Keeper {
 
     fn signal(&self, signal: Signal) {
         if let Some(pid) = self.pid() {
-            // Fails only if it has ended, which is told.
+            // Fails only if the child has exited, which `wait` reports.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Safe to cancel: the child stays until its end was seen.
+    /// Cancel safe: the child is kept until its exit has been observed.
     async fn wait(&mut self) -> String {
         let Some(child) = &mut self.child else {
             return std::future::pending().await;
@@ -214,8 +214,8 @@ impl Keeper {
         )
     }
 
-    /// As the first process: waits for children that others have left. Our own are waited for by whoever started them,
-    /// well before the second look.
+    /// When running as PID 1, reaps zombies that appear in two consecutive scans. Processes that confd spawned are
+    /// reaped by their own tasks long before the second scan.
     fn reap(&mut self) {
         if !getpid().is_init() {
             return;
@@ -223,7 +223,7 @@ impl Keeper {
         let found: BTreeSet<i32> = zombies().into_iter().collect();
         for pid in found.intersection(&self.ended) {
             if let Some(pid) = Pid::from_raw(*pid) {
-                // Fails only if somebody has waited for it meanwhile.
+                // Fails only if the process has been reaped meanwhile.
                 let _ = waitpid(Some(pid), WaitOptions::NOHANG);
             }
         }
@@ -231,7 +231,7 @@ impl Keeper {
     }
 }
 
-/// Ended children of this process (proc(5): behind the name in brackets stand state and parent).
+/// The zombie children of this process. In `stat`, state and parent follow the parenthesized name (proc(5)).
 fn zombies() -> Vec<i32> {
     let own = std::process::id().to_string();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -325,7 +325,7 @@ mod tests {
         };
         let (changes, changed) = mpsc::channel(1);
         let (order, orders) = mpsc::channel(1);
-        // What cannot be read keeps it from starting, until it can.
+        // An invalid env file delays the start until it is fixed.
         std::fs::write(&file, "SHOP\n").unwrap();
         let running = tokio::spawn(supervise(settings, changed, orders));
         let (answer, told) = oneshot::channel();
@@ -333,7 +333,7 @@ mod tests {
         std::fs::write(&file, "SHOP=open all day\nPLACE=here\n").unwrap();
         told.await.unwrap().unwrap();
         says(&log, "open all day here\n").await;
-        // Who runs goes on when it cannot be read any more.
+        // A running child keeps running when the file becomes invalid.
         std::fs::write(&file, "SHOP=a\nexport SHOP=b\n").unwrap();
         let (answer, told) = oneshot::channel();
         changes.send(answer).await.unwrap();

@@ -1,8 +1,8 @@
-//! Puts several staged files in place together: all of them or none, whatever fails, and whenever the process ends.
+//! Replaces the files of a set all-or-nothing, even across errors and crashes.
 //!
-//! Files cannot be replaced at one instant. So before the first is, a journal stands beside the first destination that says
-//! where each new file is staged and where a copy of the old one is. Whoever finds it goes on with the new files if all of
-//! them are still there, and else back to the old ones. Without a journal nothing is half done.
+//! Several renames are not atomic, so a journal is first written next to the first destination. It lists each staged
+//! file and a backup of each old one. Recovery rolls forward if all new files still exist, and rolls back otherwise.
+//! Without a journal, no switch is in progress.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,21 +14,21 @@ use crate::deliver::disk::{Attributes, Disk, Stat};
 use crate::deliver::files::{self, FileError, Staged};
 use crate::render::hash::ContentHash;
 
-/// One file on its way.
+/// The journal record of one file.
 #[derive(Debug, Serialize, Deserialize)]
 struct Step {
     staged: PathBuf,
     target: PathBuf,
-    /// Copy of what stood there; `None` if nothing did.
+    /// Backup of the old file; `None` if there was no file.
     before: Option<PathBuf>,
-    /// What is to stand there.
+    /// Hash of the new content.
     hash: ContentHash,
 }
 
-/// What was found of an earlier life.
+/// The outcome of crash recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
-    /// Nothing was half done.
+    /// No switch had been interrupted.
     Nothing,
     /// The new files are all in place now.
     New,
@@ -36,12 +36,12 @@ pub enum Found {
     Old,
 }
 
-/// The journal of a set stands beside its first file.
+/// The journal of a set is stored next to its first file.
 fn journal(resource: &Resource) -> PathBuf {
     beside(&resource.dest, "switch")
 }
 
-/// Where the set is put together to be checked, see [`crate::deliver::files`] for why the name begins with a dot.
+/// The directory in which the set is assembled for its check. [`crate::deliver::files`] explains the leading dot.
 pub fn folder(resource: &Resource) -> PathBuf {
     beside(&resource.dest, "set")
 }
@@ -69,7 +69,7 @@ fn sync_folder(disk: &dyn Disk, path: &Path) -> Result<(), FileError> {
         .map_err(failed("sync directory", folder))
 }
 
-/// Writes a file anew, durable; one of that name was left behind.
+/// Writes and syncs a file, replacing any leftover of the same name.
 fn write(
     disk: &dyn Disk,
     path: &Path,
@@ -82,12 +82,10 @@ fn write(
         .map_err(failed("write", path))
 }
 
-/// Puts all staged files in place. Returns notes on what was not done as wished. Before they were staged, [`heal`] has seen
-/// to what an earlier life left: it takes staged files away.
+/// Moves all staged files into place and returns warnings. [`heal`] must run before staging, because it removes staged
+/// files.
 ///
-/// # Errors
-/// A file operation failed; all destinations are as they were, unless going back failed too: then it is made up for by
-/// [`heal`].
+/// An error rolls all destinations back. If the rollback fails too, the next [`heal`] repairs the set.
 pub fn all(
     disk: &dyn Disk,
     resource: &Resource,
@@ -99,12 +97,12 @@ pub fn all(
         let read = |path: &Path| disk.read(path).map_err(failed("read", path));
         let stat = disk
             .stat(&one.target)
-            .map_err(failed("look at", &one.target))?;
+            .map_err(failed("stat", &one.target))?;
         let before = match stat {
             Some(stat) => {
                 let copy = beside(&one.target, "before");
                 write(disk, &copy, &read(&one.target)?, of(stat))?;
-                // Without them it is still the old content; that is what counts on the way back.
+                // Best effort: for a rollback the content is what matters.
                 let _ = disk.copy_extended(&one.target, &copy, true);
                 Some(copy)
             }
@@ -137,7 +135,7 @@ pub fn all(
                 if back.and_then(|()| forget(disk, &journal, &steps)).is_err() {
                     tracing::error!(
                         resource = resource.name,
-                        "part of the files are new, and the old ones could not be put back"
+                        "only some files of the set were replaced, and the rollback failed"
                     );
                 }
                 return Err(error);
@@ -145,21 +143,22 @@ pub fn all(
         }
     }
     if let Err(error) = forget(disk, &journal, &steps) {
-        notes.push(format!("what helped to switch was left behind: {error}"));
+        notes.push(format!(
+            "failed to remove the journal or backups of the set: {error}"
+        ));
     }
     Ok(notes)
 }
 
-/// Moves a file over another, with what it has for attributes.
+/// Moves a file over another and keeps its attributes.
 fn move_over(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), FileError> {
-    // What is not there was moved already.
-    match disk.stat(from).map_err(failed("look at", from))? {
+    // A missing source has already been moved.
+    match disk.stat(from).map_err(failed("stat", from))? {
         Some(stat) => files::move_over(disk, from, to, of(stat)).map(drop),
         None => Ok(()),
     }
 }
 
-/// The attributes that something has.
 fn of(stat: Stat) -> Attributes {
     Attributes {
         mode: stat.mode,
@@ -169,7 +168,7 @@ fn of(stat: Stat) -> Attributes {
     }
 }
 
-/// The old file, if the new one stands there.
+/// Rolls back one file: restores its backup, or removes it if it was newly created.
 fn put_back(disk: &dyn Disk, step: &Step) -> Result<(), FileError> {
     match &step.before {
         Some(before) => move_over(disk, before, &step.target),
@@ -182,7 +181,7 @@ fn put_back(disk: &dyn Disk, step: &Step) -> Result<(), FileError> {
     }
 }
 
-/// It is over: the journal goes, then what it speaks of.
+/// Finishes a switch: removes the journal first, then the backups.
 fn forget(disk: &dyn Disk, journal: &Path, steps: &[Step]) -> Result<(), FileError> {
     disk.remove(journal).map_err(failed("remove", journal))?;
     sync_folder(disk, journal)?;
@@ -192,10 +191,7 @@ fn forget(disk: &dyn Disk, journal: &Path, steps: &[Step]) -> Result<(), FileErr
     Ok(())
 }
 
-/// Makes up for a life that ended while it put files in place.
-///
-/// # Errors
-/// A file operation failed; the journal stays, to be looked at again.
+/// Completes or rolls back an interrupted switch. After an error the journal remains for the next attempt.
 pub fn heal(disk: &dyn Disk, resource: &Resource) -> Result<Found, FileError> {
     let journal = journal(resource);
     let text = match disk.read(&journal) {
@@ -203,7 +199,7 @@ pub fn heal(disk: &dyn Disk, resource: &Resource) -> Result<Found, FileError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
         Err(error) => return Err(failed("read", &journal)(error)),
     };
-    // Written in part: nothing was replaced yet.
+    // An incomplete journal means that no file had been replaced yet.
     let Ok(steps) = serde_json::from_slice::<Vec<Step>>(&text) else {
         disk.remove(&journal).map_err(failed("remove", &journal))?;
         return Ok(Found::Nothing);

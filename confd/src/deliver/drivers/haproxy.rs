@@ -1,5 +1,5 @@
-//! Speaks to haproxy's two sockets: the master's, which reloads, and that of the running process, which changes servers
-//! without a reload.
+//! Client for haproxy's two sockets: the master CLI, which reloads, and the runtime API, which changes servers without
+//! a reload.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,30 +16,30 @@ use crate::decide::reload::haproxy::{Move, Running, amiss, joined, moves, runnin
 use crate::decide::reload::master::{Verdict, judged, processes, verdict};
 use crate::decide::resource::Resource;
 
-/// Longest answer that is read. 16 MiB: the states of a hundred thousand servers.
+/// Maximum response size. 16 MiB holds the states of 100,000 servers.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
-/// Longest a removed server is waited for. 1 s: idle connections to it are closed by then, and what lasts longer keeps
-/// it in maintenance, where it takes nothing new.
+/// How long to retry deleting removed servers. Idle connections close within 1 s. A server that is still busy stays in
+/// maintenance, where it gets no new requests.
 const REMOVAL: Duration = Duration::from_secs(1);
-/// A haproxy that answers at all does so in milliseconds, unless its reload is under way.
+/// haproxy responds within milliseconds unless it is reloading.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One command and its whole answer.
+/// Sends one command and returns the whole response.
 pub(super) async fn say(socket: &Path, command: &str) -> Result<String, Fault> {
     let failed = |error: std::io::Error| {
         hinted(
             format!("haproxy at {}: {error}", socket.display()),
-            "haproxy does not run, its socket is somewhere else, or confd may not use it",
+            "check that haproxy is running, that the socket path is right and that confd may access it",
         )
     };
     let talk = async {
         let mut stream = UnixStream::connect(socket).await?;
         stream.write_all(format!("{command}\n").as_bytes()).await?;
-        // Nothing more will be asked; before 2.7 a master waits for more until it hears that.
+        // Before haproxy 2.7, the master waits for more commands until the client closes its side.
         stream.shutdown().await?;
         let mut answer = Vec::new();
         match stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await {
-            // A master that starts anew hangs up in the middle.
+            // A master that re-executes itself resets the connection.
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => Ok(0),
             other => other,
         }?;
@@ -51,7 +51,7 @@ pub(super) async fn say(socket: &Path, command: &str) -> Result<String, Fault> {
     }
 }
 
-/// Has the master reload, and waits for its word or for new workers. The resource's time limit ends the wait.
+/// Reloads through the master and waits for its verdict or for new workers. The caller applies the timeout.
 pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
     let before = processes(&say(socket, "show proc").await?);
     let mut found = verdict(&say(socket, "reload").await?);
@@ -64,13 +64,13 @@ pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
                     line => format!(": {line}"),
                 };
                 return Err(hinted(
-                    format!("haproxy refused the reload and goes on with its old file{line}"),
-                    "`haproxy -c -f FILE` says what is wrong with it",
+                    format!("haproxy rejected the reload and keeps its old configuration{line}"),
+                    "run `haproxy -c -f FILE` to see the error",
                 ));
             }
             Verdict::Unsaid => {
                 tokio::time::sleep(LOOK_AGAIN).await;
-                // While it starts anew nobody answers.
+                // The socket is unavailable while the master re-executes.
                 found = match say(socket, "show proc").await {
                     Ok(answer) => judged(&before, &processes(&answer)),
                     Err(_) => Verdict::Unsaid,
@@ -80,7 +80,7 @@ pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
     }
 }
 
-/// Brings the running process to what the new file says; the error is the reason to reload instead.
+/// Applies the new file through the runtime API. An error gives the reason why a reload is needed instead.
 pub(super) async fn runtime(
     resource: &Resource,
     socket: &Path,
@@ -94,7 +94,7 @@ pub(super) async fn runtime(
     for one in moves {
         for command in one.commands() {
             let answer = say(socket, &command).await.map_err(|fault| fault.message)?;
-            // Some commands are answered with what they did; `amiss` sees whether they did it.
+            // Other commands may print text on success, so their effect is verified against the server states below.
             if command.starts_with("add server") && !answer.contains("registered") {
                 return Err(format!("{command}: {}", answer.trim()));
             }
@@ -114,10 +114,10 @@ pub(super) async fn runtime(
     }
 }
 
-/// The configuration that haproxy runs on, and the one in place; of a set each as one text.
+/// Returns the running configuration and the one on disk. The files of a set are concatenated.
 fn texts(resource: &Resource, old: Option<&[u8]>) -> Result<(String, String), String> {
     let old = old.and_then(|old| bundle::split(resource, old));
-    let old = old.ok_or("it is not known which file haproxy runs on")?;
+    let old = old.ok_or("haproxy's running configuration is unknown")?;
     let mut files = Vec::new();
     for (part, then) in old {
         let now = std::fs::read_to_string(&part.dest);
@@ -131,7 +131,7 @@ fn texts(resource: &Resource, old: Option<&[u8]>) -> Result<(String, String), St
     }
 }
 
-/// Takes servers away that have no connections left.
+/// Deletes servers once they have no connections left.
 async fn remove(socket: &Path, leaving: &[String]) -> Result<(), String> {
     let end = Instant::now() + REMOVAL;
     for server in leaving {
@@ -142,7 +142,11 @@ async fn remove(socket: &Path, leaving: &[String]) -> Result<(), String> {
                 break;
             }
             if Instant::now() >= end {
-                tracing::info!(server, "stays in maintenance: {}", answer.trim());
+                tracing::info!(
+                    server,
+                    "cannot delete the server, so it stays in maintenance: {}",
+                    answer.trim()
+                );
                 break;
             }
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -155,7 +159,10 @@ async fn states(socket: &Path) -> Result<BTreeMap<String, Running>, Fault> {
     let answer = say(socket, "show servers state").await?;
     let states = running(&answer);
     match states.is_empty() && !answer.starts_with('1') {
-        true => Err(fault(format!("haproxy answered {:?}", answer.trim()))),
+        true => Err(fault(format!(
+            "unexpected response from haproxy: {:?}",
+            answer.trim()
+        ))),
         false => Ok(states),
     }
 }
@@ -201,7 +208,9 @@ mod tests {
                     ("show proc", ""),
                     ("reload", "Success=0\n--\n[ALERT] bad word\n"),
                 ],
-                Some("haproxy refused the reload and goes on with its old file: [ALERT] bad word"),
+                Some(
+                    "haproxy rejected the reload and keeps its old configuration: [ALERT] bad word",
+                ),
             ),
             (
                 "silent",
@@ -225,6 +234,6 @@ mod tests {
             );
         }
         let missing = master(&home.path().join("none")).await.unwrap_err();
-        assert!(missing.hint.unwrap().contains("does not run"));
+        assert!(missing.hint.unwrap().contains("haproxy is running"));
     }
 }

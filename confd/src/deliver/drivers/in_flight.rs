@@ -11,7 +11,7 @@ use crate::decide::agent::Fault;
 use crate::decide::reload::Driver;
 use crate::decide::reload::master::processes;
 
-/// The count for each instance; zero for a proxy that cannot be asked.
+/// Returns one count per instance; zero if the proxy cannot be inspected.
 pub(crate) async fn in_flight(
     driver: Option<&Driver>,
     instances: &[SocketAddr],
@@ -32,7 +32,7 @@ pub(crate) async fn in_flight(
         }
     };
     let count = |instance: &SocketAddr| {
-        // As the shipped template names servers.
+        // The shipped template names each server `ip:port`.
         let server = format!(" srv={}:{} ", instance.ip(), instance.port());
         streams.matches(&server).count()
     };
@@ -62,7 +62,7 @@ fn of_nginx(instances: &[SocketAddr]) -> Vec<usize> {
     instances.iter().map(count).collect()
 }
 
-/// The open files of all nginx workers; `None` if a worker that is finishing requests may not be looked into.
+/// The open files of all nginx workers; `None` if those of a worker that is shutting down are not readable.
 fn sockets_of_nginx() -> Option<BTreeSet<String>> {
     let mut sockets = BTreeSet::new();
     for process in std::fs::read_dir("/proc").ok()?.flatten() {

@@ -1,4 +1,4 @@
-//! Services as processes: signals by number, units of systemd, and nginx with the proof that it took its configuration.
+//! Reload drivers for local processes: a signal through a PID file, a systemd unit, and nginx with reload confirmation.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,12 +15,12 @@ use crate::decide::resource::Resource;
 use crate::deliver::command;
 use crate::render::engine::shell_quote;
 
-/// The time for which nginx's master lets old workers accept connections beside the new ones.
+/// How long nginx's master lets old workers accept connections alongside the new ones.
 const OVERLAP: Duration = Duration::from_millis(100);
-/// 1 ms between two looks during that time: new workers need about five.
+/// Poll interval during [`OVERLAP`]. New workers start in about 5 ms.
 const OVERLAP_LOOK: Duration = Duration::from_millis(1);
 
-/// The signal of a name without `SIG`.
+/// Parses a signal name without the `SIG` prefix.
 pub(crate) fn signal_number(name: &str) -> Option<Signal> {
     Some(match name {
         "HUP" => Signal::HUP,
@@ -36,11 +36,10 @@ pub(crate) fn signal_number(name: &str) -> Option<Signal> {
     })
 }
 
-/// Sends a signal to the process whose number stands in the file.
+/// Sends a signal to the process named in the PID file.
 pub(super) fn signal(pid_file: &Path, signal: &str) -> Result<Pid, Fault> {
     let pid = read_pid(pid_file)?;
-    let signal =
-        signal_number(signal).ok_or_else(|| fault(format!("signal {signal} is not known")))?;
+    let signal = signal_number(signal).ok_or_else(|| fault(format!("unknown signal {signal}")))?;
     kill_process(pid, signal).map_err(|error| {
         hinted(
             format!(
@@ -48,13 +47,13 @@ pub(super) fn signal(pid_file: &Path, signal: &str) -> Result<Pid, Fault> {
                 pid.as_raw_nonzero(),
                 pid_file.display()
             ),
-            "the service does not run, or confd may not signal it",
+            "check that the service is running and that confd may signal it",
         )
     })?;
     Ok(pid)
 }
 
-/// Whether a file is not there or has nothing in it: `nginx -t` makes an empty one when there is none.
+/// Whether the PID file is missing or empty. `nginx -t` creates an empty one.
 pub(super) fn is_blank(pid_file: &Path) -> bool {
     !pid_file.exists() || std::fs::metadata(pid_file).is_ok_and(|file| file.len() == 0)
 }
@@ -63,18 +62,23 @@ fn read_pid(pid_file: &Path) -> Result<Pid, Fault> {
     let text = std::fs::read_to_string(pid_file).map_err(|error| {
         hinted(
             format!("read {}: {error}", pid_file.display()),
-            "the service does not run, or keeps its number somewhere else",
+            "check that the service is running and that pid_file is right",
         )
     })?;
-    // 0 and less are groups of processes, and 1 is no service.
+    // IDs of 0 and below address process groups, and 1 is init.
     let number = text.trim().parse().ok().filter(|pid: &i32| *pid > 1);
     let pid = number.and_then(Pid::from_raw);
-    pid.ok_or_else(|| fault(format!("{} holds no process number", pid_file.display())))
+    pid.ok_or_else(|| {
+        fault(format!(
+            "{} contains no valid process ID",
+            pid_file.display()
+        ))
+    })
 }
 
-/// Asks systemd, which waits for the unit, and looks whether the unit lives.
+/// Runs `systemctl`, which waits for the job, then checks that the unit is active.
 pub(super) async fn systemd(unit: &str, action: &str, resource: &Resource) -> Result<(), Fault> {
-    // A unit's name holds no NUL.
+    // Quoting fails only for NUL, which a unit name cannot contain.
     let unit = shell_quote(unit).unwrap_or_default();
     let limit = resource.reload_cmd_timeout;
     command::run("systemctl", &format!("systemctl {action} {unit}"), limit).await?;
@@ -82,7 +86,7 @@ pub(super) async fn systemd(unit: &str, action: &str, resource: &Resource) -> Re
     Ok(command::run("systemctl", &look, limit).await?)
 }
 
-/// nginx's own check, its signal, and the proof that workers of a new generation are there.
+/// Runs `nginx -t`, sends SIGHUP and waits for new workers, which prove that the reload succeeded.
 pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Result<(), Fault> {
     let mut check = (!settings.command.is_empty()).then(|| format!("{} -t", settings.command));
     let limit = resource.check_cmd_timeout;
@@ -106,7 +110,7 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
         if hurries {
             let old = superseded(&before, &now).into_iter();
             for worker in old.filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
-                // A graceful end ("Controlling nginx"). If it fails, the master asks for the same shortly.
+                // Graceful shutdown ("Controlling nginx"). If this fails, the master requests the same shortly.
                 let _ = kill_process(worker, Signal::QUIT);
             }
         } else if let Some(check) = check.take() {
@@ -117,14 +121,14 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
     }
     Err(hinted(
         format!(
-            "nginx started no new workers within {:?}: it goes on with its old configuration",
+            "nginx started no new workers within {:?} and keeps its old configuration",
             settings.proof_timeout
         ),
-        "nginx refuses a reload silently; its error log says why",
+        "nginx rejects a reload silently; see its error log for the reason",
     ))
 }
 
-/// The children of a process. `others` keeps the processes that are known not to be, so that the next look is quick.
+/// Lists the children of a process. `others` caches the PIDs of all other processes, to speed up the next scan.
 async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
     let (parent, known) = (parent.as_raw_nonzero().get(), std::mem::take(others));
     let look = move || {
@@ -141,16 +145,16 @@ async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
         }
         (found, others)
     };
-    // Fails only when the agent ends.
+    // Fails only during shutdown.
     let (found, rest) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
     *others = rest;
     found
 }
 
-/// The process if it is a child of that one.
+/// Returns the process `pid` if it is a child of `parent`.
 fn child(pid: u32, parent: i32) -> Option<Child> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name stands in brackets and may hold anything; behind it: state, parent, …, and the start as field 22 of all.
+    // The name in parentheses may contain anything. State and parent follow it; the start time is field 22 (proc(5)).
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     if fields.nth(1)?.parse() != Ok(parent) {
         return None;
@@ -194,7 +198,7 @@ mod tests {
         assert!(message(None).contains("No such file"));
         for text in ["", "x", "0", "-1", "1"] {
             assert!(
-                message(Some(text)).contains("holds no process number"),
+                message(Some(text)).contains("contains no valid process ID"),
                 "{text}"
             );
         }
