@@ -1,7 +1,7 @@
-//! One port for gRPC and plain HTTP: accepts connections and hands every request to its side.
+//! Accepts client connections and routes each request to the gRPC or the plain HTTP handler.
 //!
-//! The sides are told apart by content type, never by HTTP version: a plain HTTP/2 request is as
-//! good as an HTTP/1 one (telling them apart by version broke v2 keys over TLS in etcd 3.5.26).
+//! Routing uses the content type, never the HTTP version, because plain requests may use HTTP/2 too. Routing by version
+//! broke v2 keys over TLS in etcd 3.5.26.
 
 mod gather;
 mod stats;
@@ -37,59 +37,57 @@ use crate::clients::caller::Caller;
 use crate::clients::{grpc, http as plain, spans};
 use crate::config::{Config, Serves};
 
-/// Bytes a client may have under way on one call before it waits for us: a request of the default
-/// largest size fits, so that uploading one takes a single round trip.
+/// HTTP/2 flow-control window of one call. A request of the default maximum size fits, so its upload takes a single
+/// round trip.
 const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 
-/// The same for all calls of one connection.
+/// Flow-control window shared by all calls of one connection.
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 
-/// Answers that may wait in memory per call for a slow reader.
+/// Response bytes buffered per call for a slow reader.
 const SEND_BUFFER_BYTES: usize = 1024 * 1024;
 
-/// Pause after a failed accept, which is nearly always "too many open files": connections that end
-/// meanwhile make room.
+/// Pause after a failed accept. The cause is nearly always "too many open files", and connections that close during the
+/// pause free descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Time a client has to take a word of refusal.
+/// Timeout for writing an error response to a rejected client.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// To whoever speaks HTTP/1 in the clear to a port for TLS; Go's servers say the same.
+/// Response to plaintext HTTP/1 on a TLS port. The text is that of Go's servers.
 const NEEDS_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
     Client sent an HTTP request to an HTTPS server.\n";
 
-/// The same over HTTP/2 (RFC 9113, 6.8): no settings, then the end, with INADEQUATE_SECURITY (0xc).
+/// Response to plaintext HTTP/2 on a TLS port (RFC 9113, 6.8): empty SETTINGS, then GOAWAY with INADEQUATE_SECURITY
+/// (0xc).
 const NEEDS_TLS_HTTP2: &[u8] = b"\0\0\0\x04\0\0\0\0\0\
     \0\0\x37\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0c\
     Client sent an HTTP request to an HTTPS server.";
 
-/// To whoever speaks TLS to a port in the clear. No client of TLS can read it, but Go's name it.
+/// Response to a TLS handshake on a plaintext port. TLS clients cannot parse it, but Go's recognize and report it.
 const NEEDS_NO_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
     Client began a TLS handshake with an HTTP server.\n";
 
-/// Where clients come in.
 pub(crate) struct Door {
     pub(crate) listener: Listener,
-    /// As it was configured, for people.
+    /// The configured URL, for log lines.
     pub(crate) url: String,
-    /// Over TLS, with these certificates.
+    /// Certificates, if the listener accepts TLS.
     pub(crate) tls: Option<Arc<Keeper>>,
-    /// In the clear, alone or beside TLS.
+    /// Whether the listener accepts plaintext, possibly in addition to TLS.
     pub(crate) plain: bool,
-    /// What is served there.
     pub(crate) serves: Serves,
 }
 
-/// How connections are served.
 #[derive(Clone)]
 pub(crate) struct Settings {
     builder: auto::Builder<TokioExecutor>,
-    /// One for each connection there may be, over all doors.
+    /// One permit per allowed connection, shared by all listeners.
     places: Arc<Semaphore>,
-    /// Time a client has to say its first word and finish a TLS handshake, and again to say which protocol it speaks:
-    /// whoever only connects does not use up files.
+    /// Timeout for the first bytes and the TLS handshake, and again for protocol detection. Prevents silent connections
+    /// from exhausting file descriptors.
     patience: Duration,
 }
 
@@ -99,7 +97,7 @@ impl Settings {
         builder
             .http2()
             .timer(TokioTimer::new())
-            // Nobody reads the date of a gRPC answer; it would be a clock read and a header each.
+            // gRPC clients ignore the date, which would cost a clock read and a header per response.
             .auto_date_header(false)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -112,7 +110,7 @@ impl Settings {
         builder
             .http1()
             .timer(TokioTimer::new())
-            // As etcd writes them: scripts look for "X-Etcd-Index" in what curl prints.
+            // Same case as etcd: scripts search curl's output for "X-Etcd-Index".
             .title_case_headers(true)
             .header_read_timeout(config.patience);
         Self {
@@ -123,9 +121,9 @@ impl Settings {
     }
 }
 
-/// Accepts at one door until the server closes, then lets the connections finish.
+/// Accepts connections until the server shuts down, then waits for the open ones to finish.
 ///
-/// Ends when they have, so the caller bounds the time by dropping the future, which cuts off the rest.
+/// The caller bounds that wait by dropping the future, which aborts the remaining connections.
 pub(crate) async fn accept(door: Door, api: Arc<Api>, settings: Settings) {
     let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
@@ -134,7 +132,7 @@ pub(crate) async fn accept(door: Door, api: Arc<Api>, settings: Settings) {
             biased;
             // Safe to cancel: it stays cancelled.
             () = api.closing.cancelled() => break,
-            // Safe to cancel: a connection not returned stays with the system, a place not used is free.
+            // Safe to cancel: a pending connection stays in the backlog, and an unused permit is released.
             accepted = next(&door.listener, &settings, &api.connection_stats) => match accepted {
                 Ok((socket, remote, place)) => {
                     let place = Place(Arc::new(place));
@@ -148,19 +146,18 @@ pub(crate) async fn accept(door: Door, api: Arc<Api>, settings: Settings) {
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
-            // Safe to cancel: a task not returned stays in the set. Takes out what has ended, so that
-            // the set holds open connections only.
+            // Safe to cancel: a task stays in the set until it is returned. Reaps finished tasks, so that the set holds
+            // only open connections.
             Some(_) = connections.join_next() => {}
         }
     }
-    tracing::debug!(url = door.url, "no more connections are accepted");
+    tracing::debug!(url = door.url, "stopped accepting connections");
     drop(door);
     graceful.shutdown().await;
     while connections.join_next().await.is_some() {}
 }
 
-/// The next connection, once there is a place for it: above the limit clients wait in the system's
-/// queue, as with etcd.
+/// Waits for a permit, then accepts a connection. Clients over the limit wait in the listen backlog, as with etcd.
 async fn next(
     listener: &Listener,
     settings: &Settings,
@@ -176,7 +173,7 @@ async fn next(
     Ok((socket, remote, place))
 }
 
-/// The client was gone before it was accepted.
+/// Whether the client disconnected before it was accepted.
 fn is_of_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -186,14 +183,13 @@ fn is_of_connection(error: &io::Error) -> bool {
     )
 }
 
-/// What a connection takes of those there may be. A request that makes something else of its connection has it among its
-/// extensions, and keeps it as long as that lasts.
+/// A connection's slot in the connection limit. An upgrade request carries it in its extensions, so that the upgraded
+/// connection keeps the slot.
 #[derive(Clone)]
 pub(crate) struct Place(
     #[expect(dead_code, reason = "held until it is dropped")] Arc<OwnedSemaphorePermit>,
 );
 
-/// A connection that was accepted.
 struct Visit {
     socket: Socket,
     remote: Remote,
@@ -205,15 +201,15 @@ struct Visit {
 
 impl Visit {
     async fn serve(self, api: Arc<Api>, settings: Settings, watcher: Watcher) {
-        // Answers are written whole; waiting for more to send with them only adds latency.
+        // Responses are written whole, so Nagle's algorithm would only add latency.
         if let Err(error) = self.socket.set_nodelay() {
-            tracing::debug!(%error, "TCP_NODELAY could not be set");
+            tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
         let serves = self.serves;
         let connection_stats = Arc::clone(&api.connection_stats);
         let _stay = connection_stats.enter();
         let place = self.place.clone();
-        // In a box, like what comes after it: a connection takes the room of what it is doing, not of the largest it did.
+        // Both phases are boxed, so a connection uses memory only for its current phase.
         let Some((stream, caller)) = Box::pin(self.open(&api, settings.patience)).await else {
             return;
         };
@@ -235,13 +231,12 @@ impl Visit {
             .builder
             .serve_connection_with_upgrades(TokioIo::new(stream), service);
         if let Err(error) = Box::pin(watcher.watch(connection)).await {
-            // Clients come and go; what they break is theirs.
+            // Client disconnects and protocol errors are routine.
             tracing::debug!(%error, "connection ended");
         }
     }
 
-    /// Waits for the first word, and shakes hands where that is asked for. Ends early when the server
-    /// closes.
+    /// Waits for the first bytes and performs the TLS handshake, if any. Returns early on shutdown.
     async fn open(self, api: &Api, patience: Duration) -> Option<(Stream, Option<Arc<Caller>>)> {
         let remote = self.remote;
         let opened = timeout(patience, self.handshake());
@@ -269,7 +264,7 @@ impl Visit {
                 None
             }
             Err(_) => {
-                tracing::debug!(%remote, "a client said nothing in time");
+                tracing::debug!(%remote, "timed out waiting for the client's handshake");
                 None
             }
         }
@@ -296,12 +291,11 @@ impl Visit {
     }
 }
 
-/// By which way a request came.
+/// Properties of the connection on which a request arrived.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Way {
-    /// What is served at that door.
     pub(crate) serves: Serves,
-    /// Over TLS.
+    /// Whether the connection uses TLS.
     pub(crate) secure: bool,
 }
 
@@ -351,7 +345,7 @@ mod tests {
         }
     }
 
-    /// Every call's future is moved into a task of its own: 2.5 KiB of it were a copy that showed.
+    /// Each call's future is moved into a task. At 2.5 KiB, that copy showed up in profiles.
     #[test]
     fn the_future_of_a_call_stays_small() {
         fn bytes<F>(_: impl FnOnce(Arc<Api>, Way, Request<Incoming>) -> F) -> usize {

@@ -170,7 +170,7 @@ async fn a_store_without_a_peer_port_takes_no_member() {
         .cluster()
         .member_add(member_add("http://127.0.0.1:9"))
         .await;
-    assert!(refusal(refused).contains("does not listen for other members"));
+    assert!(refusal(refused).contains("does not listen for peers"));
 }
 
 #[tokio::test]

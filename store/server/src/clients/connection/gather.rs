@@ -1,10 +1,9 @@
-//! Lets the answers that are ready at the same time leave in one write.
+//! Coalesces responses that are ready at the same time into one write.
 //!
-//! A batch of answers wakes one task per call, and each of these wakes the connection's task, which
-//! tokio then runs next: ahead of the other calls, so that every answer would be a write of its own.
-//! A small write therefore steps back once: the connection's task goes to the end of the queue,
-//! behind the calls that are ready, and what they add meanwhile is written with it. With nobody else
-//! ready the step back is one more poll, well under a microsecond.
+//! A batch of responses wakes one task per call. Each of them wakes the connection task, which tokio runs ahead of the
+//! other calls, so every response would get a separate write. A small write therefore yields once: the connection task
+//! moves to the back of the run queue, and the ready calls add their responses first. If no other task is ready, the
+//! yield costs one extra poll, well under a microsecond.
 
 use std::io;
 use std::pin::Pin;
@@ -12,14 +11,13 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A write of this many bytes is worth a system call by itself; more would hardly be gathered, as
-/// `h2` collects 16 KiB at most.
+/// Writes of this size skip the yield. Little more could be added, because `h2` buffers at most 16 KiB.
 const WORTH_WRITING_BYTES: usize = 8 * 1024;
 
-/// A connection whose small writes wait for each other.
+/// A connection that coalesces small writes.
 pub(super) struct Gathering<S> {
     inner: S,
-    /// The write that is asked for has stepped back already.
+    /// The current write has already yielded.
     stepped_back: bool,
 }
 
@@ -49,7 +47,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // All has been written: the next write is another one.
+        // The flush ends this write, so the next one may yield again.
         this.stepped_back = false;
         Pin::new(&mut this.inner).poll_flush(cx)
     }
@@ -75,7 +73,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes everything and remembers in which pieces.
+    /// Accepts every write and records its size.
     #[derive(Default)]
     struct Pieces(Vec<usize>);
 

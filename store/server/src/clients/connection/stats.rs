@@ -1,4 +1,5 @@
-//! Who came to the ports for clients: the numbers, and the log of those who were not let in.
+//! Connection counters of the client listeners.
+//! Also logs rejected connections, with a rate limit.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -8,22 +9,20 @@ use store_transport::accept::{Opening, Rejected};
 
 use crate::process::logging::pace::Pace;
 
-/// The numbers of all doors for clients.
+/// Totals over all client listeners.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionStats {
-    /// Connections that were accepted.
     pub(crate) accepted: AtomicU64,
-    /// Those of them that have ended.
     pub(crate) ended: AtomicU64,
-    /// Those that were not served: a handshake that failed, TLS or none where it had to be the other.
+    /// Failed handshakes, TLS on a plaintext port, and plaintext on a TLS port.
     pub(crate) rejected: AtomicU64,
     /// How often a connection had to wait for another to end.
     pub(crate) waited: AtomicU64,
-    /// A client that connects in a loop does not fill the disk.
+    /// Limits the log rate, so a client that reconnects in a loop cannot fill the disk.
     pace: Pace,
 }
 
-/// A connection that is open.
+/// Counts the connection as closed when dropped.
 pub(super) struct Stay<'d>(&'d ConnectionStats);
 
 impl Drop for Stay<'_> {
@@ -33,24 +32,24 @@ impl Drop for Stay<'_> {
 }
 
 impl ConnectionStats {
-    /// A connection opens; it ends with what is returned.
+    /// Counts a connection as open until the returned guard is dropped.
     pub(super) fn enter(&self) -> Stay<'_> {
         self.accepted.fetch_add(1, Relaxed);
         Stay(self)
     }
 
-    /// There is no place for another connection.
+    /// Records that the connection limit was reached.
     pub(super) fn full(&self) {
         self.waited.fetch_add(1, Relaxed);
         if let Some(quiet) = self.pace.speak() {
             tracing::warn!(
                 quiet,
-                "as many connections as there may be (--max-client-connections): more wait"
+                "connection limit reached (--max-client-connections); new connections are queued"
             );
         }
     }
 
-    /// Somebody is not let in.
+    /// Counts and logs a rejected connection.
     pub(super) fn turn_away(&self, remote: Remote, why: &Rejected) {
         if matches!(why, Rejected::Gone) {
             return;
@@ -60,7 +59,7 @@ impl ConnectionStats {
             Rejected::Plain {
                 opening: Opening::Tls,
                 ..
-            } => "it began a TLS handshake, and this port speaks in the clear".to_owned(),
+            } => "the client began a TLS handshake on a plaintext port".to_owned(),
             why => chain(why),
         };
         if let Some(quiet) = self.pace.speak() {

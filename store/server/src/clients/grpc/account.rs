@@ -1,4 +1,4 @@
-//! The stats kept on gRPC calls: what `/metrics` says about them.
+//! Statistics on gRPC calls, exported by `/metrics`.
 //!
 //! Plain atomics in a fixed table, one row per method; nothing is allocated or locked per call.
 
@@ -12,7 +12,7 @@ use tonic::Code;
 use super::method::Method;
 use crate::process::counters::Histogram;
 
-/// gRPC knows the codes 0 to 16.
+/// gRPC status codes range from 0 to 16.
 const CODES: usize = 17;
 
 /// Names of the codes as etcd's metrics spell them.
@@ -36,23 +36,20 @@ const CODE_NAMES: [&str; CODES] = [
     "Unauthenticated",
 ];
 
-/// The name of a code, by number.
 pub(crate) fn code_name(code: usize) -> &'static str {
     CODE_NAMES.get(code).copied().unwrap_or("Unknown")
 }
 
-/// Counters of one method.
 #[derive(Default)]
 pub(crate) struct MethodCounters {
-    /// Calls begun.
     pub(crate) started: AtomicU64,
-    /// Calls ended, by code.
+    /// Finished calls, by status code.
     pub(crate) handled: [AtomicU64; CODES],
     /// Messages from clients.
     pub(crate) received: AtomicU64,
     /// Messages to clients.
     pub(crate) sent: AtomicU64,
-    /// How long calls took; empty unless they are [timed](Accounts::timed).
+    /// Call durations. Empty unless [`Accounts::timed`] is set.
     pub(crate) took: Histogram,
 }
 
@@ -62,32 +59,31 @@ pub(crate) struct Accounts {
     methods: Vec<MethodCounters>,
     /// `--metrics=extensive`: calls are timed by method.
     pub(crate) timed: bool,
-    /// Bytes of messages from clients, without what goes before each on the wire: etcd counts what it decodes.
+    /// Message bytes received from clients. Excludes the gRPC prefix, as etcd does.
     pub(crate) received_bytes: AtomicU64,
     /// Bytes of messages to clients, counted in the same way.
     pub(crate) sent_bytes: AtomicU64,
     /// Requests over the JSON gateway.
     pub(crate) gateway_requests: AtomicU64,
-    /// Times of `Hash` and `HashKV`.
+    /// Durations of `Hash` calls.
     pub(crate) hash: Histogram,
-    /// See [`Accounts::hash`].
+    /// Durations of `HashKV` calls.
     pub(crate) hash_kv: Histogram,
-    /// Times of snapshots that were sent whole.
+    /// Durations of completed snapshot transfers.
     pub(crate) snapshots: Histogram,
     /// Outcomes of the checks behind `/livez` and `/readyz`.
     pub(crate) checks: CheckAccounts,
-    /// Learners that became voters on this member's word, and those that did not.
+    /// Successful learner promotions requested through this member.
     pub(crate) promoted: AtomicU64,
-    /// See [`Accounts::promoted`].
+    /// Failed learner promotions requested through this member.
     pub(crate) not_promoted: AtomicU64,
-    /// Questions to `/health` answered with yes.
+    /// `/health` requests that reported healthy.
     pub(crate) health_success: AtomicU64,
-    /// Questions to `/health` answered with no.
+    /// `/health` requests that reported unhealthy.
     pub(crate) health_failures: AtomicU64,
 }
 
 impl Accounts {
-    /// All at zero.
     pub(crate) fn new(timed: bool) -> Self {
         Self {
             methods: Method::ALL.iter().map(|_| Default::default()).collect(),
@@ -96,18 +92,17 @@ impl Accounts {
         }
     }
 
-    /// The counters of one method.
     pub(crate) fn of(&self, method: Method) -> &MethodCounters {
         &self.methods[method as usize]
     }
 
-    /// A unary call has come in whole.
+    /// Counts a fully received unary request.
     pub(crate) fn unary_received(&self, method: Method, bytes: usize) {
         self.of(method).received.fetch_add(1, Relaxed);
         self.received_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// A unary call has its answer.
+    /// Counts a finished unary call.
     pub(crate) fn unary_answered(&self, method: Method, code: Code, bytes: usize, took: Duration) {
         let counters = self.of(method);
         if self.timed {
@@ -121,23 +116,19 @@ impl Accounts {
     }
 }
 
-/// How checks of health ended.
+/// Health check results, by probe and check name.
 #[derive(Default)]
 pub(crate) struct CheckAccounts(Mutex<BTreeMap<(&'static str, &'static str), CheckCounters>>);
 
-/// How one check ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckCounters {
-    /// The last time it went well.
+    /// Whether the latest check passed.
     pub(crate) well: bool,
-    /// How often it did.
     pub(crate) succeeded: u64,
-    /// How often it did not.
     pub(crate) failed: u64,
 }
 
 impl CheckAccounts {
-    /// A check of a probe has been made.
     pub(crate) fn note(&self, probe: &'static str, check: &'static str, well: bool) {
         let mut checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let counters = checks.entry((probe, check)).or_default();
@@ -146,23 +137,23 @@ impl CheckAccounts {
         counters.failed += u64::from(!well);
     }
 
-    /// Those that have been made, by probe and check.
+    /// Returns the results of every check that has run at least once.
     pub(crate) fn all(&self) -> BTreeMap<(&'static str, &'static str), CheckCounters> {
         let checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         checks.clone()
     }
 }
 
-/// Messages that were counted.
+/// A number of messages and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     pub(crate) count: u64,
-    /// Of all of them, without their prefixes.
+    /// Excludes the gRPC prefixes.
     pub(crate) bytes: u64,
 }
 
 impl Tally {
-    /// One of so many bytes.
+    /// A single message of the given size.
     pub(crate) const fn one(bytes: usize) -> Self {
         Self {
             count: 1,
@@ -170,24 +161,23 @@ impl Tally {
         }
     }
 
-    /// Adds another.
     pub(crate) const fn add(&mut self, bytes: usize) {
         self.count += 1;
         self.bytes += bytes as u64;
     }
 }
 
-/// Follows one stream until it is dropped.
+/// Records the statistics of one streaming call. Counts the call as finished when dropped.
 pub(crate) struct StreamAccount {
     accounts: Arc<Accounts>,
     method: Method,
-    /// How it ended; a stream dropped before was cancelled.
+    /// Final status. A stream dropped without one counts as cancelled.
     code: Option<Code>,
     began: Instant,
 }
 
 impl StreamAccount {
-    /// A call begins.
+    /// Counts the call as started.
     pub(crate) fn new(accounts: &Arc<Accounts>, method: Method) -> Self {
         accounts.of(method).started.fetch_add(1, Relaxed);
         Self {
@@ -198,7 +188,7 @@ impl StreamAccount {
         }
     }
 
-    /// What comes in over it, for where that is read.
+    /// Returns the counter for the request side of the stream.
     pub(crate) fn inward(&self) -> InwardAccount {
         InwardAccount {
             accounts: Arc::clone(&self.accounts),
@@ -206,12 +196,11 @@ impl StreamAccount {
         }
     }
 
-    /// It has ended; how it ended first counts.
+    /// Records the final status. Only the first call has an effect.
     pub(crate) fn ended(&mut self, code: Code) {
         self.code.get_or_insert(code);
     }
 
-    /// Messages go out.
     pub(crate) fn sent(&self, messages: Tally) {
         let sent = &self.accounts.of(self.method).sent;
         sent.fetch_add(messages.count, Relaxed);
@@ -220,14 +209,13 @@ impl StreamAccount {
     }
 }
 
-/// What comes in over a stream.
+/// Counts the messages received on a stream.
 pub(crate) struct InwardAccount {
     accounts: Arc<Accounts>,
     method: Method,
 }
 
 impl InwardAccount {
-    /// Messages have come in whole.
     pub(crate) fn received(&self, messages: Tally) {
         let received = &self.accounts.of(self.method).received;
         received.fetch_add(messages.count, Relaxed);

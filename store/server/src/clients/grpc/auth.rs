@@ -1,5 +1,5 @@
-//! Users, roles and tokens. Passwords are hashed here, before anything is proposed: the log holds
-//! hashes only, and applying them takes no time.
+//! The `Auth` service: users, roles and tokens. Passwords are hashed here, before the proposal, so the log holds only
+//! hashes and applying an entry stays fast.
 
 use store_machine::auth::{Auth, AuthChange, Need, Permission, PermissionKind, ROOT};
 use store_machine::command::Command;
@@ -19,13 +19,13 @@ impl From<HashError> for ApiError {
         match error {
             HashError::TooLong => Self::PasswordTooLong,
             HashError::Busy => Self::TooManyRequests,
-            // The thread is gone: the server is stopping.
+            // The hashing thread has exited, so the server is stopping.
             HashError::Failed => Self::Stopped,
         }
     }
 }
 
-/// Proposes a change; its answer is a header and nothing else.
+/// Proposes a change and returns the response header.
 async fn change(call: &Call, change: AuthChange) -> Result<Option<pb::ResponseHeader>, Status> {
     let answer = call.handle().propose(Command::Auth(change)).await;
     let answer = answer.map_err(refused)?;
@@ -35,13 +35,13 @@ async fn change(call: &Call, change: AuthChange) -> Result<Option<pb::ResponseHe
     }
 }
 
-/// Users and roles as they are now, wherever they were changed.
+/// Reads users and roles linearizably.
 async fn now(call: &Call) -> Result<Answer<std::sync::Arc<Auth>>, Status> {
     let answer = call.handle().auth(Consistency::Linearizable).await;
     answer.map_err(refused)
 }
 
-/// The same, for whoever has what is needed.
+/// Reads users and roles linearizably, and checks that the caller satisfies `need`.
 async fn look(
     call: &Call,
     need: Need<'_>,
@@ -81,9 +81,10 @@ pub(crate) async fn status(
     })
 }
 
-/// Gives out a token for a name and its password.
+/// Issues a token for a user name and password.
 ///
-/// The password is compared outside of everything, so users may change meanwhile: then once more.
+/// The password is verified outside the driver, so the user may change concurrently. In that case the check is
+/// repeated.
 pub(crate) async fn authenticate(
     call: Call,
     request: pb::AuthenticateRequest,
@@ -117,7 +118,7 @@ pub(crate) async fn authenticate(
     let token = call.guard.issue(&answer.body, &request.name);
     Ok(pb::AuthenticateResponse {
         header: Some(translate::header(answer.header)),
-        // Only a store that was given the public key alone has none to give out.
+        // Issuing fails only if the store has a public key but no private key.
         token: token.ok_or(ApiError::VerifyOnly)?,
     })
 }
@@ -181,7 +182,7 @@ pub(crate) async fn user_change_password(
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
     let name = request.name;
-    // An empty one is a password that fits nothing, as in etcd.
+    // An empty password matches nothing, as in etcd.
     let password = if request.password.is_empty() {
         String::new()
     } else {
@@ -284,7 +285,7 @@ pub(crate) async fn role_revoke_permission(
     Ok(pb::AuthRoleRevokePermissionResponse { header })
 }
 
-/// What the role root may: etcd names every key by an empty first one.
+/// The root role's permission. etcd encodes "all keys" with an empty start key.
 fn everything() -> authpb::Permission {
     authpb::Permission {
         perm_type: authpb::permission::Type::Readwrite.into(),

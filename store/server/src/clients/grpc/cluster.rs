@@ -1,5 +1,5 @@
-//! The members of the cluster: listing and changing them. Which changes may be made is the member's
-//! business; here is what can be said of a request alone, and whether others could reach this member.
+//! The `Cluster` service: lists and changes the membership. The member decides whether a change is allowed. This module
+//! only validates the request and checks that a new member could reach the existing ones.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -91,7 +91,7 @@ pub(crate) async fn promote(
     Ok(pb::MemberPromoteResponse { header, members })
 }
 
-/// Makes a change; the members after it.
+/// Proposes a change and returns the resulting member list.
 async fn change(
     api: &Api,
     change: MemberChange,
@@ -107,12 +107,12 @@ async fn change(
     }
 }
 
-/// The peer URLs of a request, in the form they are compared in: sorted, and each once.
+/// Parses peer URLs, then sorts and deduplicates them for comparison.
 fn peer_urls(urls: &[String]) -> Result<Vec<Address>, ApiError> {
     let read = urls
         .iter()
         .map(|url| match Address::parse("peer-urls", url) {
-            // Others must know the port itself.
+            // Peers cannot dial port 0.
             Ok(url) if url.port != 0 => Ok(url),
             _ => Err(ApiError::MemberBadUrls),
         });
@@ -125,7 +125,8 @@ fn peer_urls(urls: &[String]) -> Result<Vec<Address>, ApiError> {
     Ok(urls)
 }
 
-/// Refuses a member that could never be heard: with it the cluster could lose its majority for good.
+/// Rejects a new member that could not reach the existing ones. Adding it could cost the cluster its quorum
+/// permanently.
 async fn reachable(api: &Api, urls: &[Address]) -> Result<(), Status> {
     if !api.peer_port {
         return Err(errors::no_peer_port());
@@ -146,7 +147,7 @@ async fn reachable(api: &Api, urls: &[Address]) -> Result<(), Status> {
 
 #[expect(
     clippy::unnecessary_wraps,
-    reason = "every message has its header as an option"
+    reason = "the header field of every message is an Option"
 )]
 fn header(of: Header) -> Option<pb::ResponseHeader> {
     Some(translate::header_without_revision(of))

@@ -1,7 +1,7 @@
-//! `Maintenance.Downgrade`: whether the cluster could be taken back to an earlier version of etcd's.
+//! `Maintenance.Downgrade`: validates a downgrade target by etcd's rules.
 //!
-//! The question is answered by etcd's rules. There is no earlier layout of this store to go back to, so a downgrade
-//! is never begun; the way to an earlier etcd is a snapshot, which that etcd restores.
+//! A downgrade is never started, because this store has no earlier storage format. To move to an older etcd, save a
+//! snapshot and restore it there.
 
 use store_proto::etcdserverpb as pb;
 use store_proto::etcdserverpb::downgrade_request::DowngradeAction;
@@ -13,7 +13,7 @@ use crate::clients::call::Call;
 use crate::process::version;
 use crate::replica::handle::Consistency;
 
-/// Major and minor number of a version; a downgrade knows no patch levels.
+/// Major and minor version. Downgrades ignore the patch level.
 type Release = (u64, u64);
 
 pub(crate) async fn downgrade(
@@ -50,7 +50,7 @@ fn validate(target: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Reads `3.6` or `3.6.1`, the latter with whatever semantic versions may carry behind it.
+/// Parses `3.6` or `3.6.1`. The latter may have a semver pre-release or build suffix.
 fn release(version: &str) -> Option<Release> {
     let number = |text: &str| {
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());

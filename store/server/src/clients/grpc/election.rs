@@ -1,4 +1,5 @@
-//! Elections: who leads announces a value, for as long as its lease lives.
+//! The `Election` service.
+//! The leader publishes a value, and stays leader until it resigns or its lease expires.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use super::{translate, turns};
 use crate::clients::call::Call;
 use crate::replica::handle::Header;
 
-/// Answers once the caller leads. A caller that leaves meanwhile is a candidate no more.
+/// Returns once the caller is the leader. Cancelling the call withdraws the candidacy.
 pub(crate) async fn campaign(
     call: Call,
     request: pb::CampaignRequest,
@@ -34,7 +35,7 @@ pub(crate) async fn campaign(
     let (header, reply) = match turns::txn(&call, txn).await {
         Ok(claimed) => claimed,
         Err(refused) => {
-            // There is no key of this caller's.
+            // The transaction failed, so there is no key to delete.
             claim.keep();
             return Err(refused);
         }
@@ -59,7 +60,7 @@ pub(crate) async fn campaign(
     })
 }
 
-/// Announces another value.
+/// Updates the leader's value.
 pub(crate) async fn proclaim(
     call: Call,
     request: pb::ProclaimRequest,
@@ -86,7 +87,7 @@ async fn announce(
     }
 }
 
-/// Runs an operation if the key is still the one that was created then.
+/// Runs `op` if the key's create revision is still `rev`.
 async fn if_leading(
     call: &Call,
     key: &Bytes,
@@ -105,7 +106,7 @@ async fn if_leading(
     Ok((translate::header(header), reply.succeeded))
 }
 
-/// Gives the leadership up; one that is not held any more is no error.
+/// Gives up leadership. Also succeeds if the caller is no longer the leader.
 pub(crate) async fn resign(
     call: Call,
     request: pb::ResignRequest,
@@ -118,7 +119,6 @@ pub(crate) async fn resign(
     })
 }
 
-/// Who leads.
 pub(crate) async fn leader(
     call: Call,
     request: pb::LeaderRequest,
@@ -132,7 +132,7 @@ pub(crate) async fn leader(
     })
 }
 
-/// Who is being observed.
+/// State of one `Observe` stream.
 struct Observing {
     call: Call,
     prefix: Bytes,
@@ -141,15 +141,15 @@ struct Observing {
 }
 
 enum Watched {
-    /// Nobody yet: it is to be seen who leads.
+    /// The current leader must be looked up.
     Look,
-    /// Nobody leads: the first to come will.
+    /// There is no leader. Watches the prefix for the first candidate.
     Empty(turns::Watched),
-    /// The leader's key.
+    /// Watches the leader's key.
     Leader(turns::Watched),
 }
 
-/// Tells who leads and what they announce, now and from now on.
+/// Streams the current leader's value and every later change.
 pub(crate) async fn observe(
     call: Call,
     request: pb::LeaderRequest,
@@ -160,7 +160,7 @@ pub(crate) async fn observe(
         watched: Watched::Look,
         ended: false,
     };
-    // Whoever may not look hears it at once.
+    // Read first, so that a caller without permission fails immediately.
     let first = observing.look().await?;
     let state = (observing, first);
     Ok(futures::stream::unfold(
@@ -180,7 +180,7 @@ pub(crate) async fn observe(
 }
 
 impl Observing {
-    /// Sees who leads, and watches on from there.
+    /// Reads the current leader and starts a watch at the next revision.
     async fn look(&mut self) -> Result<Option<pb::LeaderResponse>, Status> {
         let answer = turns::read(&self.call, turns::first(&self.prefix)).await?;
         let next = Revision(answer.header.revision.0 + 1);
@@ -211,7 +211,7 @@ impl Observing {
             };
             match (leader, event.event.kind) {
                 (true, EventKind::Put) => return Ok(told(header, &event)),
-                // Somebody has come, or the leader has gone.
+                // The first candidate appeared, or the leader's key was deleted.
                 (false, EventKind::Put) | (true, EventKind::Delete) => self.watched = Watched::Look,
                 (false, EventKind::Delete) => {}
             }

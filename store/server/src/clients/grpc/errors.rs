@@ -1,8 +1,7 @@
-//! What clients are told when something is refused: the one table of codes and texts.
+//! The table of gRPC status codes and error texts sent to clients.
 //!
-//! Text is API: clients map errors by their exact text. Nothing outside this
-//! file makes up a text for a condition etcd has one for. Reasons that are of use only to the
-//! operator go to the log instead.
+//! The texts are part of the API, because clients match them exactly. Every error that etcd defines gets its text from
+//! this file. Details that only an operator needs go to the log.
 
 use store_machine::error::Refusal;
 use store_member::answer::Forbidden;
@@ -12,7 +11,7 @@ use crate::replica::handle::Failure;
 
 macro_rules! table {
     ($($(#[$doc:meta])* $name:ident $code:ident $text:literal;)*) => {
-        /// A condition of etcd's error table.
+        /// An error from etcd's error table.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum ApiError {
             $($(#[$doc])* #[doc = $text] $name,)*
@@ -50,8 +49,8 @@ table! {
     LeaseTtlTooLarge OutOfRange "etcdserver: too large lease TTL";
 
     NoSpace ResourceExhausted "etcdserver: mvcc: database space exceeded";
-    /// etcd sends this one with the code Unknown; clients go by the text, alert rules by the code,
-    /// so the proper code is the kinder answer.
+    /// etcd sends this with code Unknown. Clients match the text and alert rules match the code, so the accurate code
+    /// is compatible and more useful.
     TooManyRequests ResourceExhausted "etcdserver: too many requests";
 
     LeaseNotFound NotFound "etcdserver: requested lease not found";
@@ -119,34 +118,31 @@ table! {
     NobodyElected Unknown "election: no leader";
     LeaderMissing Unknown "\"leader\" field must be provided";
 
-    /// Not a row of etcd's: a relation or target that no version of the protocol has, which etcd
-    /// lets pass as "holds".
+    /// Not an etcd error: a compare with an undefined relation or target. etcd treats such a compare as true.
     InvalidCompare InvalidArgument "etcdserver: invalid compare in txn request";
 }
 
-/// Reasons that travel inside a watch response, not as a status.
+/// Cancel reasons sent inside a watch response instead of as a status.
 pub(crate) mod watch_reason {
-    /// The end of the range does not lie above its start.
+    /// The range end is not greater than its start.
     pub(crate) const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
-    /// The stream has a watcher of that id.
+    /// The stream already has a watcher with this id.
     pub(crate) const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
     /// A negative start revision.
     pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 }
 
 impl ApiError {
-    /// The gRPC code.
     pub(crate) fn code(self) -> Code {
         TABLE[self as usize].1
     }
 
-    /// As Go prints an error of gRPC; some answers carry one inside.
+    /// Formats the error as grpc-go does. Some responses embed this form.
     pub(crate) fn go_text(self) -> String {
         let code = super::account::code_name(self.code() as usize);
         format!("rpc error: code = {code} desc = {}", self.text())
     }
 
-    /// The exact description.
     pub(crate) fn text(self) -> &'static str {
         TABLE[self as usize].2
     }
@@ -195,8 +191,7 @@ impl From<Refusal> for ApiError {
             Refusal::LeaseExists => Self::LeaseExists,
             Refusal::NoSpace => Self::NoSpace,
             Refusal::Corrupt => Self::Corrupt,
-            // Only orders of a former leader are refused for this; a client whose request it was
-            // would have to be told the same.
+            // Only commands of a former leader get this refusal. To a client it would mean that the leader changed.
             Refusal::StaleTerm => Self::LeaderChanged,
             Refusal::MemberNotFound => Self::MemberNotFound,
             Refusal::MemberExists => Self::MemberExists,
@@ -219,37 +214,36 @@ impl From<Refusal> for ApiError {
     }
 }
 
-/// For `?` in handlers.
+/// Converts a driver failure, for `map_err` in handlers.
 pub(crate) fn status(failure: Failure) -> Status {
     ApiError::from(failure).into()
 }
 
-/// A downgrade is validated and never begun.
+/// Error for enabling a downgrade. Only validation is supported.
 pub(crate) fn no_downgrade() -> Status {
     Status::unimplemented(
-        "muster: there is no earlier layout of this store to go back to: save a snapshot and restore it with the \
-         etcd to go back to",
+        "muster: downgrade is not supported, as this store has no earlier storage format: save a snapshot and \
+         restore it with the older etcd",
     )
 }
 
-/// An action of a later version.
+/// Error for an action added in a later protocol version.
 pub(crate) fn unknown_action() -> Status {
     Status::unknown("etcdserver: unknown method")
 }
 
-/// A member cannot be added to a store that none could reach.
+/// Error for adding a member to a store without a peer listener.
 pub(crate) fn no_peer_port() -> Status {
     Status::failed_precondition(
-        "muster: this store does not listen for other members, so none can be added: restart it with \
-         --listen-peer-urls",
+        "muster: cannot add a member because this store does not listen for peers: restart it with --listen-peer-urls",
     )
 }
 
-/// A member on another machine could not reach this one.
+/// Error for adding a remote member while `member` advertises only loopback URLs.
 pub(crate) fn member_hidden(member: u64, urls: &[String]) -> Status {
     Status::failed_precondition(format!(
-        "muster: member {member:x} is known as {}, which leads nowhere from another machine: update its peer \
-         URLs first (member update), and let it listen there (--listen-peer-urls)",
+        "muster: member {member:x} advertises {}, which other machines cannot reach: update its peer URLs \
+         first (member update) and make it listen there (--listen-peer-urls)",
         urls.join(",")
     ))
 }

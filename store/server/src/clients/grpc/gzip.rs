@@ -1,4 +1,5 @@
-//! Requests that come compressed, by gzip: the one way etcd's server knows. Answers do not, which every client takes.
+//! Decompresses gzip requests, the only encoding that etcd's server supports.
+//! Responses are sent uncompressed, which every client accepts.
 
 use std::io::Read as _;
 
@@ -6,14 +7,14 @@ use bytes::Bytes;
 use flate2::read::GzDecoder;
 use tonic::Status;
 
-/// What every file of gzip begins with (RFC 1952).
+/// The first bytes of gzip data (RFC 1952).
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// The message as it was, of `bytes_max` at most: a few bytes can stand for any number of them.
+/// Decompresses a message of at most `bytes_max` bytes. The limit guards against decompression bombs.
 pub(super) fn opened(packed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
     if !packed.starts_with(&MAGIC) {
         return Err(Status::unimplemented(
-            "grpc: of compressed requests, only those by gzip can be read",
+            "grpc: unsupported request compression, only gzip is supported",
         ));
     }
     let mut message = Vec::new();

@@ -1,4 +1,5 @@
-//! The gRPC health protocol: the server as a whole is one service, `""`.
+//! The gRPC health checking protocol.
+//! The only known service is `""`, which stands for the whole server.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use self::health_check_response::ServingStatus;
 use super::errors::ApiError;
 use crate::clients::api::Api;
 
-/// The answer for a service of that name while the server runs.
+/// Status of the named service while the server is running.
 fn serving(service: &str) -> ServingStatus {
     match service {
         "" => ServingStatus::Serving,
@@ -34,7 +35,7 @@ pub(crate) async fn check(
     }
 }
 
-/// Says how it is, and that it ends when it does.
+/// Sends the current status, then `NOT_SERVING` at shutdown.
 pub(crate) async fn watch(
     api: Arc<Api>,
     request: HealthCheckRequest,

@@ -1,4 +1,5 @@
-//! Writes of pairs and transactions (etcd's documentation of `KV`). Ranges are in `large.rs`.
+//! The `KV` service: put, delete, transaction and compact.
+//! Range reads are in `large.rs`.
 
 use prost::Message;
 use store_machine::command::Command;
@@ -79,8 +80,8 @@ pub(crate) async fn txn(
     Ok(Weighed::new(response, part))
 }
 
-/// `physical` asks to wait until the space is free. Here a compaction is complete for every reader
-/// once it is recorded, and memory is freed in the background, so there is nothing to wait for.
+/// Ignores `physical`, which asks to wait until the space is freed. A compaction takes effect for all readers once it
+/// is applied, and memory is freed in the background.
 pub(crate) async fn compact(
     call: Call,
     request: pb::CompactionRequest,
@@ -92,7 +93,7 @@ pub(crate) async fn compact(
     })
 }
 
-/// How fresh a range must be; a member that learns has only what it has.
+/// Returns the consistency level of a range read. Learners serve only serializable reads.
 pub(crate) fn range_consistency(api: &Api, serializable: bool) -> Result<Consistency, ApiError> {
     if !serializable && api.handle.learns() {
         return Err(ApiError::NotSupportedForLearner);
@@ -100,7 +101,6 @@ pub(crate) fn range_consistency(api: &Api, serializable: bool) -> Result<Consist
     Ok(consistency(serializable))
 }
 
-/// How fresh a read must be, in the handle's words.
 pub(crate) fn consistency(serializable: bool) -> Consistency {
     if serializable {
         Consistency::Serializable
@@ -109,7 +109,7 @@ pub(crate) fn consistency(serializable: bool) -> Consistency {
     }
 }
 
-/// Proposes what came in as a message of `bytes`.
+/// Proposes a command, unless its request size `bytes` exceeds the limit.
 pub(crate) async fn propose(
     call: &Call,
     bytes: usize,
@@ -121,8 +121,8 @@ pub(crate) async fn propose(
     call.handle().propose(command).await.map_err(status)
 }
 
-/// The driver answered a command with another command's reply: a bug, told apart from all refusals.
+/// Reports a reply of the wrong type. This is a bug, so its status differs from all refusals.
 pub(crate) fn mismatch(command: &str, reply: &Reply) -> Status {
-    tracing::error!(command, ?reply, "a command got the reply of another");
-    Status::internal("muster: a command got the reply of another")
+    tracing::error!(command, ?reply, "reply type does not match the command");
+    Status::internal("muster: reply type does not match the command")
 }

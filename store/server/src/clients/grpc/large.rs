@@ -1,9 +1,8 @@
-//! Large ranges: read a piece at a time, so that others get their turn in between; written a piece at a time, so that
-//! the answer is nowhere in memory as a whole; and bounded over all calls.
+//! Range reads. A large range is read in chunks, so other requests run in between, and encoded in chunks
+//! (`writing.rs`), so the whole message is never in memory. `budget.rs` bounds the memory over all calls.
 //!
-//! The pieces are of one revision, that of the first, and in the order in which keys lie. What is asked for in another
-//! order, or by revisions, is chosen and sorted here. What is in memory meanwhile are the pairs, whose keys and values
-//! are the store's own. `budget.rs` says how many, `writing.rs` is their way out. `weighed.rs` is what comes in one piece.
+//! All chunks are read in key order at the revision of the first. Sorting and revision filters are applied here. The
+//! collected pairs share their keys and values with the store. `weighed.rs` handles responses that cannot be chunked.
 
 mod budget;
 mod weighed;
@@ -28,22 +27,22 @@ use crate::replica::handle::{Answer, Consistency};
 /// Pairs that are read in one turn of the driver: about a millisecond.
 const PIECE_PAIRS: usize = 4_096;
 
-/// Answers above this are written in pieces: what fits the window of a stream goes out at once anyway.
+/// Larger responses are written in chunks. Smaller ones fit the stream's window and are sent at once anyway.
 pub(crate) const LARGE_BYTES: usize = 1 << 20;
 
-/// Bytes of a piece that is written: tonic's size of a frame, doubled.
+/// Size of a written chunk: twice tonic's frame size.
 pub(crate) const FRAME_BYTES: usize = 64 << 10;
 
-/// Largest message that is sent: etcd's bound.
+/// Maximum response size, as in etcd.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Pairs that are sorted where the call is served: some two milliseconds. More have a thread that may block.
+/// Maximum number of pairs sorted on the async worker (about 2 ms). Larger sorts run on a blocking thread.
 const SORTED_HERE_MAX: usize = 2 * PIECE_PAIRS;
 
-/// Times a range is begun anew because a compaction has overtaken it, before it is read in one go.
+/// Attempts at a chunked read. If compactions interrupt all of them, the range is read in a single turn.
 const OVERTAKEN_MAX: usize = 4;
 
-/// The bytes of a message, if they may be sent.
+/// Checks a message size against the send limit.
 fn sendable(bytes: usize) -> Result<usize, Status> {
     if bytes > MESSAGE_BYTES_MAX {
         return Err(Status::resource_exhausted(format!(
@@ -53,27 +52,24 @@ fn sendable(bytes: usize) -> Result<usize, Status> {
     Ok(bytes)
 }
 
-/// An answer, and its part of the budget.
+/// A range response and its memory reservation.
 pub(crate) struct Ranged {
     pub(crate) response: pb::RangeResponse,
     part: Option<Part>,
 }
 
 impl Ranged {
-    /// Bytes of the message.
-    ///
-    /// # Errors
-    /// What no client could take, in the words of etcd's gRPC.
+    /// Returns the encoded size, or grpc-go's error if it exceeds the send limit.
     pub(crate) fn bytes(&self) -> Result<usize, Status> {
         sendable(self.response.encoded_len())
     }
 
-    /// Whether one with so many bytes is to be written in pieces.
+    /// Whether a response of this size is written in chunks.
     pub(crate) const fn is_large(bytes: usize) -> bool {
         bytes > LARGE_BYTES
     }
 
-    /// One that takes nothing of the budget.
+    /// A response without a reservation.
     #[cfg(test)]
     pub(crate) const fn free(response: pb::RangeResponse) -> Self {
         Self {
@@ -82,13 +78,12 @@ impl Ranged {
         }
     }
 
-    /// The answer, and what is to be held until it is written.
+    /// The caller must hold the reservation until the response is written.
     pub(crate) fn into_parts(self) -> (pb::RangeResponse, Option<Part>) {
         (self.response, self.part)
     }
 }
 
-/// Reads a range.
 pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Ranged, Status> {
     let consistency = kv::range_consistency(&call, request.serializable)?;
     let request = translate::range_request(request)?;
@@ -104,9 +99,9 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Range
             first.body.more = request.finish(&mut first.body.kvs);
             return Ok(ranged(first, None));
         }
-        // In a box: few ranges come here, and all would be larger.
+        // Boxed so that this rare path does not enlarge the future of every range call.
         match Box::pin(rest(&call, &request, first)).await {
-            // Somebody compacted meanwhile. Who asked for the latest gets what is that now.
+            // The revision was compacted during the read. The client asked for the latest one, so retry.
             Err(Unread::Overtaken) => {}
             Err(Unread::Refused(refused)) => return Err(refused),
             Ok(ranged) => return Ok(ranged),
@@ -115,9 +110,9 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Range
     Box::pin(in_one_go(call, request, consistency)).await
 }
 
-/// Why a range has not been read to its end.
+/// Why a chunked read did not complete.
 enum Unread {
-    /// What was the latest when it was begun is compacted now.
+    /// The revision that was the latest when the read began has been compacted.
     Overtaken,
     Refused(Status),
 }
@@ -134,8 +129,8 @@ impl From<ApiError> for Unread {
     }
 }
 
-/// Reads a range in one turn of the driver, for whom compactions overtake again and again; what that takes is known
-/// before.
+/// Reads a range in a single driver turn, after reserving its memory. Fallback for reads that compactions keep
+/// interrupting.
 async fn in_one_go(
     call: Call,
     request: RangeRequest,
@@ -159,13 +154,13 @@ fn ranged(answer: Answer<RangeReply>, part: Option<Part>) -> Ranged {
     }
 }
 
-/// Whether many pairs may have to be looked at.
+/// Whether the request may scan more than one chunk of pairs.
 fn comes_in_pieces(request: &RangeRequest) -> bool {
     let past = request.revision.0 > 0;
     request.keys.end != RangeEnd::Single && request.walk_limit(past) > PIECE_PAIRS + 1
 }
 
-/// So many pairs from the begin of the range on, as they lie.
+/// Builds a request for the first `pairs` pairs of the range, in key order.
 fn piece(request: &RangeRequest, pairs: usize) -> RangeRequest {
     RangeRequest {
         limit: pairs as u64,
@@ -175,7 +170,7 @@ fn piece(request: &RangeRequest, pairs: usize) -> RangeRequest {
     }
 }
 
-/// Reads on behind the first piece.
+/// Reads the chunks after the first.
 async fn rest(
     call: &Call,
     request: &RangeRequest,
@@ -201,7 +196,7 @@ async fn rest(
     while let Some(key) = last.filter(|_| more && read < wanted && !chosen.is_full()) {
         next.keys = after(&key, &next.keys);
         next.limit = (wanted - read).min(PIECE_PAIRS) as u64;
-        // That revision is here; asking the cluster again would not make it newer.
+        // This member already has the revision, so a local read is enough.
         let piece = call.handle().range(next.clone(), Consistency::Serializable);
         match piece.await.map_err(ApiError::from) {
             Ok(piece) => {
@@ -216,7 +211,7 @@ async fn rest(
         if chosen.kvs.len() > chosen.kept_max() {
             chosen = chosen.cut().await?;
         }
-        // Those behind may be larger than the first.
+        // Later pairs may be larger than those used for the estimate.
         let grown = call.ranges.grow(&mut part, chosen.bytes, PATIENCE);
         grown.await?;
     }
@@ -230,13 +225,13 @@ async fn rest(
     Ok(ranged(whole, Some(part)))
 }
 
-/// The pairs for the answer among those read so far.
+/// The pairs selected for the response so far.
 struct Chosen {
     request: RangeRequest,
     kvs: Vec<KeyValue>,
-    /// What they take in memory.
+    /// Memory used by `kvs`.
     bytes: u64,
-    /// The limit has cut some.
+    /// Whether the limit has dropped any pairs.
     more: bool,
 }
 
@@ -250,7 +245,7 @@ impl Chosen {
         }
     }
 
-    /// Adds what was read behind all before.
+    /// Filters and appends the next chunk.
     fn add(&mut self, mut kvs: Vec<KeyValue>) {
         if self.request.filters() {
             kvs.retain(|kv| self.request.passes(kv));
@@ -263,19 +258,19 @@ impl Chosen {
         }
     }
 
-    /// Whether no further pair could come into the answer.
+    /// Whether further pairs can no longer change the response.
     fn is_full(&self) -> bool {
         let limit = self.request.limit;
         limit > 0 && !self.request.sorts() && self.kvs.len() as u64 > limit
     }
 
-    /// Pairs that are kept before those beyond the limit are dropped: as many again as stay, so that sorting them is
-    /// little beside reading them.
+    /// Number of pairs collected before sorting and truncating. Twice the limit keeps sorting cheap compared with
+    /// reading.
     fn kept_max(&self) -> usize {
         kept_max(&self.request)
     }
 
-    /// Sorts them and drops those beyond the limit.
+    /// Sorts the pairs and drops those beyond the limit.
     async fn cut(self) -> Result<Self, Status> {
         if !self.request.sorts() || self.kvs.len() <= SORTED_HERE_MAX {
             return Ok(self.cut_here());
@@ -292,7 +287,7 @@ impl Chosen {
         self
     }
 
-    /// What goes into the answer, and whether there is more.
+    /// Returns the pairs and the `more` flag of the response.
     fn finish(mut self) -> (Vec<KeyValue>, bool) {
         if self.request.keys_only {
             for kv in &mut self.kvs {
@@ -311,8 +306,7 @@ fn kept_max(request: &RangeRequest) -> usize {
     }
 }
 
-/// Bytes the pairs will take, by what those of the first piece take. Of how many revisions let through nobody knows
-/// before: as if they were all.
+/// Estimates the memory of the result from the first chunk. Assumes that every pair passes the revision filters.
 fn estimate(request: &RangeRequest, first: &RangeReply) -> u64 {
     let read: u64 = first.kvs.iter().map(KeyValue::weight).sum();
     let kept = kept_max(request).saturating_add(PIECE_PAIRS);
@@ -352,7 +346,7 @@ mod tests {
             ..all.clone()
         };
         assert_eq!(estimate(&some, &first), (200 + PAIR_BYTES) * 11);
-        // Whatever the limit, all of them are looked at; no more are kept than twice the limit and a piece.
+        // A sort scans all pairs, but keeps at most twice the limit plus one chunk.
         let first = RangeReply {
             count: 1_000_000,
             ..first

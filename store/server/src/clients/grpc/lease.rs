@@ -1,4 +1,5 @@
-//! Leases over gRPC, as etcd's service has them.
+//! The `Lease` service.
+//! Keep-alive streams pipeline their renewals and respond in request order.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -19,11 +20,10 @@ use super::{kv, translate};
 use crate::clients::call::Call;
 use crate::replica::handle::{Answer, Failure, Renewal};
 
-/// Longest time to live, in seconds: etcd's own bound, some 285 years.
+/// etcd's maximum TTL, about 285 years.
 const TTL_SECONDS_MAX: i64 = 9_000_000_000;
 
-/// Renewals of one stream that may be under way at once; answers keep the order of the requests.
-/// 64: enough to fill a turn of the driver from one stream, little enough to hold back a flood.
+/// Maximum renewals in flight per stream. 64 lets one stream fill a driver turn, but still throttles a flood.
 const RENEWALS_MAX: usize = 64;
 
 pub(crate) async fn grant(
@@ -52,7 +52,7 @@ pub(crate) async fn revoke(
 ) -> Result<pb::LeaseRevokeResponse, Status> {
     let command = Command::LeaseRevoke {
         id: LeaseId(request.id),
-        // A client decided, not a leader's clock.
+        // Term 0 marks a revocation by a client, as opposed to an expiry.
         term: 0,
     };
     let answer = kv::propose(&call, request.encoded_len(), command).await?;
@@ -65,10 +65,10 @@ pub(crate) async fn revoke(
 struct Renewals {
     call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
-    /// Ids of leases and the answers about them, in the order in which they were asked for.
+    /// Lease ids and their pending responses, in request order.
     awaited: VecDeque<(i64, Renewal)>,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// There are no more requests: the client has said all, or this ends the stream behind the answers on their way.
+    /// Set when the request stream has ended or failed. An error is sent after the pending responses.
     said: Option<Result<(), Status>>,
 }
 
@@ -83,18 +83,17 @@ pub(crate) async fn keep_alive(
         awaited: VecDeque::new(),
         said: None,
     };
-    // In a box: it is moved with each answer, and would stand in the stream twice.
+    // Boxed because the state is moved for each response and would be stored twice in the stream.
     futures::stream::unfold(Some(Box::new(renewals)), async |renewals| {
         let mut renewals = renewals?;
         let answer = renewals.next().await?;
-        // An error is the last there is to say.
+        // An error ends the stream.
         let renewals = answer.is_ok().then_some(renewals);
         Some((answer, renewals))
     })
 }
 
 impl Renewals {
-    /// The next answer.
     async fn next(&mut self) -> Option<Result<pb::LeaseKeepAliveResponse, Status>> {
         loop {
             if self.awaited.is_empty()
@@ -107,19 +106,19 @@ impl Renewals {
                 biased;
                 // Safe to cancel: it stays cancelled.
                 () = &mut self.closing => return Some(Err(ApiError::Stopped.into())),
-                // Safe to cancel: a request half read stays with the stream of requests.
+                // Safe to cancel: a partly read request stays in the request stream.
                 request = self.requests.next(), if listens => {
                     self.said = match request {
                         Some(request) => self.ask(request).await.err().map(Err),
                         None => Some(Ok(())),
                     };
                 }
-                // Safe to cancel: an answer stays first until it is there.
+                // Safe to cancel: a renewal stays in the queue until it completes.
                 (id, answer) = first(&mut self.awaited) => {
                     return Some(answer.map_err(status).map(|answer| pb::LeaseKeepAliveResponse {
                         header: Some(translate::header(answer.header)),
                         id,
-                        // 0: the lease is gone, which is no error.
+                        // A TTL of 0 means that the lease does not exist. This is not an error.
                         ttl: answer.body,
                     }));
                 }
@@ -127,7 +126,7 @@ impl Renewals {
         }
     }
 
-    /// Asks for one renewal.
+    /// Submits one renewal.
     async fn ask(
         &mut self,
         request: Result<pb::LeaseKeepAliveRequest, Status>,
@@ -141,7 +140,7 @@ impl Renewals {
     }
 }
 
-/// The answer that comes first; waits for ever where none is awaited.
+/// Waits for the oldest pending renewal. Never completes if the queue is empty.
 async fn first(awaited: &mut VecDeque<(i64, Renewal)>) -> (i64, Result<Answer<i64>, Failure>) {
     let Some((id, answer)) = awaited.front_mut() else {
         return pending().await;

@@ -1,4 +1,5 @@
-//! Locks, held by a key for as long as its lease lives.
+//! The `Lock` service.
+//! A lock is held through a key, until the key is deleted or its lease expires.
 
 use store_machine::command::Command;
 use store_machine::request::{KeyRange, RangeRequest, TxnOp, TxnRequest};
@@ -9,7 +10,7 @@ use super::errors::{ApiError, status};
 use super::{translate, turns};
 use crate::clients::call::Call;
 
-/// Answers once the caller holds the lock. A caller that leaves meanwhile leaves the queue.
+/// Returns once the caller holds the lock. Cancelling the call removes the caller from the queue.
 pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::LockResponse, Status> {
     let lease = turns::lease(&call, request.lease).await?;
     let prefix = turns::prefix(&request.name);
@@ -24,7 +25,7 @@ pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::Loc
     let (header, reply) = match turns::txn(&call, txn).await {
         Ok(claimed) => claimed,
         Err(refused) => {
-            // There is no key of this caller's.
+            // The transaction failed, so there is no key to delete.
             claim.keep();
             return Err(refused);
         }
@@ -39,7 +40,7 @@ pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::Loc
         header
     } else {
         turns::wait(&call, &prefix, own - 1).await?;
-        // The lease may have ended while it waited.
+        // The lease may have expired during the wait.
         let still = RangeRequest::latest(KeyRange::single(key.clone()));
         let answer = turns::read(&call, still).await?;
         if answer.body.kvs.is_empty() {
@@ -54,7 +55,7 @@ pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::Loc
     })
 }
 
-/// Deletes the key; whose it is, is not asked, as in etcd.
+/// Deletes the lock key without checking its owner, as etcd does.
 pub(crate) async fn unlock(
     call: Call,
     request: pb::UnlockRequest,

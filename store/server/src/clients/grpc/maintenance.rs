@@ -1,4 +1,5 @@
-//! What an operator does with one member.
+//! The `Maintenance` service: alarms, status, hashes and leader transfer.
+//! Snapshots are in `snapshot.rs`, downgrades in `downgrade.rs`.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -25,7 +26,7 @@ pub(crate) async fn alarm(
     use pb::alarm_request::AlarmAction;
     let bytes = request.encoded_len();
     let member = request.member_id;
-    // A kind of a later version counts as none: nothing of that kind can be raised here.
+    // Alarm types of later versions cannot be raised here, so treat them as NONE.
     let kind = match pb::AlarmType::try_from(request.alarm) {
         Ok(pb::AlarmType::Nospace) => Some(AlarmKind::NoSpace),
         Ok(pb::AlarmType::Corrupt) => Some(AlarmKind::Corrupt),
@@ -39,7 +40,7 @@ pub(crate) async fn alarm(
         (AlarmAction::Activate, Some(kind)) => Command::AlarmRaise { member, kind },
         (AlarmAction::Deactivate, Some(kind)) => Command::AlarmClear { member, kind },
         (AlarmAction::Get, _) => return raised(&call, member, kind).await,
-        // Raising or clearing nothing names no alarm in its answer either.
+        // Activating or deactivating NONE returns an empty list.
         (AlarmAction::Activate | AlarmAction::Deactivate, None) => {
             let mut response = raised(&call, member, kind).await?;
             response.alarms.clear();
@@ -56,7 +57,7 @@ pub(crate) async fn alarm(
     }
 }
 
-/// The raised alarms, of one member or all (0), of one kind or all.
+/// Lists active alarms. `member == 0` matches all members, and `kind == None` all kinds.
 async fn raised(
     api: &Api,
     member: u64,
@@ -84,7 +85,7 @@ fn alarm_member(alarm: Alarm) -> pb::AlarmMember {
     }
 }
 
-/// An alarm as etcd names it to people.
+/// etcd's display name of an alarm.
 pub(crate) const fn alarm_name(kind: AlarmKind) -> &'static str {
     match kind {
         AlarmKind::NoSpace => "NOSPACE",
@@ -92,11 +93,11 @@ pub(crate) const fn alarm_name(kind: AlarmKind) -> &'static str {
     }
 }
 
-/// A page: the members and the log's position stand in an empty store, too. As JSON a size of 0 is left out, and scripts
-/// look for the field.
+/// Minimum reported size: one page, since even an empty store holds the membership and log position. JSON would omit a
+/// size of 0, and scripts expect the field.
 const STORE_BYTES_MIN: u64 = 4096;
 
-/// A checksum as clients hear it: that of an empty store, 0, would be left out of JSON.
+/// Replaces the hash 0 of an empty store, which JSON would omit.
 const fn told(hash: u32) -> u32 {
     if hash == 0 { u32::MAX } else { hash }
 }
@@ -132,12 +133,12 @@ pub(crate) async fn member_status(
     })
 }
 
-/// A size as the wire has it; a quota that is off is the largest there is.
+/// Converts a size for the wire. A disabled quota becomes `i64::MAX`.
 fn bytes(size: u64) -> i64 {
     i64::try_from(size).unwrap_or(i64::MAX)
 }
 
-/// Makes another member the leader; without a header, as in etcd.
+/// Transfers leadership. The response has no header, as in etcd.
 pub(crate) async fn move_leader(
     api: Arc<Api>,
     request: pb::MoveLeaderRequest,
@@ -147,8 +148,8 @@ pub(crate) async fn move_leader(
     Ok(pb::MoveLeaderResponse { header: None })
 }
 
-/// There is nothing to defragment: the state is in memory and the log is purged by segment. Tools
-/// that call this on a schedule get their yes at once, without a header as in etcd.
+/// Succeeds immediately, for tools that defragment on a schedule. There is nothing to do: the state is in memory and
+/// the log is purged by segment. The response has no header, as in etcd.
 pub(crate) async fn defragment(
     _api: Arc<Api>,
     _request: pb::DefragmentRequest,
@@ -156,7 +157,7 @@ pub(crate) async fn defragment(
     Ok(pb::DefragmentResponse { header: None })
 }
 
-/// The checksum of all there is: here, of all the pairs.
+/// Returns the hash of the whole store, which here covers all key-value pairs.
 pub(crate) async fn hash(
     api: Arc<Api>,
     _request: pb::HashRequest,
@@ -183,7 +184,7 @@ pub(crate) async fn hash_kv(
     Ok(pb::HashKvResponse {
         header: Some(translate::header(answer.header)),
         hash: told(hash),
-        // etcd says -1 before the first compaction.
+        // etcd reports -1 before the first compaction.
         compact_revision: if compacted.0 == 0 { -1 } else { compacted.0 },
         hash_revision: hashed.0,
     })

@@ -1,4 +1,5 @@
-//! What a call says beside its message: the metadata etcd's server reads.
+//! The gRPC request metadata that etcd's server interprets:
+//! `hasleader` and `client-api-version`.
 
 use std::sync::Arc;
 
@@ -8,24 +9,19 @@ use tonic::Status;
 use super::errors::{self, ApiError};
 use crate::clients::api::Api;
 
-/// The client wants an error rather than an answer from a member without a leader.
+/// Requests an error if the member has no leader.
 const REQUIRE_LEADER: &str = "hasleader";
 /// Version of the client; only its form is checked.
 const CLIENT_API_VERSION: &str = "client-api-version";
 
-/// What the metadata asks of the server before the request is served.
+/// A condition that must hold before the request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// Nothing.
     Nothing,
-    /// That there is a leader.
     Leader,
 }
 
-/// Reads the metadata.
-///
-/// # Errors
-/// `invalid client api version` for a version that is not text.
+/// Parses the metadata. Fails with `invalid client api version` if the version is not UTF-8.
 pub(crate) fn wanted(headers: &HeaderMap) -> Result<Wanted, Status> {
     if let Some(version) = headers.get(CLIENT_API_VERSION)
         && std::str::from_utf8(version.as_bytes()).is_err()
@@ -39,14 +35,11 @@ pub(crate) fn wanted(headers: &HeaderMap) -> Result<Wanted, Status> {
 }
 
 impl Wanted {
-    /// Refuses what cannot be had.
-    ///
-    /// # Errors
-    /// `no leader` when one is required and there is none.
+    /// Fails with `no leader` if a leader is required and the member has none.
     pub(crate) async fn check(self, api: &Arc<Api>) -> Result<(), Status> {
         match self {
             Self::Nothing => Ok(()),
-            // In a box: few calls ask for it, and all would be larger.
+            // Boxed so that this rare path does not enlarge the future of every call.
             Self::Leader => Box::pin(leader(Arc::clone(api))).await,
         }
     }

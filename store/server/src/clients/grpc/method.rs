@@ -1,18 +1,16 @@
-//! Every gRPC method of the contract: its path and its kind.
+//! The path and streaming kind of every gRPC method.
+//! A test checks this list against the proto files.
 
-/// How messages flow in a method; the label `grpc_type` of the metrics.
+/// Streaming kind of a method, exported as the metric label `grpc_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// One message each way.
     Unary,
-    /// One request, many answers.
     ServerStream,
-    /// Many each way.
     BidiStream,
 }
 
 impl Kind {
-    /// As etcd's metrics spell it.
+    /// The label value that etcd's metrics use.
     pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::Unary => "unary",
@@ -24,17 +22,17 @@ impl Kind {
 
 macro_rules! methods {
     ($($service:literal { $($variant:ident $name:literal $kind:ident,)* })*) => {
-        /// A method of the contract. As a number it is the index of its counters.
+        /// A gRPC method. The discriminant indexes its counters.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Method {
             $($(#[doc = concat!($service, "/", $name)] $variant,)*)*
         }
 
         impl Method {
-            /// All of them, each at its number.
+            /// All methods, in discriminant order.
             pub(crate) const ALL: &[Self] = &[$($(Self::$variant,)*)*];
 
-            /// The method a request path names.
+            /// Looks up a method by request path.
             pub(crate) fn of(path: &str) -> Option<Self> {
                 match path {
                     $($(concat!("/", $service, "/", $name) => Some(Self::$variant),)*)*
@@ -42,21 +40,19 @@ macro_rules! methods {
                 }
             }
 
-            /// Full name of its service.
+            /// The fully qualified service name.
             pub(crate) const fn service(self) -> &'static str {
                 match self {
                     $($(Self::$variant => $service,)*)*
                 }
             }
 
-            /// Its own name.
             pub(crate) const fn name(self) -> &'static str {
                 match self {
                     $($(Self::$variant => $name,)*)*
                 }
             }
 
-            /// How its messages flow.
             pub(crate) const fn kind(self) -> Kind {
                 match self {
                     $($(Self::$variant => Kind::$kind,)*)*
@@ -67,8 +63,8 @@ macro_rules! methods {
 }
 
 impl Method {
-    /// Whether a member that only learns serves it, as in etcd: what it has, how it is, and its data.
-    /// Its ranges must not be linearizable; their handlers see to that.
+    /// Whether a learner serves this method. As in etcd, learners serve ranges, status and snapshots. The range
+    /// handlers reject linearizable reads.
     pub(crate) const fn is_for_learners(self) -> bool {
         matches!(
             self,

@@ -1,6 +1,6 @@
-//! The gRPC side of the client port. Which method is served by which function stands in `services.rs`.
+//! The gRPC side of the client port. `services.rs` maps methods to handlers.
 //!
-//! Knows the wire and the [`Handle`](crate::replica::handle::Handle), never raft or the disk.
+//! Uses wire types and the [`Handle`](crate::replica::handle::Handle), never raft or the disk.
 
 pub(crate) mod account;
 pub(crate) mod auth;
@@ -51,10 +51,9 @@ use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
 
-/// Answers one gRPC request.
+/// Serves one gRPC request.
 ///
-/// The methods every client calls all the time are served in the future itself, the others in a box,
-/// so that the future of a put stays small.
+/// Range, Put and Txn run inline. The other methods are boxed to keep this future small.
 pub(crate) fn serve(
     api: Arc<Api>,
     request: Request<Incoming>,
@@ -103,7 +102,7 @@ pub(crate) fn serve(
     }
 }
 
-/// The body of an answer to a range, with the length of the message.
+/// Returns the body of a range response and the message length.
 fn range_body(ranged: large::Ranged) -> Result<(Body, usize), Status> {
     Ok(match ranged.written()? {
         large::Written::Whole(response) => whole(&response),
@@ -111,7 +110,6 @@ fn range_body(ranged: large::Ranged) -> Result<(Body, usize), Status> {
     })
 }
 
-/// A gRPC call.
 struct Arrived {
     api: Arc<Api>,
     method: Method,

@@ -1,11 +1,9 @@
-//! A range in pieces, all at one revision.
+//! `KV.RangeStream`: streams a range in chunks at one revision, reading each chunk when the client is ready for it.
+//! Compacting that revision ends the stream with etcd's error. The header carries the revision at which the stream
+//! began, so a watch from the next one misses nothing.
 //!
-//! Only one piece is in memory at a time, and the next is not read before the client has room for
-//! it. A compaction above the revision meanwhile ends the stream with etcd's error. The header names the revision at
-//! which the stream began, so that a watch from the next one on misses nothing.
-//!
-//! A sort target without an order means ascending, and is served as in etcd. Such a range is read as a whole and cut into
-//! pieces; etcd sorts each piece by itself, which loses pairs of more than one.
+//! As in etcd, a sort target without an order means ascending. Such a range is read whole and then split, whereas etcd
+//! sorts each chunk separately and loses pairs if there are several chunks.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::{Stream, StreamExt as _};
@@ -20,31 +18,28 @@ use super::{kv, large, translate};
 use crate::clients::call::Call;
 use crate::replica::handle::{Consistency, Header};
 
-/// Pairs of the first piece, as in etcd: enough to learn how large they are.
+/// Pairs in the first chunk, as in etcd. Enough to estimate their size.
 const FIRST_PAIRS: u64 = 10;
 
-/// A stream that is being read.
 struct Reading {
     call: Call,
     rest: Rest,
 }
 
-/// What is still to be read.
+/// The unread part of the range.
 struct Rest {
-    /// The next piece; its limit is that of the piece.
+    /// Request for the next chunk.
     request: RangeRequest,
     consistency: Consistency,
     /// Pairs the client still wants; `None` = all.
     wanted: Option<u64>,
-    /// Pairs to read next; follows the size of what was read.
+    /// Size of the next chunk in pairs, adapted to the size of the previous one.
     pairs: u64,
-    /// The header and the number of keys in the whole range, known with the first piece. Later pieces come with newer
-    /// headers, whose revisions are above what the stream shows.
+    /// Header and total key count from the first chunk. Headers of later chunks may be newer than the streamed data.
     first: Option<(Header, u64)>,
     done: bool,
 }
 
-/// Opens the stream.
 pub(crate) async fn range_stream(
     call: Call,
     request: pb::RangeRequest,
@@ -71,7 +66,7 @@ pub(crate) async fn range_stream(
     }
     if request.sorts() {
         let bytes_aim = call.limits.request_bytes_max;
-        // In a box: few streams come here, and all would be larger.
+        // Boxed so that this rare path does not enlarge the future of every stream.
         let ranged = Box::pin(large::range(call, asked)).await?;
         return Ok(sorted(ranged, bytes_aim).left_stream());
     }
@@ -90,7 +85,7 @@ pub(crate) async fn range_stream(
     Ok(pieces.right_stream())
 }
 
-/// The pieces of a range that was read as a whole; its part of the budget is held until the last has gone.
+/// Splits a fully read range into chunks. Holds its memory reservation until the stream is dropped.
 fn sorted(
     ranged: large::Ranged,
     bytes_aim: usize,
@@ -108,7 +103,7 @@ fn sorted(
             bytes += kv.encoded_len();
             piece.kvs.push(kv);
         }
-        // Header, more and count come with the last piece.
+        // Only the last chunk carries `header`, `more` and `count`.
         if kvs.len() == 0 {
             let kvs = piece.kvs;
             piece = pb::RangeResponse {
@@ -147,7 +142,7 @@ impl Rest {
         }
     }
 
-    /// The next piece to ask for.
+    /// Builds the request for the next chunk.
     fn piece(&self) -> (RangeRequest, Consistency) {
         let pairs = self
             .wanted
@@ -160,7 +155,7 @@ impl Rest {
         (request, self.consistency)
     }
 
-    /// Makes a piece the answer it is, and sets out what to read next.
+    /// Converts a chunk to a response and advances the cursor.
     fn took(&mut self, header: Header, reply: RangeReply, bytes_aim: usize) -> pb::RangeResponse {
         let read = reply.kvs.len() as u64;
         if let Some(wanted) = &mut self.wanted {
@@ -175,9 +170,9 @@ impl Rest {
                 if self.request.revision.0 <= 0 {
                     self.request.revision = header.revision;
                 }
-                // That revision is here now; asking the cluster again would not make it newer.
+                // This member now has the revision, so local reads are enough.
                 self.consistency = Consistency::Serializable;
-                // Header, more and count come with the last piece.
+                // Only the last chunk carries `header`, `more` and `count`.
                 pb::RangeResponse {
                     header: None,
                     more: false,
@@ -194,7 +189,7 @@ impl Rest {
     }
 }
 
-/// The rest of a range behind `last`.
+/// Returns the part of `keys` after `last`.
 pub(super) fn after(last: &Bytes, keys: &KeyRange) -> KeyRange {
     let mut start = BytesMut::with_capacity(last.len() + 1);
     start.put_slice(last);
@@ -205,8 +200,8 @@ pub(super) fn after(last: &Bytes, keys: &KeyRange) -> KeyRange {
     }
 }
 
-/// Twice as many pairs after a piece of less than half the size aimed at, half as many after one that
-/// was larger than it.
+/// Doubles the pair count if the chunk was at most half the target size, and halves it if the chunk exceeded the
+/// target.
 fn next_pairs(pairs: u64, read: &[KeyValue], bytes_aim: usize) -> u64 {
     let bytes: usize = read.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
     if bytes <= bytes_aim / 2 {
@@ -245,7 +240,7 @@ mod tests {
         }
     }
 
-    /// Writes go on while a stream is read. A header of their revision would let a watch from behind it miss them.
+    /// Writes continue during a stream. With a newer revision in the header, a later watch would miss them.
     #[test]
     fn the_header_names_the_revision_of_the_first_piece() {
         for asked in [0, 7] {

@@ -1,4 +1,5 @@
-//! gRPC reflection: the protos on request, so that tools such as grpcurl need no files. Off unless asked for.
+//! gRPC server reflection, so that tools such as grpcurl need no proto files.
+//! Disabled by default.
 
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -8,17 +9,18 @@ use tower::Service as _;
 
 use crate::clients::body::Body;
 
-/// Both versions of the protocol begin with this.
+/// Path prefix of both protocol versions, v1 and v1alpha.
 const SERVICES: &str = "/grpc.reflection.v1";
 
 /// Serves the descriptors of all services here.
 pub(crate) struct Reflection(Routes);
 
 impl Reflection {
-    /// `None` when the compiled-in descriptors are none, which the log tells.
+    /// Logs an error and returns `None` if the compiled-in descriptors are invalid.
     pub(crate) fn new() -> Option<Self> {
         let made = Self::of_descriptors();
-        let made = made.inspect_err(|error| tracing::error!(%error, "there will be no reflection"));
+        let made =
+            made.inspect_err(|error| tracing::error!(%error, "failed to enable gRPC reflection"));
         made.ok()
     }
 
@@ -31,7 +33,7 @@ impl Reflection {
         Ok(Self(routes.add_service(builder().build_v1alpha()?)))
     }
 
-    /// Whether a method is one of these.
+    /// Whether `path` names a reflection method.
     pub(crate) fn serves(path: &str) -> bool {
         path.starts_with(SERVICES)
     }

@@ -1,4 +1,5 @@
-//! Which function serves which method: one table for all ways by which calls come in.
+//! Maps each method to its handler.
+//! gRPC and the JSON gateway share this table.
 
 use std::future::Future;
 
@@ -20,10 +21,9 @@ use super::{
 use crate::clients::body::Body;
 use crate::clients::call::Call;
 
-/// A call as it came in, by one of the ways: knows how to read requests and write answers, and nothing of what
-/// they mean.
+/// The transport of one call. Decodes requests and encodes responses without interpreting them.
 pub(crate) trait Arrival: Sized + Send {
-    /// One message each way.
+    /// Serves a unary call.
     fn unary<C, M, R, F>(
         self,
         serve: impl FnOnce(C, M) -> F + Send,
@@ -34,7 +34,7 @@ pub(crate) trait Arrival: Sized + Send {
         R: Message + Serialize,
         F: Future<Output = Result<R, Status>> + Send;
 
-    /// One message each way, with an answer that may have a part of the budget.
+    /// Serves a unary call whose response may hold a memory reservation.
     fn weighed<C, M, R, F>(
         self,
         serve: impl FnOnce(C, M) -> F + Send,
@@ -45,10 +45,10 @@ pub(crate) trait Arrival: Sized + Send {
         R: Message + Serialize,
         F: Future<Output = Result<Weighed<R>, Status>> + Send;
 
-    /// A read of a range, whose answer may be large.
+    /// Serves a range call, whose response may be chunked.
     fn range(self) -> impl Future<Output = Response<Body>> + Send;
 
-    /// One request, many answers.
+    /// Serves a server-streaming call.
     fn server<C, M, A, S, F>(
         self,
         open: impl FnOnce(C, M) -> F + Send,
@@ -60,7 +60,7 @@ pub(crate) trait Arrival: Sized + Send {
         S: Stream<Item = Result<A, Status>> + Send + 'static,
         F: Future<Output = Result<S, Status>> + Send;
 
-    /// Many each way.
+    /// Serves a bidirectional streaming call.
     fn bidi<C, M, A, S, F>(
         self,
         open: impl FnOnce(C, Messages<M>) -> F + Send,
@@ -73,15 +73,14 @@ pub(crate) trait Arrival: Sized + Send {
         F: Future<Output = S> + Send;
 }
 
-/// An answer of a stream, which each way writes in its own form.
+/// A streamed response, which each transport encodes in its own format.
 pub(crate) trait Answer: Send + 'static {
-    /// The whole message, as JSON has it.
+    /// The complete message, used for JSON.
     type Message: Message + Serialize;
 
-    /// Appends it as gRPC has it, without its prefix.
+    /// Appends the protobuf encoding, without the gRPC prefix.
     fn write(&self, out: &mut BytesMut);
 
-    /// The message.
     fn into_message(self) -> Self::Message;
 }
 
@@ -97,7 +96,7 @@ impl<R: Message + Serialize + 'static> Answer for R {
     }
 }
 
-/// Has a call served.
+/// Dispatches a call to its handler.
 #[allow(
     clippy::cognitive_complexity,
     reason = "a table with a row for each method"

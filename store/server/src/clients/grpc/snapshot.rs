@@ -1,8 +1,7 @@
-//! `Maintenance.Snapshot`: everything there is, as a file of etcd, in pieces, all at one revision.
+//! `Maintenance.Snapshot`: streams the state at one revision as an etcd database file.
 //!
-//! The member only notes what there is now; making the file of it goes on beside the writes, on the threads that may block:
-//! a piece is made while the client takes the one before. So what a client that does not read costs is two of them, and the
-//! memory of what has been compacted since.
+//! The member only captures a cursor. Blocking threads build the file concurrently with writes, one chunk ahead of the
+//! client. A stalled client therefore holds two chunks, plus the data compacted since it began.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,29 +18,28 @@ use tonic::Status;
 use super::errors::{ApiError, status};
 use crate::clients::api::Api;
 
-/// Bytes of a message, as in etcd.
+/// Payload size of one message, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
 
-/// Bytes made at once: some milliseconds on a thread that may block, so that changing threads does not count.
+/// Bytes built per blocking task. That takes a few milliseconds, which amortizes the thread switch.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Snapshots taken at the same time. Each keeps a thread busy as long as its client is fast enough; four are an
-/// operator's, a schedule's and two that overlap.
+/// Maximum concurrent snapshots, each of which can keep a thread busy. Four allows a manual one, a scheduled one and
+/// two that overlap.
 const SNAPSHOTS_MAX: usize = 4;
 
-/// The places for snapshots.
+/// Creates the semaphore that limits concurrent snapshots.
 pub(crate) fn places() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(SNAPSHOTS_MAX))
 }
 
-/// A snapshot on its way out.
 struct Sending {
     api: Arc<Api>,
-    /// `None` once all of it has been made.
+    /// The task that builds the next chunk. `None` once the file is complete.
     making: Option<JoinHandle<Making>>,
-    /// Of all there is, once that has been made.
+    /// SHA-256 of the file, set once it is complete.
     digest: Bytes,
-    /// Made and not yet sent.
+    /// Bytes built but not yet sent.
     ready: Bytes,
     /// Bytes to send, without the digest.
     left: u64,
@@ -50,12 +48,12 @@ struct Sending {
     _place: OwnedSemaphorePermit,
 }
 
-/// The file as far as it has been made.
+/// Builds the file incrementally.
 struct Making {
     export: Export,
-    /// Of a gibibyte it takes more time than all else, which ring's needs half as much of as others.
+    /// Hashing dominates the time for a gibibyte. ring's SHA-256 takes half as long as the alternatives.
     digest: Context,
-    /// What was made last; `None` behind the end.
+    /// The latest chunk, or `None` at the end of the file.
     piece: Option<Vec<u8>>,
 }
 
@@ -69,7 +67,6 @@ impl Making {
     }
 }
 
-/// Opens the stream.
 pub(crate) async fn snapshot(
     api: Arc<Api>,
     _request: pb::SnapshotRequest,
@@ -133,7 +130,7 @@ impl Sending {
         })
     }
 
-    /// Takes the next piece, and has the one behind it made; nothing is ready after the last.
+    /// Waits for the next chunk and starts building the following one. Leaves `ready` empty at the end.
     async fn make(&mut self) -> Result<(), Status> {
         let Some(making) = self.making.take() else {
             return Ok(());
@@ -151,5 +148,5 @@ impl Sending {
 }
 
 fn broken(error: &JoinError) -> Status {
-    Status::internal(format!("make a snapshot: {error}"))
+    Status::internal(format!("failed to build the snapshot: {error}"))
 }

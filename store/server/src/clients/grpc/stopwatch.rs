@@ -1,4 +1,5 @@
-//! Times a call, and logs one that took too long with where the time went.
+//! Times unary calls.
+//! Slow calls are logged with a breakdown of where the time went.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +8,9 @@ use tonic::Code;
 use super::method::Method;
 use crate::clients::api::Api;
 
-/// Runs from the first look at a call to its answer.
 pub(super) struct Stopwatch {
     began: Instant,
-    /// When the request had come in whole.
+    /// When the request was fully received.
     read: Option<Instant>,
     /// Bytes of the request.
     bytes: usize,
@@ -25,13 +25,12 @@ impl Stopwatch {
         }
     }
 
-    /// The request is here.
     pub(super) fn request_read(&mut self, bytes: usize) {
         self.read = Some(Instant::now());
         self.bytes = bytes;
     }
 
-    /// The answer is made; returns how long that took. What the request asked for is not told: keys may be secrets.
+    /// Returns the call's duration and logs it if slow. Omits the request's content, because keys may be secret.
     pub(super) fn stop(
         &self,
         api: &Api,

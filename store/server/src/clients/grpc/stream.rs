@@ -1,4 +1,5 @@
-//! gRPC calls with a stream on one side or both, straight on the HTTP/2 stream, as `unary.rs` has the others.
+//! Streaming gRPC calls, implemented directly on the HTTP/2 stream.
+//! Unary calls are in `unary.rs`.
 
 mod inward;
 mod outward;
@@ -29,10 +30,10 @@ use crate::clients::auth::Admission;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
 
-/// The requests on a stream, however they are written.
+/// Decoded requests of a stream, independent of the transport.
 pub(crate) type Messages<M> = BoxStream<'static, Result<M, Status>>;
 
-/// Serves a call with a stream both ways; `open` gets the requests.
+/// Serves a bidirectional streaming call. `open` receives the request stream.
 pub(crate) async fn bidi<C, M, A, S, F>(
     api: Arc<Api>,
     method: Method,
@@ -55,7 +56,7 @@ where
     answered(led(wanted, api.absence.clone(), answers), account)
 }
 
-/// Serves a call with one request and a stream of answers.
+/// Serves a server-streaming call.
 pub(crate) async fn server<C, M, A, S, F>(
     api: Arc<Api>,
     method: Method,
@@ -97,7 +98,7 @@ fn answered<A: Answer>(
     response
 }
 
-/// The answers, until the leader is missed for too long by a client that wants one.
+/// If the client requires a leader, ends the stream with `no leader` after a long time without one.
 pub(crate) fn led<T, S>(
     wanted: Wanted,
     absence: Absence,
@@ -112,7 +113,7 @@ where
         Wanted::Leader => {
             let missed = Box::pin(absence.long()).into_stream();
             let missed = missed.map(|()| Err(Status::from(ApiError::NoLeader)));
-            // Ends with the first end of either.
+            // The merged stream ends as soon as either input ends.
             let mut ended = false;
             let both = stream::select(
                 answers.map(Some).chain(stream::iter([None])),
@@ -130,7 +131,7 @@ where
     }
 }
 
-/// Counts the call and checks its metadata; a refusal is the whole answer.
+/// Counts the call, checks its metadata and authenticates it. The error is the complete response.
 async fn begin(
     api: &Arc<Api>,
     method: Method,
@@ -158,7 +159,7 @@ async fn begin(
     }
 }
 
-/// A stream that ends at once with this status.
+/// Counts a call and fails it immediately with `status`.
 pub(crate) fn refuse(api: &Api, method: Method, status: &Status) -> Response<Body> {
     let counters = api.accounts.of(method);
     counters.started.fetch_add(1, Relaxed);

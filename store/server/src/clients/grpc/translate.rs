@@ -1,6 +1,6 @@
-//! Between the wire's messages and the machine's nouns: pairs, ranges, puts, deletes and headers.
+//! Converts between wire messages and state machine types: pairs, ranges, puts, deletes and headers.
 //!
-//! Requests are checked on the way in; what comes out is fit to be proposed.
+//! Requests are validated during conversion, so the result can be proposed.
 //! Transactions are in `txn.rs`, watches in `watch.rs`.
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ pub(crate) fn header(header: Header) -> pb::ResponseHeader {
     }
 }
 
-/// The header of member answers and of a few others, which carries no revision.
+/// Header for membership responses and a few others, which carry no revision.
 pub(crate) fn header_without_revision(of: Header) -> pb::ResponseHeader {
     pb::ResponseHeader {
         revision: 0,
@@ -32,7 +32,7 @@ pub(crate) fn header_without_revision(of: Header) -> pb::ResponseHeader {
     }
 }
 
-/// The header inside a transaction's answers: the revision alone.
+/// Header for a response nested in a transaction, which carries only the revision.
 pub(crate) fn inner_header(revision: Revision) -> pb::ResponseHeader {
     pb::ResponseHeader {
         revision: revision.0,
@@ -40,7 +40,7 @@ pub(crate) fn inner_header(revision: Revision) -> pb::ResponseHeader {
     }
 }
 
-/// On the wire an empty end means one key, one zero byte means all that follow.
+/// On the wire, an empty `end` selects one key, and a single zero byte selects all keys from `start`.
 pub(crate) fn key_range(start: Bytes, end: Bytes) -> KeyRange {
     let end = match &end[..] {
         [] => RangeEnd::Single,
@@ -70,7 +70,7 @@ pub(crate) fn range_request(request: pb::RangeRequest) -> Result<RangeRequest, A
     };
     Ok(RangeRequest {
         keys: key_range(request.key, request.range_end),
-        // A negative limit is no limit, as in etcd.
+        // A negative limit means unlimited, as in etcd.
         limit: u64::try_from(request.limit).unwrap_or(0),
         revision: Revision(request.revision),
         sort_order,
@@ -130,7 +130,7 @@ fn key_values(kvs: Vec<KeyValue>) -> Vec<mvccpb::KeyValue> {
     kvs.into_iter().map(key_value).collect()
 }
 
-/// A number of keys as the wire has it; the store never holds more than fit.
+/// Converts a key count for the wire. Real counts always fit.
 fn count(keys: u64) -> i64 {
     i64::try_from(keys).unwrap_or(i64::MAX)
 }

@@ -1,5 +1,5 @@
-//! Taking turns on keys below a prefix: whoever created its key first has the turn. What locks and
-//! elections share; the layout of keys is that of etcd's client recipes, which do the same from outside.
+//! The wait queue behind locks and elections: keys under a prefix, ordered by create revision.
+//! The key layout matches etcd's client-side recipes, which run the same algorithm.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use store_machine::command::Command;
@@ -18,11 +18,10 @@ use super::kv;
 use crate::clients::call::Call;
 use crate::replica::handle::{Answer, Consistency, Header, WatchStream};
 
-/// Time to live of a lease that is granted for a caller without one, in seconds: etcd's. Nobody keeps it
-/// alive.
+/// TTL of the lease granted to a caller that supplies none, as in etcd. The server does not renew it.
 const LEASE_SECONDS: i64 = 60;
 
-/// The lease to hold a key by.
+/// Returns the given lease, or grants one if `lease` is 0.
 pub(super) async fn lease(call: &Call, lease: i64) -> Result<LeaseId, Status> {
     if lease != 0 {
         return Ok(LeaseId(lease));
@@ -34,7 +33,7 @@ pub(super) async fn lease(call: &Call, lease: i64) -> Result<LeaseId, Status> {
     }
 }
 
-/// What all keys of a name begin with.
+/// Returns `<name>/`.
 pub(super) fn prefix(name: &[u8]) -> Bytes {
     let mut prefix = BytesMut::with_capacity(name.len() + 1);
     prefix.put_slice(name);
@@ -42,7 +41,7 @@ pub(super) fn prefix(name: &[u8]) -> Bytes {
     prefix.freeze()
 }
 
-/// The key of a lease below a prefix.
+/// Returns `<prefix><lease id in hex>`.
 pub(super) fn key(prefix: &[u8], lease: LeaseId) -> Bytes {
     let sign = if lease.0 < 0 { "-" } else { "" };
     let mut key = BytesMut::from(prefix);
@@ -50,7 +49,7 @@ pub(super) fn key(prefix: &[u8], lease: LeaseId) -> Bytes {
     key.freeze()
 }
 
-/// Whether the key was created at this revision; 0 = whether there is none.
+/// Compares the key's create revision. Revision 0 tests that the key does not exist.
 pub(super) fn created_at(key: &Bytes, revision: i64) -> Compare {
     Compare {
         keys: KeyRange::single(key.clone()),
@@ -81,7 +80,7 @@ pub(super) fn delete(key: &Bytes) -> DeleteRequest {
     }
 }
 
-/// The key below the prefix that was created first.
+/// Builds a request for the oldest key under the prefix.
 pub(super) fn first(prefix: &Bytes) -> RangeRequest {
     RangeRequest {
         limit: 1,
@@ -91,7 +90,7 @@ pub(super) fn first(prefix: &Bytes) -> RangeRequest {
     }
 }
 
-/// All keys that begin with the prefix, whose last byte is a slash.
+/// The range of all keys under `prefix`, which must end in a slash.
 pub(super) fn below(prefix: &Bytes) -> KeyRange {
     let mut end = BytesMut::from(&prefix[..prefix.len() - 1]);
     end.put_u8(b'/' + 1);
@@ -115,7 +114,7 @@ pub(super) async fn read(call: &Call, range: RangeRequest) -> Result<Answer<Rang
     answer.map_err(status)
 }
 
-/// The first pair in the answer to an operation.
+/// Returns the first pair in the reply to operation number `op`.
 pub(super) fn pair(reply: &TxnReply, op: usize) -> Option<&KeyValue> {
     match reply.replies.get(op)? {
         TxnOpReply::Range(range) => range.kvs.first(),
@@ -123,7 +122,7 @@ pub(super) fn pair(reply: &TxnReply, op: usize) -> Option<&KeyValue> {
     }
 }
 
-/// Waits until no key below the prefix is left that was created at or before `revision`.
+/// Waits until all keys under the prefix that were created at or before `revision` are deleted.
 pub(super) async fn wait(call: &Call, prefix: &Bytes, revision: i64) -> Result<(), Status> {
     loop {
         let last = RangeRequest {
@@ -148,14 +147,14 @@ pub(super) async fn wait(call: &Call, prefix: &Bytes, revision: i64) -> Result<(
     }
 }
 
-/// The events of a range, one by one.
+/// A watch that yields one event at a time.
 pub(super) struct Watched {
     stream: WatchStream,
     events: std::collections::VecDeque<(Header, std::sync::Arc<SharedEvent>)>,
 }
 
 impl Watched {
-    /// From a revision on. That the caller may read the keys has been judged with the read before.
+    /// Watches from revision `start`. The preceding read has already checked the caller's permission.
     pub(super) fn new(call: &Call, keys: KeyRange, start: Revision) -> Self {
         let stream = call.handle().watch();
         stream.create(WatchSpec::plain(keys, start));
@@ -165,8 +164,7 @@ impl Watched {
         }
     }
 
-    /// The next event, with the header of its batch. Safe to cancel: an event is either still there
-    /// or returned.
+    /// Returns the next event with the header of its batch. Safe to cancel: no event is lost.
     pub(super) async fn next(
         &mut self,
         call: &Call,
@@ -203,7 +201,7 @@ impl Watched {
     }
 }
 
-/// A key that goes when its caller does: dropped before [`Claim::keep`], it deletes the key.
+/// Deletes a waiter's key on drop, unless [`Claim::keep`] was called.
 pub(super) struct Claim {
     call: Call,
     key: Option<Bytes>,
@@ -217,7 +215,7 @@ impl Claim {
         }
     }
 
-    /// The caller has what it waited for.
+    /// Disarms the guard.
     pub(super) fn keep(mut self) {
         self.key = None;
     }
@@ -228,7 +226,7 @@ impl Drop for Claim {
         let Some(key) = self.key.take() else { return };
         let call = self.call.clone();
         tokio::spawn(async move {
-            // If it fails, the lease ends some time.
+            // If the delete fails, the key is removed when its lease expires.
             let _ = call.handle().propose(Command::Delete(delete(&key))).await;
         });
     }

@@ -1,4 +1,4 @@
-//! Transactions between the wire and the machine: limits, field checks, duplicate keys.
+//! Converts and validates transactions: operation limits, field checks, duplicate keys.
 //!
 //! The rules are etcd's. Sizes are bounded by the request limit and the depth by the
 //! decoders' own recursion limits, so recursion here is safe.
@@ -22,15 +22,15 @@ use super::translate;
 /// How a transaction must be served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// It may write, or holds another transaction: through the log.
+    /// May write or contains a nested transaction, so it goes through the log.
     Propose,
-    /// It only reads, at least once with the newest state.
+    /// Read-only, with at least one linearizable range.
     ReadLinearizable,
-    /// It only reads, and old data will do.
+    /// Read-only, and all ranges are serializable.
     ReadSerializable,
 }
 
-/// Which way a request goes; decided on the wire form, where `serializable` still stands.
+/// Chooses the route from the wire message, because conversion drops the `serializable` flags.
 pub(crate) fn route(request: &pb::TxnRequest) -> Route {
     let mut route = Route::ReadSerializable;
     for op in request.success.iter().chain(&request.failure) {
@@ -46,7 +46,7 @@ pub(crate) fn route(request: &pb::TxnRequest) -> Route {
     route
 }
 
-/// Checks and translates; `ops_max` is what `--max-txn-ops` says.
+/// Validates and converts a transaction. `ops_max` is the value of `--max-txn-ops`.
 pub(crate) fn txn_request(request: pb::TxnRequest, ops_max: usize) -> Result<TxnRequest, ApiError> {
     let request = translated(request, ops_max)?;
     claims(&request.success)?;
@@ -86,7 +86,7 @@ fn txn_op(op: pb::RequestOp, ops_max: usize) -> Result<TxnOp, ApiError> {
             TxnOp::Delete(translate::delete_request(delete)?)
         }
         Some(Request::RequestTxn(txn)) => TxnOp::Txn(translated(txn, ops_max)?),
-        // An operation that says nothing is answered this way in etcd too.
+        // etcd returns the same error for an empty operation.
         None => return Err(ApiError::KeyNotFound),
     })
 }
@@ -104,7 +104,7 @@ fn compare(compare: pb::Compare) -> Result<Compare, ApiError> {
         Err(_) => return Err(ApiError::InvalidCompare),
     };
     let target = Target::try_from(compare.target).map_err(|_| ApiError::InvalidCompare)?;
-    // What is given for another target than the named one counts as not given: zero or empty.
+    // A value that does not match the target type counts as zero or empty.
     let target = match (target, compare.target_union) {
         (Target::Version, Some(TargetUnion::Version(given))) => CompareTarget::Version(given),
         (Target::Version, _) => CompareTarget::Version(0),
@@ -131,13 +131,13 @@ struct Claims {
     deletes: Deletes,
 }
 
-/// What the operations of one branch claim together.
+/// Collects the keys that one branch writes.
 ///
 /// # Errors
-/// A put of a key that another operation of the branch also puts or deletes; two deletes may overlap,
-/// and so may the two branches of an inner transaction, of which only one runs. etcd lets one more
-/// pass, by the order of its search: a put inside one inner transaction and a delete of that key
-/// inside a later one. Here a revision changes a key once, without exception.
+/// A key is put, and also put or deleted by another operation of the branch. Deletes may overlap, and so may the two
+/// branches of a nested transaction, since only one runs. Because of its search order, etcd also accepts a put in one
+/// nested transaction and a delete of that key in a later one. That is rejected here: a revision changes each key at
+/// most once.
 fn claims(ops: &[TxnOp]) -> Result<Claims, ApiError> {
     let mut all = Claims::default();
     for op in ops {
@@ -198,7 +198,7 @@ impl Claims {
     }
 }
 
-/// First key and first key no longer in the range, `None` for no end; nothing for an empty range.
+/// Returns the inclusive start and the exclusive end (`None` if unbounded). Returns `None` for an empty range.
 fn bounds(keys: &KeyRange) -> Option<(Bytes, Option<Bytes>)> {
     let start = keys.start.clone();
     match &keys.end {
@@ -214,8 +214,8 @@ fn bounds(keys: &KeyRange) -> Option<(Bytes, Option<Bytes>)> {
     }
 }
 
-/// A union of ranges: start to end (`None` = open), never overlapping, so that a look-up is one step
-/// in the tree however many operations a hostile transaction holds.
+/// Disjoint ranges, as a map from start to end (`None` = open). A lookup is one tree search, however many operations a
+/// hostile transaction holds.
 #[derive(Default)]
 struct Deletes(BTreeMap<Bytes, Option<Bytes>>);
 
@@ -228,7 +228,7 @@ impl Deletes {
     }
 
     fn insert(&mut self, mut start: Bytes, mut end: Option<Bytes>) {
-        // Takes out every range that touches the new one and widens it by them, last first.
+        // Merge every range that touches the new one, from last to first.
         while let Some((from, to)) = self
             .0
             .range::<Bytes, _>((
@@ -267,7 +267,7 @@ pub(crate) fn txn_response(header: pb::ResponseHeader, reply: TxnReply) -> pb::T
     }
 }
 
-/// Has a transaction with these answers made a revision?
+/// Whether the transaction created a revision.
 fn wrote(replies: &[TxnOpReply]) -> bool {
     replies.iter().any(|reply| match reply {
         TxnOpReply::Range(_) => false,
@@ -277,8 +277,8 @@ fn wrote(replies: &[TxnOpReply]) -> bool {
     })
 }
 
-/// The revision each operation saw, which is all that its header says: the one before the transaction until something is
-/// written, then the one it makes. The header of an inner transaction is there and empty, as in etcd.
+/// Tracks the revision for each operation's header: the old one until the first write, then the new one. A nested
+/// transaction gets an empty header, as in etcd.
 struct Seen {
     now: Revision,
     after: Revision,

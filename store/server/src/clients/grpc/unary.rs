@@ -1,9 +1,8 @@
-//! One gRPC call with one message each way, straight on the HTTP/2 stream.
+//! Unary gRPC calls, implemented directly on the HTTP/2 stream. Streaming calls are in `stream.rs`.
 //!
-//! tonic's path for this keeps two 8 KiB buffers, a box and a stream adapter per call. Here the
-//! message is decoded from the frame it came in (no copy when it fits one frame) and the answer is
-//! one exact allocation. Streams are in `stream.rs`. The format is gRPC's "length-
-//! prefixed message": one byte compression flag, four bytes length, message.
+//! tonic needs two 8 KiB buffers, a box and a stream adapter per call. Here a request that fits one frame is decoded
+//! without copying, and the response takes one exact allocation. The format is gRPC's length-prefixed message: a
+//! one-byte compression flag, a four-byte length, then the message.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -27,14 +26,14 @@ use crate::clients::body::Body;
 use crate::clients::call::Call;
 use crate::clients::intake::Intake;
 
-/// Bytes before each message.
+/// Size of the compression flag and the length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
-/// The content type of every gRPC answer.
+/// The content type of every gRPC response.
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// Reads the request, has it served, writes the answer. The head of the request is looked at before
-/// the future begins: futures are moved on their way into a task, and a head is large.
+/// Reads the request, calls `serve` and encodes the response. The request head is consumed before the future is
+/// created, because it is large and the future is moved into a task.
 pub(crate) fn unary<C, M, R, F>(
     api: Arc<Api>,
     method: Method,
@@ -52,7 +51,7 @@ where
     })
 }
 
-/// The same, with an answer that `write` makes a body of, and tells the length of the message.
+/// Like [`unary`], with a custom encoder. `write` returns the body and the message length.
 pub(crate) fn unary_written<C, M, R, F>(
     api: Arc<Api>,
     method: Method,
@@ -117,7 +116,6 @@ where
     serve(call.into(), message).await
 }
 
-/// What a message says.
 pub(super) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| {
         Status::internal(format!(
@@ -126,7 +124,7 @@ pub(super) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status>
     })
 }
 
-/// The one message of a request body, without its prefix.
+/// Reads the single message of a request body and strips its prefix.
 pub(super) async fn message_bytes(
     mut body: Incoming,
     intake: &Intake,
@@ -147,7 +145,7 @@ pub(super) async fn message_bytes(
             }
             joined.put_slice(&data);
         }
-        // Checked on every frame, so that nobody can send more than one message's worth.
+        // Checked on every frame, so that a client cannot make us buffer more than one message.
         let sofar: &[u8] = if joined.is_empty() { &all } else { &joined };
         if sofar.len() > wanted_bytes(sofar, bytes_max)? {
             return Err(Status::internal(
@@ -164,7 +162,7 @@ pub(super) async fn message_bytes(
     unwrapped(all, bytes_max)
 }
 
-/// A message without its prefix, as it was before somebody compressed it.
+/// Strips the prefix and decompresses the message if necessary.
 pub(super) fn unwrapped(mut framed: Bytes, bytes_max: usize) -> Result<Bytes, Status> {
     let compressed = framed.first().is_some_and(|flag| *flag != 0);
     framed.advance(PREFIX_BYTES);
@@ -174,7 +172,7 @@ pub(super) fn unwrapped(mut framed: Bytes, bytes_max: usize) -> Result<Bytes, St
     Ok(framed)
 }
 
-/// Bytes of prefix and message together, as far as the prefix is known.
+/// Returns the size of prefix plus message, or just of the prefix while that is incomplete.
 pub(super) fn wanted_bytes(sofar: &[u8], bytes_max: usize) -> Result<usize, Status> {
     let Some(&[compressed, a, b, c, d]) = sofar.first_chunk::<PREFIX_BYTES>() else {
         return Ok(PREFIX_BYTES);
@@ -191,22 +189,21 @@ pub(super) fn wanted_bytes(sofar: &[u8], bytes_max: usize) -> Result<usize, Stat
     Ok(PREFIX_BYTES + bytes)
 }
 
-/// A message of more bytes than are read, in the words of etcd's gRPC.
+/// grpc-go's error for a message over the receive limit.
 fn too_large(bytes: usize, bytes_max: usize) -> Status {
     Status::resource_exhausted(format!(
         "grpc: received message larger than max ({bytes} vs. {bytes_max})"
     ))
 }
 
-/// The body of one message, with the length of the message.
+/// Encodes a single-message body. Also returns the message length.
 pub(crate) fn whole(message: &impl Message) -> (Body, usize) {
     let bytes = framed(message);
     let length = bytes.len() - PREFIX_BYTES;
     (Body::Message(bytes), length)
 }
 
-/// A message with its prefix. One over 4 GiB cannot be said in gRPC; the store's quota and the
-/// request limits keep far below it.
+/// Encodes a message with its prefix. The quota and the request limits keep it far below gRPC's 4 GiB maximum.
 pub(crate) fn framed(message: &impl Message) -> Bytes {
     let bytes = message.encoded_len();
     let mut out = BytesMut::with_capacity(PREFIX_BYTES + bytes);

@@ -1,8 +1,7 @@
-//! Watch streams: what clients ask becomes orders to the hub, batches become answers.
+//! The `Watch` service: forwards client requests to the hub and converts its batches to responses.
 //!
-//! Runs inside the task that writes the HTTP/2 stream: a client that does not read is not polled, its
-//! batches stay with the hub, and nothing piles up here. Which of the two directions is next is in `exchange.rs`, how events
-//! become bytes in `codec.rs`.
+//! Runs in the task that writes the HTTP/2 stream. If the client stops reading, the stream is not polled and its
+//! batches stay in the hub. `exchange.rs` alternates between the two directions, and `codec.rs` encodes events.
 
 pub(crate) mod codec;
 mod exchange;
@@ -34,13 +33,13 @@ struct Watching {
     call: Call,
     exchange: Exchange,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// The rest of a batch that was split; empty most of the time.
+    /// Unsent fragments of a split batch. Usually empty.
     pieces: VecDeque<WatchAnswer>,
-    /// The status that ends the stream has been given.
+    /// The final status has been returned.
     ended: bool,
 }
 
-/// Serves one stream until the client leaves or the member goes down.
+/// Serves one stream until the client disconnects or the member stops.
 pub(crate) async fn watch(
     call: Call,
     requests: Messages<pb::WatchRequest>,
@@ -52,7 +51,7 @@ pub(crate) async fn watch(
         pieces: VecDeque::new(),
         ended: false,
     };
-    // In a box: it is moved with each answer, and would stand in the stream twice.
+    // Boxed because the state is moved for each response and would be stored twice in the stream.
     futures::stream::unfold(Box::new(watching), async |mut watching| {
         let answer = watching.next().await?;
         Some((answer, watching))
@@ -69,7 +68,7 @@ impl Watching {
                 biased;
                 // Safe to cancel: it stays cancelled.
                 () = &mut self.closing => return self.end(ApiError::Stopped.into()),
-                // Safe to cancel: see there.
+                // Safe to cancel: see `Exchange::next`.
                 step = self.exchange.next() => {
                     let answer = match step {
                         Step::Request(request) => self.take(request).await,
@@ -91,7 +90,7 @@ impl Watching {
         Some(Err(status))
     }
 
-    /// Does what is asked; what is refused at once is answered at once.
+    /// Handles a request. Returns a response only if the request is rejected immediately.
     async fn take(&mut self, request: pb::WatchRequest) -> Option<WatchAnswer> {
         use pb::watch_request::RequestUnion;
         match request.request_union {
@@ -100,13 +99,13 @@ impl Watching {
                 self.exchange.cancel(WatchId(cancel.watch_id));
             }
             Some(RequestUnion::ProgressRequest(_)) => self.exchange.progress(),
-            // A request of a later version: ignored, as in etcd.
+            // Request types of later versions are ignored, as in etcd.
             None => {}
         }
         None
     }
 
-    /// Asks for a watcher, if whoever opened the stream may read all it would be shown; else says why not.
+    /// Creates a watcher if the stream's user may read the whole range. Otherwise returns the rejection.
     async fn create(&mut self, spec: WatchSpec) -> Option<WatchAnswer> {
         let refused = match self.call.message().await {
             Ok(call) => call
@@ -121,7 +120,7 @@ impl Watching {
             return None;
         };
         let Ok(status) = Box::pin(self.call.handle.status()).await else {
-            // The member goes down; the stream is told in its next turn.
+            // The member is stopping. The next poll ends the stream.
             return None;
         };
         Some(WatchAnswer {
@@ -136,7 +135,7 @@ impl Watching {
         })
     }
 
-    /// The answer that a batch is, or its first piece.
+    /// Converts a batch to a response, or to the first of its fragments.
     fn split(&mut self, header: Header, batch: Batch) -> Option<WatchAnswer> {
         match batch {
             Batch::Events {
@@ -156,8 +155,7 @@ impl Watching {
     }
 }
 
-/// What the client wants, in the hub's words. Its keys are copied: a watcher stays, and would keep all that came in with
-/// them.
+/// Converts a create request. Copies the keys, because a long-lived watcher would otherwise pin the receive buffer.
 fn spec(create: &pb::WatchCreateRequest) -> WatchSpec {
     use pb::watch_create_request::FilterType;
     let filters = |wanted: FilterType| create.filters.contains(&wanted.into());
@@ -180,7 +178,7 @@ fn spec(create: &pb::WatchCreateRequest) -> WatchSpec {
     }
 }
 
-/// An answer without events, under the revision the hub gave it.
+/// Builds a response without events at the given revision.
 fn head(header: Header, id: WatchId, revision: Revision) -> pb::WatchResponse {
     pb::WatchResponse {
         header: Some(translate::header(Header { revision, ..header })),
@@ -236,15 +234,15 @@ fn answer(header: Header, batch: Batch) -> WatchAnswer {
     }
 }
 
-/// Splits events over answers of less than `bytes_max`, one event at least in each; all but the last
-/// say that more follows.
+/// Splits events into responses smaller than `bytes_max`, with at least one event each. Sets `fragment` on all but the
+/// last.
 fn fragments(
     head: &pb::WatchResponse,
     events: Vec<Arc<SharedEvent>>,
     prev_kv: bool,
     bytes_max: usize,
 ) -> VecDeque<WatchAnswer> {
-    // Longest form of the head: it only gains the `fragment` flag.
+    // Two extra bytes for the `fragment` flag.
     let head_bytes = prost::Message::encoded_len(head) + 2;
     let piece = |events| WatchAnswer {
         head: head.clone(),

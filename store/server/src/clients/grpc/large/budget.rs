@@ -1,4 +1,5 @@
-//! Memory that answers to large ranges may take, over all calls.
+//! The memory budget for large responses, shared by all calls.
+//! A call reserves its share first, and fails with "too many requests" if it has to wait too long.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,19 +8,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::clients::grpc::errors::ApiError;
 
-/// What the budget is counted in.
+/// Bytes per semaphore permit.
 const UNIT_BYTES: u64 = 1 << 10;
 
-/// How long a large range waits for others to be done. Longer, and its client gives up first.
+/// Maximum wait for a reservation. With a longer wait, the client would time out first.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Memory that answers to large ranges may take together.
 pub(crate) struct Budget {
     places: Arc<Semaphore>,
     units: u32,
 }
 
-/// What one answer has of it.
+/// One response's share of the budget, released on drop.
 pub(crate) struct Part(OwnedSemaphorePermit);
 
 impl Budget {
@@ -31,17 +31,17 @@ impl Budget {
         }
     }
 
-    /// All of it.
+    /// Total size of the budget.
     pub(super) fn bytes(&self) -> u64 {
         u64::from(self.units) * UNIT_BYTES
     }
 
-    /// A part of it; one that is larger than all is all.
+    /// Reserves `bytes`, capped at the whole budget.
     pub(crate) async fn take(&self, bytes: u64, patience: Duration) -> Result<Part, ApiError> {
         self.take_units(self.units(bytes), patience).await.map(Part)
     }
 
-    /// Makes a part at least as large as `bytes`.
+    /// Grows a reservation to at least `bytes`.
     pub(crate) async fn grow(
         &self,
         part: &mut Part,
@@ -50,13 +50,13 @@ impl Budget {
     ) -> Result<(), ApiError> {
         let missing = (self.units(bytes) as usize).saturating_sub(part.0.num_permits());
         if let Ok(missing @ 1..) = u32::try_from(missing) {
-            // Who waits holds something: two may wait for each other, until the first loses its patience.
+            // Two calls may wait for each other's permits here. The timeout breaks that deadlock.
             part.0.merge(self.take_units(missing, patience).await?);
         }
         Ok(())
     }
 
-    /// Gives back what a part has beyond `bytes`.
+    /// Shrinks a reservation to at most `bytes`.
     pub(super) fn shrink(&self, part: &mut Part, bytes: u64) {
         let left = part.0.num_permits();
         drop(
@@ -78,7 +78,7 @@ impl Budget {
         let part = Arc::clone(&self.places).acquire_many_owned(units);
         match tokio::time::timeout(patience, part).await {
             Ok(Ok(part)) => Ok(part),
-            // The places are never closed.
+            // The semaphore is never closed.
             Ok(Err(_)) | Err(_) => Err(ApiError::TooManyRequests),
         }
     }

@@ -1,6 +1,7 @@
-//! Large answers that come in one piece: of transactions, and of deletes that tell what they deleted. Such an answer is
-//! made when the transaction is applied, at which no member may refuse; so it is weighed before, and has its part of the
-//! budget or nothing happens.
+//! Memory admission for responses that cannot be chunked: transactions, and deletes with `prev_kv`.
+//!
+//! These responses are built during apply, when a member can no longer reject the request. Their size is therefore
+//! estimated and reserved before the proposal.
 
 use bytes::Bytes;
 use store_machine::request::{RangeEnd, RangeRequest, TxnOp, TxnRequest};
@@ -13,13 +14,13 @@ use crate::clients::call::Call;
 use crate::clients::grpc::errors::{ApiError, status};
 use crate::clients::grpc::unary::framed;
 
-/// Answers of at most so many pairs are not weighed: what guarded writes ask for, 6 MiB where all are the largest there are.
+/// Responses with at most this many pairs need no estimate. Covers typical guarded writes, and is 6 MiB at worst.
 const LIGHT_PAIRS: u64 = 4;
 
-/// How often the pairs of such an answer are in memory: as they were read, and as bytes of the message.
+/// Each pair is in memory twice: as read and as encoded.
 const COPIES: u64 = 2;
 
-/// An answer, and its part of the budget.
+/// A response and its memory reservation.
 pub(crate) struct Weighed<R> {
     response: R,
     part: Option<Part>,
@@ -30,17 +31,14 @@ impl<R> Weighed<R> {
         Self { response, part }
     }
 
-    /// The answer, and what is to be held until it is written.
+    /// The caller must hold the reservation until the response is written.
     pub(crate) fn into_parts(self) -> (R, Option<Part>) {
         (self.response, self.part)
     }
 }
 
 impl<R: prost::Message> Weighed<R> {
-    /// The body over gRPC, with the length of the message.
-    ///
-    /// # Errors
-    /// What no client could take, in the words of etcd's gRPC.
+    /// Returns the gRPC body and the message length, or grpc-go's error if it exceeds the send limit.
     pub(crate) fn written(self) -> Result<(Body, usize), Status> {
         let bytes = sendable(self.response.encoded_len())?;
         let message = framed(&self.response);
@@ -49,11 +47,11 @@ impl<R: prost::Message> Weighed<R> {
     }
 }
 
-/// Bytes that hold a part of the budget for as long as they are anywhere.
+/// Attaches a reservation to `bytes`. It is released when the last clone is dropped.
 pub(crate) fn held(bytes: Bytes, part: Option<Part>) -> Bytes {
     struct Held(
         Bytes,
-        #[expect(dead_code, reason = "given back when it goes")] Part,
+        #[expect(dead_code, reason = "released on drop")] Part,
     );
     impl AsRef<[u8]> for Held {
         fn as_ref(&self) -> &[u8] {
@@ -66,18 +64,18 @@ pub(crate) fn held(bytes: Bytes, part: Option<Part>) -> Bytes {
     }
 }
 
-/// Gives the answer to a transaction its part of the budget, as far as it needs one. By the time it is made others may
-/// have written more: as much as is written while one proposal is on its way.
+/// Reserves memory for a transaction's response, if it may be large. The estimate misses data written while the
+/// proposal is in flight.
 ///
 /// # Errors
-/// There is no room. One answer that is larger than all of the budget has it for itself, if it is that of one range:
-/// then it is no larger than what is stored.
+/// The budget is exhausted. A response larger than the whole budget is admitted alone if it has at most one unbounded
+/// range, because it then cannot exceed the size of the store.
 pub(crate) async fn admit(call: &Call, txn: &TxnRequest) -> Result<Option<Part>, Status> {
     let demand = Demand::of(txn);
     if demand.ranges == 0 && demand.pairs <= LIGHT_PAIRS {
         return Ok(None);
     }
-    // In a box: few transactions come here, and all would be larger.
+    // Boxed so that this rare path does not enlarge the future of every transaction.
     Box::pin(async {
         let all = call.ranges.bytes();
         let weight = call.handle().weigh(txn.clone(), all / COPIES).await;
@@ -94,12 +92,12 @@ pub(crate) async fn admit(call: &Call, txn: &TxnRequest) -> Result<Option<Part>,
     .await
 }
 
-/// What the answer to a transaction holds at most, whatever there is.
+/// Upper bound on a transaction's response, derived from the request alone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Demand {
-    /// Pairs, where that can be told.
+    /// Pairs returned by bounded operations.
     pairs: u64,
-    /// Ranges whose end nobody knows.
+    /// Number of unbounded ranges.
     ranges: u64,
 }
 

@@ -1,4 +1,5 @@
-//! A large answer on its way out over gRPC: written a piece at a time, so that its bytes are nowhere in memory as a whole.
+//! Encodes a large range response for gRPC in chunks.
+//! The complete encoded message is never in memory.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -10,39 +11,33 @@ use tonic::Status;
 use super::budget::Part;
 use super::{FRAME_BYTES, Ranged};
 
-/// Field of the pairs in `RangeResponse`.
+/// Field number of `RangeResponse.kvs`.
 const KVS: u32 = 2;
 
-/// A large answer on its way out.
 pub(crate) struct Writing {
-    /// What goes before the pairs: the prefix of the message and the header.
+    /// The gRPC prefix and the response header, written before the pairs.
     head: Bytes,
     kvs: std::vec::IntoIter<mvccpb::KeyValue>,
-    /// What comes behind them: whether there are more, and the count.
+    /// The fields `more` and `count`, written after the pairs.
     tail: Bytes,
     /// Held until all has been written.
     _part: Option<Part>,
 }
 
-/// How an answer is written.
 pub(crate) enum Written {
-    /// At once.
     Whole(pb::RangeResponse),
-    /// In pieces; with the bytes of the message.
+    /// The chunk encoder and the total message length.
     Pieces(Box<Writing>, usize),
 }
 
 impl Ranged {
-    /// Sets out to write it.
-    ///
-    /// # Errors
-    /// What no client could take, in the words of etcd's gRPC.
+    /// Chooses whole or chunked encoding. Returns grpc-go's error if the message exceeds the send limit.
     pub(crate) fn written(self) -> Result<Written, Status> {
         let bytes = self.bytes()?;
         if !Self::is_large(bytes) {
             return Ok(Written::Whole(self.response));
         }
-        // What may be sent is far below.
+        // The send limit is below `u32::MAX`.
         let prefix = u32::try_from(bytes).unwrap_or(u32::MAX);
         let pb::RangeResponse {
             header,
@@ -71,7 +66,7 @@ impl Ranged {
 }
 
 impl Writing {
-    /// The next piece; `None` after the last.
+    /// Returns the next chunk, or `None` after the last.
     pub(crate) fn next(&mut self) -> Option<Bytes> {
         let mut out = BytesMut::from(std::mem::take(&mut self.head));
         while out.len() < FRAME_BYTES {

@@ -1,8 +1,7 @@
-//! What comes in over a stream. Between messages it may stand still for ever, as watches and renewals do; a message that
-//! was begun goes on, and has room in memory, or the stream ends.
+//! Splits a request stream into gRPC length-prefixed messages and decodes them.
 //!
-//! A message that came in one piece is decoded where it lies. Knows where messages begin and end (gRPC's
-//! "length-prefixed message"), and nothing of what is in them.
+//! A stream may idle indefinitely between messages, as watches and keep-alives do. A partial message must make progress
+//! and fit the memory budget, or the stream fails. A message within one frame is decoded without copying.
 
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -21,10 +20,9 @@ use crate::clients::grpc::account::{InwardAccount, Tally};
 use crate::clients::grpc::unary::{PREFIX_BYTES, decoded, unwrapped, wanted_bytes};
 use crate::clients::intake::Unread;
 
-/// The requests of one stream.
 pub(super) struct Inward<M> {
     source: Source,
-    /// What came and has not been decoded.
+    /// Bytes received but not yet decoded.
     rest: Bytes,
     api: Arc<Api>,
     account: InwardAccount,
@@ -34,7 +32,7 @@ pub(super) struct Inward<M> {
 /// Where the next bytes come from.
 enum Source {
     Body(Incoming),
-    /// A message that did not come in one piece is being put together.
+    /// Reassembling a message that spans several frames.
     Joining(BoxFuture<'static, Result<(Incoming, Bytes), Status>>),
     Ended,
 }
@@ -50,7 +48,7 @@ impl<M: Message + Default> Inward<M> {
         }
     }
 
-    /// The first message of what came, if it is there whole.
+    /// Decodes the first buffered message, if it is complete.
     fn whole(&mut self) -> Result<Option<M>, Status> {
         let Some(message) = split(&mut self.rest, self.api.limits.receive_bytes_max)? else {
             return Ok(None);
@@ -82,7 +80,7 @@ impl<M: Message + Default> Inward<M> {
                     None => self.source = Source::Ended,
                     Some(frame) => {
                         let frame = frame.map_err(Unread::Broken)?;
-                        // What is no data are trailers, which say nothing here.
+                        // The only other frames are trailers, which are ignored.
                         self.rest = frame.into_data().unwrap_or_default();
                     }
                 },
@@ -105,7 +103,7 @@ impl<M: Message + Default> Stream for Inward<M> {
     }
 }
 
-/// Takes the first message off `bytes`, without its prefix, if it is there whole.
+/// Splits off the first message, if it is complete, and strips its prefix.
 fn split(bytes: &mut Bytes, bytes_max: usize) -> Result<Option<Bytes>, Status> {
     let wanted = wanted_bytes(bytes, bytes_max)?;
     if bytes.len() < wanted {
@@ -114,7 +112,7 @@ fn split(bytes: &mut Bytes, bytes_max: usize) -> Result<Option<Bytes>, Status> {
     unwrapped(bytes.split_to(wanted), bytes_max).map(Some)
 }
 
-/// Reads on until the message that `begun` begins with is whole; what came behind it is returned with it.
+/// Reads until the message that starts in `begun` is complete. The result includes any bytes after it.
 async fn joined(
     api: Arc<Api>,
     mut body: Incoming,

@@ -1,4 +1,5 @@
-//! What goes out over a stream: all answers that are ready in one frame, then how it ended.
+//! Encodes a response stream.
+//! Responses that are ready together share one frame. The final status follows in the trailers.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -13,13 +14,12 @@ use crate::clients::grpc::account::{StreamAccount, Tally};
 use crate::clients::grpc::services::Answer;
 use crate::clients::grpc::unary::PREFIX_BYTES;
 
-/// How much of what is ready goes out in one frame: twice what HTTP/2 puts into one of its own, so that what is copied
-/// at once stays in the cache.
+/// Target size of a body frame: two HTTP/2 frames, small enough to stay in the CPU cache while it is copied.
 const FRAME_BYTES: usize = 32 * 1024;
 
-/// Answers that are written as they come.
+/// A type-erased stream of responses.
 trait Writes: Send {
-    /// Appends the next answer with its prefix.
+    /// Appends the next response with its prefix.
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -38,8 +38,7 @@ impl<A: Answer, S: Stream<Item = Result<A, Status>> + Send> Writes for S {
     }
 }
 
-/// Appends an answer with its prefix. One over 4 GiB cannot be said in gRPC; the store's quota and the request limits
-/// keep far below it.
+/// Appends a response with its prefix. The quota and the request limits keep it far below gRPC's 4 GiB maximum.
 fn write(answer: &impl Answer, out: &mut BytesMut) {
     let start = out.len();
     out.put_bytes(0, PREFIX_BYTES);
@@ -49,11 +48,11 @@ fn write(answer: &impl Answer, out: &mut BytesMut) {
     out[start + 1..][..length.len()].copy_from_slice(&length);
 }
 
-/// The answers of one stream, and the stats kept on it.
+/// The response body of a streaming call.
 pub(crate) struct Outward {
-    /// `None` once they have ended.
+    /// `None` once the responses have ended.
     answers: Option<Pin<Box<dyn Writes>>>,
-    /// What the client is yet to be told of how it ended.
+    /// The final status, until it is sent.
     status: Option<Status>,
     account: StreamAccount,
 }
@@ -70,7 +69,6 @@ impl Outward {
         }
     }
 
-    /// The next frame.
     pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
         if let Some(answers) = &mut self.answers {
             let mut out = BytesMut::new();
@@ -103,17 +101,17 @@ impl Outward {
         }))
     }
 
-    /// Whether there is nothing more to say.
+    /// Whether the trailers have been sent.
     pub(crate) const fn has_ended(&self) -> bool {
         self.answers.is_none() && self.status.is_none()
     }
 }
 
-/// How a stream ended, as gRPC has it.
+/// Encodes the final status as gRPC trailers.
 fn trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     if status.add_header(&mut trailers).is_err() {
-        // A text that no header can hold, which tonic's encoding rules out: the code is what counts.
+        // tonic escapes the text, so this should not happen. Fall back to the code alone.
         trailers.insert(
             crate::clients::body::GRPC_STATUS,
             (status.code() as u16).into(),

@@ -1,17 +1,17 @@
-//! Large transactions, looked over before they are decoded: an operation that says nothing takes two bytes, and a
-//! hundred and more once decoded, so that a request of two megabytes would take hundreds of memory.
+//! Counts the operations of a large transaction before decoding it. An empty operation takes two bytes on the wire and
+//! over a hundred in memory, so a 2 MB request could expand to hundreds of megabytes.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::clients::grpc::errors::ApiError;
 
-/// Requests up to this are decoded unseen: they become some megabytes at most.
+/// Requests up to this size skip the check. They expand to a few megabytes at most.
 const UNSEEN_BYTES: usize = 64 << 10;
 
-/// Levels a decoder goes down; behind them it refuses.
+/// The decoder's recursion limit.
 const LEVELS_MAX: usize = 100;
 
-/// Objects that JSON takes for one operation: the operation, what it is of, and what that holds.
+/// JSON objects allowed per operation: the operation, its request, and the request's content.
 const OBJECTS_PER_OP: usize = 3;
 
 /// Fields of `TxnRequest`.
@@ -19,18 +19,15 @@ const COMPARE: u32 = 1;
 const SUCCESS: u32 = 2;
 const FAILURE: u32 = 3;
 
-/// Field of `RequestOp` for a transaction in a transaction.
+/// Field of `RequestOp` that holds a nested transaction.
 const REQUEST_TXN: u32 = 4;
 
-/// Operations and comparisons of all levels together: as many as two levels can hold.
+/// Limit on operations and compares over all nesting levels: the capacity of two full levels.
 const fn all_max(ops_max: usize) -> usize {
     ops_max.saturating_mul(ops_max)
 }
 
-/// Refuses an encoded `TxnRequest` that holds too much.
-///
-/// # Errors
-/// There are more operations than any reasonable transaction has. What is malformed is left to the decoder.
+/// Rejects an encoded `TxnRequest` with too many operations. Malformed input is left to the decoder.
 pub(crate) fn check(encoded: &[u8], ops_max: usize) -> Result<(), ApiError> {
     if encoded.len() <= UNSEEN_BYTES {
         return Ok(());
@@ -42,10 +39,7 @@ pub(crate) fn check(encoded: &[u8], ops_max: usize) -> Result<(), ApiError> {
     }
 }
 
-/// The same of one in JSON.
-///
-/// # Errors
-/// See [`check`].
+/// Like [`check`], for a JSON request.
 pub(crate) fn check_json(text: &[u8], ops_max: usize) -> Result<(), ApiError> {
     if text.len() <= UNSEEN_BYTES {
         return Ok(());
@@ -66,7 +60,6 @@ pub(crate) fn check_json(text: &[u8], ops_max: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// How a look ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Seen {
     All,
@@ -100,7 +93,7 @@ fn txn(encoded: &[u8], levels: usize, left: &mut usize) -> Seen {
     })
 }
 
-/// Calls `look` with each field that holds bytes, until one is not [`Seen::All`].
+/// Calls `look` for each length-delimited field, while it returns [`Seen::All`].
 fn each_message(mut encoded: &[u8], mut look: impl FnMut(u32, &[u8]) -> Seen) -> Seen {
     while !encoded.is_empty() {
         let Ok((field, kind)) = decode_key(&mut encoded) else {
@@ -157,7 +150,7 @@ mod tests {
         }
     }
 
-    /// What is counted, by a limit that is just met and one that is just not.
+    /// Returns the operation count, and checks that a limit of one less is exceeded.
     fn counted(request: &TxnRequest) -> usize {
         let encoded = request.encode_to_vec();
         let mut left = usize::MAX;

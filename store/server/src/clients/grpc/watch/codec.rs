@@ -1,8 +1,7 @@
-//! Watch answers on the wire: events are encoded once, whoever comes first, and spliced in for every
-//! further watcher.
+//! Encodes watch responses. Each event is encoded once, on first use, and reused for all watchers.
 //!
-//! A `WatchResponse` ends with its repeated field 11. So an answer is the head, encoded as usual,
-//! followed by one ready-made "tag, length, event" per event.
+//! The events are the last field (11) of `WatchResponse`. A response is therefore the normally encoded head, followed
+//! by the cached tag, length and bytes of each event.
 
 use std::sync::Arc;
 
@@ -23,11 +22,10 @@ const EVENTS: u32 = 11;
 /// One `WatchResponse`.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchAnswer {
-    /// All but the events.
+    /// All fields except the events.
     pub(crate) head: pb::WatchResponse,
-    /// The events.
     pub(crate) events: Vec<Arc<SharedEvent>>,
-    /// Show the previous pairs.
+    /// Whether events include the previous key-value pair.
     pub(crate) prev_kv: bool,
 }
 
@@ -50,7 +48,6 @@ pub(crate) fn encoded(event: &SharedEvent, prev_kv: bool) -> &Bytes {
     })
 }
 
-/// The event as the protos have it.
 fn message(event: &SharedEvent, prev_kv: bool) -> mvccpb::Event {
     let event = &event.event;
     mvccpb::Event {
@@ -72,7 +69,10 @@ impl Answer for WatchAnswer {
     type Message = pb::WatchResponse;
 
     fn write(&self, out: &mut BytesMut) {
-        debug_assert!(self.head.events.is_empty(), "events go beside the head");
+        debug_assert!(
+            self.head.events.is_empty(),
+            "the head must not contain events"
+        );
         self.head.encode_raw(out);
         for event in &self.events {
             out.extend_from_slice(encoded(event, self.prev_kv));
@@ -90,7 +90,7 @@ impl Answer for WatchAnswer {
 
 #[cfg(test)]
 impl WatchAnswer {
-    /// What a client decodes.
+    /// The response as a client would decode it.
     pub(crate) fn decoded(&self) -> pb::WatchResponse {
         let mut out = BytesMut::new();
         self.write(&mut out);

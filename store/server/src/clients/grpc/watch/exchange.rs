@@ -1,7 +1,7 @@
-//! Both directions of a watch stream by turns: a client that asks without pause is shown its events all the same,
-//! and gets no further ahead of the member than a bound.
+//! Alternates between the two directions of a watch stream. A client that sends requests nonstop still receives its
+//! events, and can get only a bounded number of requests ahead of the member.
 //!
-//! Knows nothing of what requests say or how batches are written.
+//! Does not interpret requests or encode batches.
 
 use std::time::Duration;
 
@@ -14,41 +14,38 @@ use tonic::Status;
 use crate::clients::grpc::stream::Messages;
 use crate::replica::handle::{Failure, Handle, Header, WatchStream};
 
-/// Requests taken before it is seen to that the member has dealt with them: so many of one stream wait in the driver's
-/// inbox at most. A client that creates thousands of watchers at once waits for a turn of the driver each time.
+/// Maximum requests of one stream in the driver's inbox. After this many, the stream waits for a driver turn.
 const REQUESTS_AHEAD_MAX: usize = 256;
 
-/// Watchers asked for whose answers the client has not taken. Answers wait in the hub without regard to credit; this
-/// bounds them.
+/// Maximum create requests whose responses the client has not read. The hub queues these responses regardless of
+/// credit, so they need a separate bound.
 const CREATIONS_UNANSWERED_MAX: usize = 256;
 
-/// Until a driver whose inbox is full is asked again.
+/// Retry delay while the driver's inbox is full.
 const INBOX_FULL_PAUSE: Duration = Duration::from_millis(1);
 
-/// What comes next.
 pub(super) enum Step {
-    /// The client wants something.
     Request(pb::WatchRequest),
-    /// To be shown to the client.
+    /// A batch to send to the client.
     Batch(Header, Batch),
-    /// The client's side has failed.
+    /// The request stream failed.
     Failed(Status),
-    /// The member goes down.
+    /// The member is stopping.
     Stopped,
 }
 
-/// A client's requests, and what the hub has for it.
+/// Merges a client's requests with the hub's batches.
 pub(super) struct Exchange {
     requests: Messages<pb::WatchRequest>,
-    /// There will be no more requests; the watchers stay until the client leaves, as in etcd.
+    /// The client has closed its sending side. Its watchers stay until it disconnects, as in etcd.
     all_said: bool,
     handle: Handle,
     hub: WatchStream,
-    /// A request came last: a batch that is there goes first now.
+    /// The last step was a request, so a queued batch has priority.
     batch_first: bool,
-    /// Requests since the member was last seen to have dealt with all.
+    /// Requests forwarded since the last wait for the driver.
     ahead: usize,
-    /// Creations whose answer has not come out of the hub.
+    /// Create requests that the hub has not answered yet.
     unanswered: usize,
 }
 
@@ -65,26 +62,23 @@ impl Exchange {
         }
     }
 
-    /// Asks for a watcher.
     pub(super) fn create(&mut self, spec: WatchSpec) {
         self.unanswered += 1;
         self.hub.create(spec);
     }
 
-    /// Cancels a watcher.
     pub(super) fn cancel(&self, id: WatchId) {
         self.hub.cancel(id);
     }
 
-    /// Asks for progress.
     pub(super) fn progress(&self) {
         self.hub.progress();
     }
 
-    /// Waits for what comes next. Safe to cancel: nothing is taken unless it is returned.
+    /// Waits for the next request or batch. Safe to cancel: nothing is consumed unless it is returned.
     pub(super) async fn next(&mut self) -> Step {
         if self.ahead >= REQUESTS_AHEAD_MAX {
-            // In a box, as all that is rare: an idle stream keeps room for what it might do.
+            // Boxed so that this rare path does not enlarge every idle stream.
             while let Err(Failure::TooManyRequests) = Box::pin(self.handle.status()).await {
                 tokio::time::sleep(INBOX_FULL_PAUSE).await;
             }
@@ -101,7 +95,7 @@ impl Exchange {
             let listens = !self.all_said && self.unanswered < CREATIONS_UNANSWERED_MAX;
             tokio::select! {
                 biased;
-                // Safe to cancel: a request half read stays in the decoder's buffer.
+                // Safe to cancel: a partly read request stays in the decoder's buffer.
                 request = self.requests.next(), if listens => match request {
                     Some(Ok(request)) => {
                         self.ahead += 1;
@@ -161,7 +155,7 @@ mod tests {
         })
     }
 
-    /// A client that never stops asking, and whose next request is always there.
+    /// An endless request stream that is always ready.
     fn without_end(request: RequestUnion) -> Messages<pb::WatchRequest> {
         let request = pb::WatchRequest {
             request_union: Some(request),
