@@ -1,4 +1,5 @@
-//! One running member: its driver, its disk thread, its links to peers, and the handle that leads to it.
+//! One running member: its driver, disk thread and peer connections.
+//! `store` starts them, and request handlers reach them through `handle`.
 
 pub(crate) mod auth_view;
 pub(crate) mod disk;

@@ -1,42 +1,41 @@
-//! The state of authentication as of the last turn of the driver, for those that must not wait for it.
+//! A shared copy of the auth state as of the driver's last turn.
+//! Lets request handlers check credentials without waiting for the driver.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use store_machine::auth::Auth;
 
-/// Written by the driver, before the replies of the turn in which it changed; read by everybody.
+/// The driver updates this before it sends the replies of the turn that changed the state.
 #[derive(Debug, Default)]
 pub(crate) struct View {
-    /// The same as in `current`, to be had without a lock.
+    /// Copy of the flag in `current`, readable without the lock.
     enabled: AtomicBool,
-    /// This member has caught up since it started. Before, the state may be one from before authentication was on.
+    /// Whether this member has caught up since it started. Until then, the state may predate enabling auth.
     settled: AtomicBool,
     current: RwLock<Arc<Auth>>,
 }
 
 impl View {
-    /// Whether anybody asks who calls. All that a call costs while nobody does.
+    /// Whether auth is enabled. While it is disabled, calls only read atomic flags.
     pub(crate) fn enabled(&self) -> bool {
         self.enabled.load(Ordering::Relaxed)
     }
 
-    /// Whether "nobody asks" is to be believed: a member that has just started may not know yet that somebody does.
+    /// Whether a `false` from `enabled` can be trusted. A member that has just started may have stale state.
     pub(crate) fn settled(&self) -> bool {
         self.settled.load(Ordering::Relaxed)
     }
 
-    /// A linearizable request was answered.
+    /// Marks the view as caught up. Call after a linearizable request has succeeded.
     pub(crate) fn settle(&self) {
         self.settled.store(true, Ordering::Relaxed);
     }
 
-    /// The state.
     pub(crate) fn current(&self) -> Arc<Auth> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// A new state.
     pub(crate) fn set(&self, auth: &Arc<Auth>) {
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(auth);
         self.enabled.store(auth.enabled(), Ordering::Relaxed);

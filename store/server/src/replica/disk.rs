@@ -1,8 +1,7 @@
-//! The disk thread. Takes all appends that are queued, writes them, makes ONE sync,
-//! and only then releases what waited for it (group commit). Between syncs it removes old segments
-//! and prepares the next one; snapshots have a thread of their own.
+//! The disk thread. Writes all queued appends, syncs once, and only then releases the messages that waited for them
+//! (group commit). Between syncs it purges old segments and prepares the next one. Snapshots use a separate thread.
 //!
-//! A failed write or sync ends the process here; it never comes back as a fact.
+//! A failed write or sync exits the process. It is never reported to the member.
 
 pub(crate) mod log;
 mod snapshot;
@@ -22,11 +21,11 @@ use crate::replica::driver::inbox::{DriverMessage, Inbox};
 use crate::replica::driver::outbox::Outbox;
 use crate::replica::wait::wait_until;
 
-/// How often a full disk is tried again.
+/// Retry interval while the disk is full.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Bytes written after which a busy thread does a slice of the next segment all the same: it is ready
-/// long before the present one is full, and costs each sync little.
+/// Under load, one slice of the next segment is prepared per this many written bytes. The segment is then ready long
+/// before it is needed, at little cost per sync.
 const BYTES_PER_SLICE: usize = 128 << 10;
 
 /// Work for the disk thread.
@@ -45,7 +44,7 @@ struct State {
     asleep: bool,
 }
 
-/// What waits for the disk thread. Not bounded here: the member bounds what it has in flight.
+/// The disk thread's queue. Unbounded, because the member limits the appends in flight.
 #[derive(Default)]
 pub(crate) struct DiskQueue {
     state: Mutex<State>,
@@ -67,7 +66,7 @@ impl DiskQueue {
         }
     }
 
-    /// Whether the end has been ordered.
+    /// Whether `Order::Stop` is queued.
     fn stopping(&self) -> bool {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state
@@ -76,8 +75,8 @@ impl DiskQueue {
             .any(|order| matches!(order, Order::Stop))
     }
 
-    /// Swaps all there is into `taken` (which must be empty), waiting for something as long as
-    /// `patience` says; `None` waits without end.
+    /// Moves all queued orders into `taken`, which must be empty. Waits up to `patience` for the first one, or
+    /// indefinitely for `None`.
     fn take(&self, taken: &mut Vec<Order>, patience: Option<Duration>) {
         let until = patience.map(|patience| Instant::now() + patience);
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
@@ -94,17 +93,16 @@ impl DiskQueue {
     }
 }
 
-/// What the next segment needs.
+/// State of the preallocated next segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reserve {
     Ready,
-    /// To be worked on when there is nothing else to do.
+    /// Incomplete. Preparation continues when the thread is idle.
     Wanted,
-    /// The disk had no room for it at the last try.
+    /// The disk was full at the last attempt.
     NoRoom,
 }
 
-/// The thread's own state.
 pub(crate) struct DiskThread<D: Disk> {
     log: Arc<Mutex<Log<D>>>,
     queue: Arc<DiskQueue>,
@@ -114,7 +112,7 @@ pub(crate) struct DiskThread<D: Disk> {
     reserve: Reserve,
     /// Bytes written since the last slice of work on the next segment.
     since_slice: usize,
-    /// The one begun last, finished or not.
+    /// The most recent snapshot task, which may have finished.
     snapshot: Option<SnapshotTask>,
 }
 
@@ -132,14 +130,14 @@ impl<D: Disk> DiskThread<D> {
             inbox,
             outbox,
             counters,
-            // If there is none yet, the first try to make one says so.
+            // The first preparation step finds out whether the segment already exists.
             reserve: Reserve::Wanted,
             since_slice: 0,
             snapshot: None,
         }
     }
 
-    /// Runs until told to stop, then closes the log.
+    /// Runs until `Order::Stop`, then closes the log.
     pub(crate) fn run(mut self) {
         let mut orders = Vec::new();
         loop {
@@ -182,7 +180,7 @@ impl<D: Disk> DiskThread<D> {
         }
     }
 
-    /// How long to wait for orders before going on with what can wait.
+    /// How long to wait for orders before doing background work.
     fn patience(&self) -> Option<Duration> {
         match self.reserve {
             Reserve::Ready => None,
@@ -191,8 +189,8 @@ impl<D: Disk> DiskThread<D> {
         }
     }
 
-    /// Writes and syncs the appends, then releases what waited for them. While the disk is full,
-    /// everything else waits; reads go on.
+    /// Writes and syncs the appends, then sends the messages that waited for them. Blocks this thread while the disk is
+    /// full. Reads are not affected.
     fn append(&mut self, appends: Vec<Append>) {
         let shared = Arc::clone(&self.log);
         let mut log = lock(&shared);
@@ -214,7 +212,7 @@ impl<D: Disk> DiskThread<D> {
         }
     }
 
-    /// Does a slice of the work of making the next segment.
+    /// Prepares one slice of the next segment.
     fn prepare_reserve(&mut self, log: &mut Log<D>) {
         let was = self.reserve;
         self.reserve = match log.wal().prepare_reserve() {
@@ -235,13 +233,13 @@ impl<D: Disk> DiskThread<D> {
             }
         };
         if self.counters.disk_full.get() == 1 && self.reserve == Reserve::Ready {
-            tracing::info!("the disk has room again: writes are accepted");
+            tracing::info!("disk space is available again: writes are accepted");
             self.counters.disk_full.set(0);
             self.inbox.tell(DriverMessage::DiskFree);
         }
     }
 
-    /// Begins a snapshot; one that is still under way, which the member does not expect, ends.
+    /// Starts a snapshot. Cancels a running one, although the member should never overlap them.
     fn begin_snapshot(&mut self, snapshot: Snapshot) {
         if let Some(task) = self.snapshot.take() {
             task.stop();

@@ -1,7 +1,7 @@
-//! The one loop: takes what has arrived, lets the member decide, performs its orders.
+//! The main loop: drains the inbox, steps the member and performs its effects.
 //!
-//! The [`Member`] belongs to the holder of the driver's lock, nearly always one OS thread; nothing in it waits for
-//! anything but the inbox. See "the way of one write" in `ARCHITECTURE.md`.
+//! The holder of the driver lock owns the [`Member`]. That is nearly always the driver thread, which waits only for the
+//! inbox. `ARCHITECTURE.md` traces the path of one write.
 
 pub(crate) mod disk;
 pub(crate) mod inbox;
@@ -33,15 +33,12 @@ use crate::replica::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
 use crate::replica::driver::outbox::Outbox;
 use crate::replica::driver::replies::Replies;
 
-/// Messages of one turn: enough that a batch for the disk is large, few enough that a turn stays
-/// below some 10 ms.
+/// Maximum messages per turn. Allows large disk batches while keeping a turn under about 10 ms.
 const TURN_INPUTS_MAX: usize = 4_096;
 
-/// What the last answers of a member that ends get to reach their clients: many times what writing
-/// them to a socket takes.
+/// Time for a removed member's last responses to reach their clients, many times the duration of a socket write.
 const FAREWELL: Duration = Duration::from_millis(200);
 
-/// The driver thread's own state.
 pub(crate) struct Driver {
     member: Member,
     inbox: Arc<Inbox>,
@@ -49,9 +46,9 @@ pub(crate) struct Driver {
     outbox: Arc<Outbox>,
     counters: Arc<Counters>,
     auth: Arc<View>,
-    /// As last shown to `auth`.
+    /// The state last published to `auth`.
     auth_shown: Arc<Auth>,
-    /// [`Moment`] 0.
+    /// The instant that corresponds to [`Moment`] 0.
     epoch: Instant,
     waiting: Waiting,
     post: Replies,
@@ -90,7 +87,7 @@ impl Driver {
         }
     }
 
-    /// Takes the turns that these messages need, at least one; false when one of them says to stop.
+    /// Processes the messages in one or more turns. Returns false if they include `Stop`.
     pub(crate) fn turns(&mut self, messages: &mut Vec<DriverMessage>) -> bool {
         let began = Instant::now();
         let mut stop = false;
@@ -113,23 +110,23 @@ impl Driver {
         !stop
     }
 
-    /// Warns of turns that take longer; zero = never.
+    /// Logs a warning for turns longer than `slow_turn`. Zero disables the warning.
     pub(crate) const fn warning_above(mut self, slow_turn: Duration) -> Self {
         self.slow_turn = slow_turn;
         self
     }
 
-    /// Notes how long a turn took.
+    /// Records the duration of a turn.
     fn turned(&self, began: Instant, took: Duration) {
         self.counters.turn.observe(took);
         self.counters.delays.note(Cause::Driver, began, took);
         if !self.slow_turn.is_zero() && took > self.slow_turn {
             self.counters.slow_turns.add(1);
-            tracing::warn!(?took, expected = ?self.slow_turn, "a turn of the store took too long");
+            tracing::warn!(?took, expected = ?self.slow_turn, "store event loop iteration took too long");
         }
     }
 
-    /// When the member next wants a turn.
+    /// The member's next deadline.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         let now = moment(self.epoch);
         match self.member.next_deadline(now) {
@@ -194,7 +191,7 @@ impl Driver {
         self.member.step(now, input, &mut self.effects);
     }
 
-    /// Ends a turn; when the driver has written its append by itself, what that releases is the next.
+    /// Finishes a turn. If the driver syncs the append itself, it reports that to the member immediately.
     fn end_turn(&mut self, now: Moment) {
         self.member.settle(now, &mut self.effects);
         while let Some(number) = self.append_now() {
@@ -207,7 +204,7 @@ impl Driver {
         self.perform();
     }
 
-    /// Writes the turn's append, if there is just one and the disk agrees; returns its number.
+    /// Tries to write the turn's only append on this thread. Returns its number on success.
     fn append_now(&mut self) -> Option<u64> {
         let effects = &mut self.effects;
         if effects.appends.len() != 1 || effects.fatal.is_some() || !self.member.alone() {
@@ -222,9 +219,9 @@ impl Driver {
         }
     }
 
-    /// Performs the orders of a turn; the disk first, so that it works while the rest is done.
+    /// Performs a turn's effects. Disk work is queued first, so that it overlaps with the rest.
     fn perform(&mut self) {
-        // Before any reply: who is told that something is allowed or forbidden now may rely on it.
+        // Publish the auth state before any reply, so an acknowledged permission change is already enforced.
         let auth = self.member.machine().auth();
         if !Arc::ptr_eq(auth, &self.auth_shown) {
             self.auth_shown = Arc::clone(auth);
@@ -248,13 +245,13 @@ impl Driver {
             let header = self.member.header();
             for (stream, batch) in effects.watch.drain(..) {
                 if let Some(batches) = self.streams.get(&stream) {
-                    // As above; the stream's end is on its way.
+                    // The receiver may be gone. Its `Closed` event is then already queued.
                     let _ = batches.unbounded_send((header, batch));
                 }
             }
         }
         if std::mem::take(&mut effects.end_streams) {
-            // Each is closed by its client's side, which hears of it now.
+            // Dropping the senders makes each handler close its stream.
             self.streams.clear();
         }
         for notice in effects.notices.drain(..) {
@@ -311,26 +308,27 @@ impl Driver {
         counters.watchers_lagging.set(watched.lagging as u64);
     }
 
-    /// Ends the process, and says why.
+    /// Logs the reason and exits the process.
     fn end(&mut self, fatal: &Fatal) -> ! {
         match fatal {
             Fatal::Removed { .. } => {
-                // Not a fault of what clients wanted: they hear that they have to go elsewhere.
+                // Fail pending requests with `Stopped`, so that clients retry on another member.
                 self.answer_stopped();
                 std::thread::sleep(FAREWELL);
                 Exit::Removed.end_because(
                     &fatal.to_string(),
                     Some(
-                        "its data is of no use any more: to take part again, it is added as a new \
-                         member and started with an empty data folder and --initial-cluster-state=existing",
+                        "this member's data can no longer be used; to rejoin, add it as a new member and start \
+                         it with an empty data folder and --initial-cluster-state=existing",
                     ),
                 )
             }
             Fatal::LogLost { .. } | Fatal::DiskLost { .. } => {
                 let member = self.member.header().member;
                 let hint = format!(
-                    "start it on its own, newest data folder; if that is lost: member remove {member:x}, then member \
-                     add, and start it with an empty data folder and --initial-cluster-state=existing"
+                    "start this member with its most recent data folder; if that is lost, run member remove \
+                     {member:x} and member add, then start it with an empty data folder and \
+                     --initial-cluster-state=existing"
                 );
                 Exit::DataLost.end(fatal, Some(&hint))
             }
@@ -338,13 +336,13 @@ impl Driver {
         }
     }
 
-    /// Tells everybody who waits that it is over, and the disk.
+    /// Fails all pending requests and stops the disk thread.
     fn stop(mut self) {
         self.answer_stopped();
         self.disk.order([Order::Stop]);
     }
 
-    /// Nothing is taken any more; whoever waits is told so.
+    /// Closes the inbox and fails all pending requests with `Stopped`.
     fn answer_stopped(&mut self) {
         let header = self.member.header();
         for message in self.inbox.close() {
@@ -359,8 +357,8 @@ impl Driver {
     }
 }
 
-/// Requests without an answer. A token is a place here (low half) and how often it has been used
-/// (high half), so that no token comes twice.
+/// A slab of pending requests. A token holds the slot index (low half) and the slot's generation (high half), so tokens
+/// are not reused.
 #[derive(Default)]
 struct Waiting {
     places: Vec<(u32, Option<oneshot::Sender<Outcome>>)>,
@@ -371,7 +369,7 @@ impl Waiting {
     fn add(&mut self, answer: oneshot::Sender<Outcome>) -> Token {
         let place = self.free.pop().unwrap_or_else(|| {
             self.places.push((0, None));
-            // Bounded far below by the inbox and the member.
+            // The limits of the inbox and the member keep this far below `u32::MAX`.
             u32::try_from(self.places.len() - 1).unwrap_or(u32::MAX)
         });
         let (uses, slot) = &mut self.places[place as usize];

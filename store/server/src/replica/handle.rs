@@ -1,5 +1,5 @@
-//! How the request handlers talk to the driver: cheap to clone, every call answers or fails by its
-//! deadline. Knows no wire types; `grpc/` and `http/` translate.
+//! The request handlers' interface to the driver. It is cheap to clone, and every call completes or fails by its
+//! deadline. Uses no wire types: `grpc/` and `http/` convert them.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -29,36 +29,32 @@ use crate::replica::auth_view::View;
 use crate::replica::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
 use crate::replica::driver::lock::DriverLock;
 
-/// Responses a watch stream may hold that have not been taken: enough that a stream under load is
-/// refilled before it runs dry, few enough that a client that does not read costs little.
+/// Maximum unread responses per watch stream. Enough to refill a busy stream before it runs empty, while a stalled
+/// client costs little memory.
 const STREAM_CREDIT: usize = 32;
 
-/// Responses taken before the credit for them is given back: half, so that the driver is told once
-/// per so many instead of each time.
+/// Credit is returned in steps of half the total, instead of with one driver message per response.
 const CREDIT_STEP: usize = STREAM_CREDIT / 2;
 
 /// A body with its header.
 #[derive(Clone, Debug)]
 pub struct Answer<T> {
-    /// See [`Header`].
     pub header: Header,
-    /// The body.
     pub body: T,
 }
 
-/// The way in.
 #[derive(Clone)]
 pub struct Handle {
     inbox: Arc<Inbox>,
     driver_lock: Arc<DriverLock>,
     counters: Arc<Counters>,
-    /// Last stream number given out.
+    /// The last stream id assigned.
     streams: Arc<AtomicU64>,
-    /// Cluster and member, as in every header.
+    /// Cluster id and member id.
     ids: (u64, u64),
-    /// Users and roles, as far as this member knows.
+    /// This member's view of users and roles.
     auth: Arc<View>,
-    /// On whose behalf; `None` = nobody's.
+    /// The authenticated user, if any.
     actor: Option<Actor>,
 }
 
@@ -81,7 +77,7 @@ impl Handle {
         }
     }
 
-    /// The same way, on somebody's behalf.
+    /// Returns a handle that makes requests on behalf of `actor`.
     #[must_use]
     pub fn by(&self, actor: Actor) -> Self {
         Self {
@@ -90,35 +86,30 @@ impl Handle {
         }
     }
 
-    /// On whose behalf it asks.
     pub(crate) const fn actor(&self) -> Option<&Actor> {
         self.actor.as_ref()
     }
 
-    /// Users and roles, as far as this member knows.
     pub(crate) fn auth_view(&self) -> &View {
         &self.auth
     }
 
-    /// Cluster id.
     #[must_use]
     pub const fn cluster_id(&self) -> u64 {
         self.ids.0
     }
 
-    /// This member's id.
     #[must_use]
     pub const fn member_id(&self) -> u64 {
         self.ids.1
     }
 
-    /// Whether this member does not vote; most of what clients ask is not for it then.
+    /// Whether this member is a learner, which rejects most client requests.
     #[must_use]
     pub fn learns(&self) -> bool {
         self.counters.learner.get() == 1
     }
 
-    /// Running numbers, for metrics.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.counters
@@ -127,17 +118,13 @@ impl Handle {
     /// Replicates a command and waits until it is applied.
     ///
     /// # Errors
-    /// See [`Failure`]; after `LeaderChanged` and `TimedOut` it may yet be applied.
+    /// After `LeaderChanged` or `TimedOut`, the command may still be applied.
     pub async fn propose(&self, command: Command) -> Result<Answer<Reply>, Failure> {
         let bytes = command_bytes(&command);
         let command = command.by(self.actor.clone());
         self.ask(Ask::Propose(command), bytes, reply).await
     }
 
-    /// Reads.
-    ///
-    /// # Errors
-    /// See [`Failure`].
     pub async fn range(
         &self,
         request: RangeRequest,
@@ -150,10 +137,7 @@ impl Handle {
         .await
     }
 
-    /// Runs a transaction without writes.
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// Runs a read-only transaction.
     pub async fn read_txn(
         &self,
         request: TxnRequest,
@@ -166,11 +150,7 @@ impl Handle {
         .await
     }
 
-    /// What the pairs in the answer to a transaction would weigh in bytes, as this member sees it now; looks no further
-    /// than to `enough`.
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// Estimates the bytes of the pairs that a transaction would return, from local state. Stops counting at `enough`.
     pub(crate) async fn weigh(&self, txn: TxnRequest, enough: u64) -> Result<u64, Failure> {
         let read = Read::Weigh { txn, enough };
         let weighed = self.read(read, Consistency::Serializable, |body| match body {
@@ -184,7 +164,7 @@ impl Handle {
     #[must_use]
     pub fn watch(&self) -> WatchStream {
         let stream = StreamId(self.streams.fetch_add(1, Ordering::Relaxed) + 1);
-        // Not tokio's, which takes 3 KiB for each, and most streams are idle.
+        // tokio's channel allocates 3 KiB up front, and most streams are idle.
         let (sender, batches) = mpsc::unbounded();
         self.inbox.tell(DriverMessage::OpenStream {
             stream,
@@ -199,10 +179,7 @@ impl Handle {
         }
     }
 
-    /// Grants a lease: picks an id if 0, raises the TTL to the minimum, proposes.
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// Grants a lease. Picks an id if `id` is 0, and raises the TTL to the minimum.
     pub async fn lease_grant(
         &self,
         id: LeaseId,
@@ -217,16 +194,12 @@ impl Handle {
         self.ask(grant, 0, reply).await
     }
 
-    /// Renews; the body is the TTL in seconds, 0 when there is no such lease.
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
     pub async fn lease_keep_alive(&self, id: LeaseId) -> Result<Answer<i64>, Failure> {
         self.renewal(id).await?.await
     }
 
-    /// Asks for a renewal, whose answer may be waited for later: those of one stream are asked for one after the other,
-    /// and answered in that order.
+    /// Submits a renewal and returns a future for its result, so that a stream can pipeline renewals in order.
     pub(crate) async fn renewal(&self, id: LeaseId) -> Result<Renewal, Failure> {
         let read = Read::KeepAlive(id).by(self.actor.clone());
         let ask = Ask::Read(read, Consistency::Linearizable);
@@ -237,10 +210,7 @@ impl Handle {
         self.leave(ask, 0, seconds).await
     }
 
-    /// `None` when there is no such lease.
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// The body is `None` if the lease does not exist.
     pub async fn lease_time_to_live(
         &self,
         id: LeaseId,
@@ -254,10 +224,7 @@ impl Handle {
         .await
     }
 
-    /// All leases, the one with the least time left first.
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// Lists all leases, earliest expiry first.
     pub async fn leases(&self) -> Result<Answer<Vec<LeaseId>>, Failure> {
         self.read(Read::Leases, Consistency::Linearizable, |body| match body {
             Body::Leases(leases) => Some(leases),
@@ -266,10 +233,6 @@ impl Handle {
         .await
     }
 
-    /// All members.
-    ///
-    /// # Errors
-    /// See [`Failure`].
     pub async fn members(
         &self,
         consistency: Consistency,
@@ -281,10 +244,7 @@ impl Handle {
         .await
     }
 
-    /// Users, roles and permissions.
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// Reads users, roles and permissions.
     pub async fn auth(&self, consistency: Consistency) -> Result<Answer<Arc<Auth>>, Failure> {
         self.read(Read::Auth, consistency, |body| match body {
             Body::Auth(auth) => Some(auth),
@@ -293,10 +253,7 @@ impl Handle {
         .await
     }
 
-    /// This member's state; never waits for the cluster.
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// Returns this member's status without waiting for the cluster.
     pub async fn status(&self) -> Result<Answer<StatusReport>, Failure> {
         self.read(Read::Status, Consistency::Serializable, |body| match body {
             Body::Status(status) => Some(*status),
@@ -305,10 +262,7 @@ impl Handle {
         .await
     }
 
-    /// `HashKV`: (hash, compacted, hashed revision).
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// Returns the hash, the compacted revision and the hashed revision.
     pub async fn hash_kv(
         &self,
         revision: Revision,
@@ -321,10 +275,7 @@ impl Handle {
         .await
     }
 
-    /// All there is, as this member has it now; never waits for the cluster.
-    ///
-    /// # Errors
-    /// See [`Failure`].
+    /// Captures this member's current state without waiting for the cluster.
     pub async fn snapshot(&self) -> Result<Answer<SnapshotCursor>, Failure> {
         let local = Consistency::Serializable;
         self.read(Read::Snapshot, local, |body| match body {
@@ -334,11 +285,10 @@ impl Handle {
         .await
     }
 
-    /// Hands the lead to this member, or to the voter that has most of the log; the body is who leads
-    /// then.
+    /// Transfers leadership to `to`, or to the voter with the longest log. Returns the new leader.
     ///
     /// # Errors
-    /// See [`Failure`]; `Forbidden` when this member does not lead or that one cannot.
+    /// `Forbidden` if this member is not the leader or the target is not eligible.
     pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<Answer<u64>, Failure> {
         self.ask(Ask::TransferLeadership(to), 0, |body| match body {
             Body::Transferred(leader) => Some(leader),
@@ -347,10 +297,7 @@ impl Handle {
         .await
     }
 
-    /// Waits until linearizable requests are served.
-    ///
-    /// # Errors
-    /// See [`Failure`]; after `TimedOut` it may be tried again.
+    /// Waits until linearizable requests are served. May be retried after `TimedOut`.
     pub async fn ready(&self) -> Result<(), Failure> {
         self.members(Consistency::Linearizable).await.map(|_| ())
     }
@@ -365,8 +312,8 @@ impl Handle {
         self.ask(Ask::Read(read, consistency), 0, pick).await
     }
 
-    /// Asks and waits. Dropping the future gives up the answer, seldom the request too. No `async fn`: what is asked would
-    /// stand in its future twice.
+    /// Submits a request and waits for the response. Dropping the future discards the response, but rarely the request.
+    /// Not an `async fn`, whose future would store the request twice.
     fn ask<T>(
         &self,
         ask: Ask,
@@ -376,7 +323,7 @@ impl Handle {
         self.leave(ask, bytes, pick).and_then(|answer| answer)
     }
 
-    /// The one way to the driver.
+    /// Submits a request to the driver. All requests pass through here.
     async fn leave<P>(&self, ask: Ask, bytes: u64, pick: P) -> Result<Awaited<P>, Failure> {
         let (sender, outcome) = oneshot::channel::<Outcome>();
         if let Err(failure) = self.driver_lock.ask(ask, bytes, sender).await {
@@ -389,14 +336,13 @@ impl Handle {
     }
 }
 
-/// An answer on its way.
 pub(crate) struct Awaited<P> {
     outcome: oneshot::Receiver<Outcome>,
-    /// What of the body was asked for.
+    /// Extracts the expected variant from the body.
     pick: P,
 }
 
-/// That to a renewal: the TTL in seconds, 0 when there is no such lease.
+/// A pending renewal. Yields the TTL in seconds, or 0 if the lease does not exist.
 pub(crate) type Renewal = Awaited<fn(Body) -> Option<i64>>;
 
 impl<T, P: Fn(Body) -> Option<T> + Unpin> Future for Awaited<P> {
@@ -406,7 +352,7 @@ impl<T, P: Fn(Body) -> Option<T> + Unpin> Future for Awaited<P> {
         let outcome = ready!(Pin::new(&mut self.outcome).poll(cx));
         let (header, outcome) = outcome.map_err(|_| Failure::Stopped)?;
         let body = (self.pick)(outcome?);
-        debug_assert!(body.is_some(), "an answer of another kind than asked for");
+        debug_assert!(body.is_some(), "response type does not match the request");
         let body = body.ok_or(Failure::Stopped)?;
         Poll::Ready(Ok(Answer { header, body }))
     }
@@ -420,40 +366,38 @@ impl std::fmt::Debug for Handle {
     }
 }
 
-/// One watch stream: tell it what to watch, take what it is handed.
+/// One watch stream: manages watchers and receives their batches.
 pub struct WatchStream {
     inbox: Arc<Inbox>,
     stream: StreamId,
     batches: mpsc::UnboundedReceiver<(Header, Batch)>,
-    /// Responses taken whose credit has not been given back.
+    /// Responses consumed whose credit has not been returned yet.
     taken: usize,
 }
 
 impl WatchStream {
-    /// Asks for a watcher; the outcome arrives as a batch.
+    /// Creates a watcher. The result arrives as a batch.
     pub fn create(&self, spec: WatchSpec) {
         self.tell(StreamEvent::Create(spec));
     }
 
-    /// Cancels a watcher.
     pub fn cancel(&self, id: WatchId) {
         self.tell(StreamEvent::Cancel(id));
     }
 
-    /// Asks for progress.
     pub fn progress(&self) {
         self.tell(StreamEvent::Progress);
     }
 
-    /// Next batch with the header to send it under; `None` when the member goes down. Taking one
-    /// gives the hub one credit. Safe to cancel: nothing is taken unless it is returned.
+    /// Returns the next batch and its header, or `None` when the member stops. Each batch returns one credit to the
+    /// hub. Safe to cancel: nothing is consumed unless it is returned.
     pub async fn next(&mut self) -> Option<(Header, Batch)> {
         let batch = self.batches.next().await?;
         self.took();
         Some(batch)
     }
 
-    /// A batch that is there already; as [`WatchStream::next`] without waiting.
+    /// Like [`WatchStream::next`], without waiting.
     pub fn try_next(&mut self) -> Option<(Header, Batch)> {
         let batch = self.batches.try_recv().ok()?;
         self.took();

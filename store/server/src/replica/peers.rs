@@ -1,12 +1,9 @@
-//! The links to the other members: one long-lived stream each way, on one thread of their own.
+//! Peer transport: one long-lived stream per direction and peer, on a dedicated thread so that heartbeats never wait
+//! for client requests. After the handshake (`hello.rs`), only the dialing side sends.
 //!
-//! Whoever has something to say dials; a stream carries messages from the member that dialled to the
-//! one that accepted, and nothing back but the answer to its greeting (`hello.rs`). `dialer.rs` opens them, `inquiry.rs` is
-//! what one that is to join asks, `lanes.rs` what waits for a stream, `link.rs` the way out, `reception.rs` the way in, `frame.rs` the bytes.
-//! A message may be lost, late or doubled, as raft expects; it is never damaged or put in another
-//! cluster's ears.
-//!
-//! The thread is not the clients': heartbeats do not wait for requests.
+//! `link.rs` sends from the queues in `lanes.rs`, `reception.rs` receives, `frame.rs` defines the wire format and
+//! `inquiry.rs` serves joining members. Messages may be lost, delayed or duplicated, as raft expects, but are never
+//! corrupted or delivered to another cluster.
 
 mod backoff;
 mod dialer;
@@ -39,12 +36,10 @@ use crate::process::counters::PeerCounters;
 use crate::process::fatal::EndsWithThread;
 use crate::replica::driver::inbox::Inbox;
 
-/// Where peers come in.
 #[derive(Debug)]
 pub struct PeerDoor {
-    /// The port.
     pub bound: Bound,
-    /// Over TLS only.
+    /// Whether the listener requires TLS.
     pub secure: bool,
 }
 
@@ -52,15 +47,15 @@ pub struct PeerDoor {
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) id: u64,
-    /// For people.
+    /// Used in log lines.
     pub(crate) name: String,
-    /// Where it listens for us.
+    /// The advertised peer URLs.
     pub(crate) urls: Vec<Address>,
     pub(crate) lanes: Lanes,
     pub(crate) counters: Arc<PeerCounters>,
 }
 
-/// The running links. Dropped without [`Peers::stop`], they end in the background.
+/// The running peer transport. If dropped without [`Peers::stop`], it shuts down in the background.
 #[derive(Debug)]
 pub(crate) struct Peers {
     stop: CancellationToken,
@@ -68,10 +63,7 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Starts to listen and to dial.
-    ///
-    /// # Errors
-    /// When the system refuses a thread or a poll.
+    /// Starts listening and dialing. Fails if the thread, the runtime or a listener cannot be set up.
     pub(crate) fn start(
         own: Identity,
         doors: Vec<PeerDoor>,
@@ -94,7 +86,7 @@ impl Peers {
         let name = "store-peers";
         let stopped = stop.clone();
         let run = async move {
-            // What a ping says: the time since this.
+            // Pings carry the time elapsed since this instant.
             let epoch = Instant::now();
             let mut changes = directory.changes();
             let reception = Reception::new(own, directory, Arc::clone(&inbox), epoch);
@@ -110,7 +102,7 @@ impl Peers {
                 tokio::select! {
                     // Safe to cancel: it stays cancelled.
                     () = stopped.cancelled() => return,
-                    // Safe to cancel: a change not seen stays one.
+                    // Safe to cancel: an unseen change stays pending.
                     Ok(()) = changes.changed() => {
                         let others = changes.borrow_and_update().clone();
                         receives.end_former();
@@ -119,8 +111,8 @@ impl Peers {
                             tasks.spawn(link.run())
                         });
                     }
-                    // Safe to cancel: a task not returned stays in the set. They end when they are
-                    // told to, or by a panic, which is this thread's then.
+                    // Safe to cancel: a task stays in the set until it is returned. A task's panic is rethrown on this
+                    // thread.
                     Some(Err(ended)) = tasks.join_next() => {
                         if let Ok(panic) = ended.try_into_panic() {
                             std::panic::resume_unwind(panic);
@@ -141,11 +133,11 @@ impl Peers {
         })
     }
 
-    /// Ends all streams and lets go of the ports.
+    /// Closes all streams and listeners.
     pub(crate) fn stop(mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
-            // A panic there has ended the process already.
+            // A panic in the thread would already have exited the process.
             let _ = thread.join();
         }
     }
@@ -157,12 +149,12 @@ impl Drop for Peers {
     }
 }
 
-/// The links that run.
+/// The running link tasks, by member id.
 #[derive(Default)]
 struct Links(BTreeMap<u64, (Arc<Peer>, AbortHandle)>);
 
 impl Links {
-    /// Ends the links to members that are gone or elsewhere, starts those that are missing.
+    /// Stops the links to members that were removed or changed their URLs, and starts the missing ones.
     fn follow(&mut self, others: &Others, mut start: impl FnMut(Arc<Peer>) -> AbortHandle) {
         self.0.retain(|id, (peer, link)| {
             let stays = others.get(id).is_some_and(|now| Arc::ptr_eq(now, peer));
@@ -173,7 +165,7 @@ impl Links {
             stays
         });
         for (id, peer) in others {
-            // One without an address cannot be dialled.
+            // A peer without a URL cannot be dialed.
             if !self.0.contains_key(id) && !peer.urls.is_empty() {
                 let link = start(Arc::clone(peer));
                 self.0.insert(*id, (Arc::clone(peer), link));

@@ -1,9 +1,9 @@
-//! Members in the wire's message for them, which clients and members that are to join both read.
+//! Converts between `MemberInfo` and the wire message `Member`.
+//! Used for both clients and joining members.
 
 use store_member::answer::MemberInfo;
 use store_proto::etcdserverpb as pb;
 
-/// A member as the wire has it.
 pub(crate) fn entry(info: impl Into<MemberInfo>) -> pb::Member {
     let info = info.into();
     pb::Member {
@@ -15,7 +15,6 @@ pub(crate) fn entry(info: impl Into<MemberInfo>) -> pb::Member {
     }
 }
 
-/// The member an entry stands for.
 pub(crate) fn info(entry: pb::Member) -> MemberInfo {
     MemberInfo {
         id: entry.id,

@@ -1,5 +1,5 @@
-//! The store as a running thing: opens the folder, recovers, starts driver and disk thread, stops
-//! them in order.
+//! Starts and stops a store: opens the data folder, recovers the state, and runs the driver, disk and peer threads.
+//! Shutdown stops them in order.
 
 mod founding;
 mod joining;
@@ -39,27 +39,25 @@ pub use self::joining::JoinError;
 pub use self::recovering::read;
 pub use crate::replica::peers::{Dialer, PeerDoor};
 
-/// What a store must be told to start.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
     /// Name of this member.
     pub name: String,
-    /// Its folder; made when it does not exist.
+    /// Created if it does not exist.
     pub data_dir: PathBuf,
-    /// The folder of its log, if that has one of its own.
+    /// A separate folder for the log, if any.
     pub log_dir: Option<PathBuf>,
-    /// Part of the ids of a new cluster.
+    /// Input to the ids of a new cluster.
     pub cluster_token: String,
-    /// The first members, by name, and where their peers reach them; this one is among them, under
-    /// its name. Their ids are made of the URLs.
+    /// Names and peer URLs of the initial members, including this one. Member ids are derived from the URLs.
     pub members: Vec<(String, Vec<String>)>,
-    /// `members` was said by somebody, so a folder that says otherwise is the wrong one.
+    /// Whether `members` was set explicitly. If so, a data folder that contradicts it is rejected.
     pub members_given: bool,
-    /// Whether they begin together.
+    /// Whether to bootstrap a new cluster or join an existing one.
     pub cluster_state: ClusterState,
-    /// Where clients are told to reach this member.
+    /// The advertised client URLs.
     pub client_urls: Vec<String>,
-    /// The others are lost: this member goes on as the only one.
+    /// Removes all other members and continues as a single-member cluster.
     pub force_new_cluster: bool,
     /// See [`Config::strict_reconfig`].
     pub strict_reconfig: bool,
@@ -91,14 +89,13 @@ pub struct StoreConfig {
     pub check_at_start: bool,
     /// Sync before acknowledging. Without it a power cut loses acknowledged writes.
     pub fsync: bool,
-    /// How peers are reached.
     pub dialer: Dialer,
-    /// Turns of the driver that take longer are logged; zero = none.
+    /// Driver turns longer than this are logged. Zero disables the warning.
     pub slow_turn: Duration,
 }
 
 impl StoreConfig {
-    /// etcd's defaults, in this folder.
+    /// etcd's defaults with the given data folder.
     #[must_use]
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         let member = Config::new(0, 1, 0);
@@ -138,95 +135,68 @@ impl StoreConfig {
     }
 }
 
-/// Why a store does not start. Nothing was changed that matters: the cause can be removed and the
-/// start tried again.
+/// Why a store failed to start. It is safe to fix the cause and start again.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The folder cannot be used.
     #[error("open the data folder")]
     Open(#[from] store_wal::OpenError),
-    /// The flags do not go with the folder.
-    #[error("find out who this member is")]
+    /// The flags contradict the data folder or the running cluster.
+    #[error("determine this member's identity")]
     Founding(#[from] FoundingError),
-    /// The network to the peers cannot be set up.
-    #[error("start to listen for peers")]
+    #[error("listen for peers")]
     Peers {
-        /// The system's reason.
         #[source]
         source: std::io::Error,
     },
-    /// There are others, and they could not reach this member.
-    #[error("start as one of {members} members without a port for peers")]
-    NoPeerPort {
-        /// How many there are.
-        members: usize,
-    },
-    /// A snapshot of this folder cannot be read as a state.
+    /// The cluster has other members, but this one has no peer listener.
+    #[error("start as one of {members} members without a peer listener")]
+    NoPeerPort { members: usize },
+    /// A snapshot cannot be decoded.
     #[error("read snapshot {index} of data folder {}", .dir.display())]
     Snapshot {
-        /// The folder.
         dir: PathBuf,
         /// Last entry the snapshot covers.
         index: u64,
-        /// What does not fit.
         #[source]
         source: RestoreError,
     },
-    /// What is written beside a snapshot does not fit it.
-    #[error("read snapshot {index} of data folder {}: {what} does not fit it", .dir.display())]
+    /// A snapshot's metadata does not match its content.
+    #[error("read snapshot {index} of data folder {}: {what} is invalid", .dir.display())]
     SnapshotMark {
-        /// The folder.
         dir: PathBuf,
-        /// Last entry the snapshot covers, by its mark.
+        /// Last entry the snapshot covers, according to its metadata.
         index: u64,
-        /// What is wrong.
+        /// The invalid part.
         what: &'static str,
     },
-    /// An entry of the log is of a kind this program does not know.
+    /// A log entry has an unknown kind.
     #[error("read entry {index} of data folder {}: unknown kind {kind}", .dir.display())]
-    EntryKind {
-        /// The folder.
-        dir: PathBuf,
-        /// Position of the entry.
-        index: u64,
-        /// Its kind.
-        kind: u8,
-    },
-    /// An entry of the log is damaged, although its checksum holds.
+    EntryKind { dir: PathBuf, index: u64, kind: u8 },
+    /// A log entry has a valid checksum but cannot be replayed.
     #[error("read the log of data folder {}", .dir.display())]
     Replay {
-        /// The folder.
         dir: PathBuf,
-        /// Which, and what it should have been.
         #[source]
         source: store_member::ReplayError,
     },
-    /// This member was removed before.
-    #[error("go on alone with data folder {}: it is of a member that was removed", .dir.display())]
-    NoSurvivor {
-        /// The folder.
-        dir: PathBuf,
-    },
-    /// The log could not be told that the others are gone.
-    #[error("write into the log that the other members are gone")]
+    /// `--force-new-cluster` was given for a removed member.
+    #[error("force a new cluster from data folder {}: it belongs to a member that was removed", .dir.display())]
+    NoSurvivor { dir: PathBuf },
+    #[error("write the removal of the other members to the log")]
     Survivor(#[source] store_wal::WalError),
     /// The settings contradict each other.
     #[error("start the member")]
     Member(#[from] store_member::member::OpenError),
-    /// The system refused a thread.
     #[error("start the {thread} thread")]
     Thread {
-        /// Which.
         thread: &'static str,
-        /// The system's reason.
         #[source]
         source: std::io::Error,
     },
 }
 
 impl StartError {
-    /// What a person can do.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -238,17 +208,17 @@ impl StartError {
             Self::EntryKind { .. } | Self::Replay { .. } => {
                 Some("start the newer version that wrote it".to_owned())
             }
-            Self::NoSurvivor { .. } => {
-                Some("muster utl backup makes a member of its own of what it holds".to_owned())
-            }
+            Self::NoSurvivor { .. } => Some(
+                "use `muster utl backup` to create a standalone member from this data".to_owned(),
+            ),
             Self::Survivor(error) => error.hint(),
             Self::Member(_) => {
                 Some("the election timeout must be at least five heartbeat intervals".to_owned())
             }
             Self::Founding(error) => Some(error.hint()),
-            Self::NoPeerPort { .. } => {
-                Some("say with --listen-peer-urls where the others reach this member".to_owned())
-            }
+            Self::NoPeerPort { .. } => Some(
+                "set --listen-peer-urls so that the other members can reach this one".to_owned(),
+            ),
             Self::Thread { .. } | Self::Peers { .. } => {
                 Some("raise the limit on processes and threads".to_owned())
             }
@@ -256,22 +226,19 @@ impl StartError {
     }
 }
 
-/// A running store. Dropped without [`Store::stop`], it stops in the background.
+/// A running store. Dropping it has the same effect as [`Store::stop`].
 #[derive(Debug)]
 pub struct Store {
     handle: Handle,
     inbox: Arc<Inbox>,
     threads: Vec<JoinHandle<()>>,
-    /// `None` for a store that nobody can reach and that has nobody to reach.
+    /// `None` for a single member without a peer listener.
     peers: Option<Peers>,
 }
 
 impl Store {
-    /// Opens the folder, recovers, and starts. Blocks for as long as recovery takes; returns before
-    /// a leader is known: see [`Handle::ready`]. Peers come in by the `doors`.
-    ///
-    /// # Errors
-    /// See [`StartError`].
+    /// Opens the data folder, recovers and starts. Blocks during recovery, but returns before a leader is known: see
+    /// [`Handle::ready`].
     pub fn start(config: &StoreConfig, doors: Vec<PeerDoor>) -> Result<Self, StartError> {
         if config.fsync {
             Self::start_on(RealDisk, config, doors)
@@ -280,10 +247,7 @@ impl Store {
         }
     }
 
-    /// As [`Store::start`], on another kind of disk.
-    ///
-    /// # Errors
-    /// See [`StartError`].
+    /// Like [`Store::start`], with a custom disk.
     pub fn start_on<D: Disk>(
         disk: D,
         config: &StoreConfig,
@@ -312,7 +276,7 @@ impl Store {
         };
         let (mut wal, found) = Wal::open(disk, wal_config, identity)?;
         if founding.joining && known && found.snapshot.is_none() && found.entries.is_empty() {
-            // Ended before the others had sent anything: who they are is not on this disk.
+            // The previous run ended before it received any data, so fetch the member list again.
             let asked = joining::join(config, Some(identity));
             founding = asked.map_err(FoundingError::from)?;
         }
@@ -339,7 +303,7 @@ impl Store {
         let inbox = Arc::new(Inbox::default());
         let queue = Arc::new(DiskQueue::default());
         let directory = Arc::new(Directory::new(identity.member, Arc::clone(&counters)));
-        // What is replicated knows of changes since; a log of an early version says no addresses.
+        // Prefer the replicated membership, which includes later changes. Logs of early versions lack the URLs.
         let mut members = member.members();
         let reachable = |member: &MemberInfo| !member.peer_urls.is_empty();
         if !members.iter().all(reachable) || members.is_empty() {
@@ -396,26 +360,25 @@ impl Store {
         })
     }
 
-    /// The way in; may be cloned at will.
     #[must_use]
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// Stops: every waiting request is answered `Stopped`, every watch stream ends, the log is synced
-    /// and the folder let go. Blocks until that is done.
+    /// Fails pending requests with `Stopped`, ends all watch streams, syncs the log and unlocks the data folder. Blocks
+    /// until done.
     pub fn stop(self) {
         drop(self);
     }
 }
 
-/// As [`Store::stop`]: who drops a store may remove its folder next, and a log that is still being
-/// closed would take that for a failing disk.
+/// Blocks, because the caller may delete the data folder next. A log that is still closing would treat that as a disk
+/// failure.
 impl Drop for Store {
     fn drop(&mut self) {
         self.inbox.tell(DriverMessage::Stop);
         for thread in self.threads.drain(..) {
-            // A panic in one has ended the process already.
+            // A panic in the thread would already have exited the process.
             let _ = thread.join();
         }
         if let Some(peers) = self.peers.take() {

@@ -1,11 +1,12 @@
-//! A disk that does not wait for the device (`--unsafe-no-fsync`): for tests and throw-away stores.
+//! A disk that skips syncs (`--unsafe-no-fsync`).
+//! For tests and throw-away stores.
 
 use std::io;
 use std::path::Path;
 
 use store_wal::{Disk, DiskFile};
 
-/// Another disk or file without its syncs.
+/// Wraps a disk or file and turns its syncs into no-ops.
 #[derive(Clone, Debug)]
 pub(crate) struct Unsynced<T>(pub(crate) T);
 

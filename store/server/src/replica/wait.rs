@@ -1,10 +1,11 @@
-//! How driver and disk thread sleep while their queue is empty.
+//! A condition variable wait with an optional deadline.
+//! The driver and the disk thread use it while their queues are empty.
 
 use std::sync::{Condvar, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// Waits once for `wake`, at most until the moment given; `None` waits without end. True when the
-/// moment had come before: there was nothing to wait for. May wake for no reason, so look again.
+/// Waits once for `wake`, at most until `until`. Returns true if the deadline had already passed. Wakeups may be
+/// spurious, so the caller must recheck its condition.
 pub(crate) fn wait_until<'a, T>(
     wake: &Condvar,
     state: MutexGuard<'a, T>,

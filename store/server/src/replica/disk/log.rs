@@ -1,4 +1,5 @@
-//! The log as driver and disk thread share it: appends become records, records become durable.
+//! The write-ahead log, shared by the driver and the disk thread.
+//! Converts appends to records, then writes and syncs them.
 
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 use std::time::Instant;
@@ -11,27 +12,26 @@ use crate::process::counters::Counters;
 use crate::process::delays::Cause;
 use crate::process::fatal::Exit;
 
-/// Bytes of entries, with what the log adds to each, written with one call: it needs memory of its own until it is written.
+/// Maximum bytes per write, including record overhead. Bounds the write buffer.
 const WRITE_BYTES_MAX: u64 = 8 << 20;
 
-/// The log and what is being written to it.
 pub(crate) struct Log<D: Disk> {
-    /// Taken out when it is closed.
+    /// `None` after `close`.
     wal: Option<Wal<D>>,
     counters: Arc<Counters>,
-    /// Kept for its memory; empty between appends.
+    /// Reused buffer, empty between appends.
     records: Vec<Record>,
-    /// [`WRITE_BYTES_MAX`], or half of a segment where that is less: one write must fit into one.
+    /// [`WRITE_BYTES_MAX`], capped at half a segment because a write must fit into one segment.
     write_bytes_max: u64,
 }
 
-/// Appends made durable.
+/// The result of syncing a batch of appends.
 pub(crate) struct Durable {
-    /// Number of the last one.
+    /// Number of the last append.
     pub(crate) number: u64,
-    /// What waited for them.
+    /// Peer messages that waited for the sync.
     pub(crate) released: Vec<Envelope>,
-    /// Bytes of their entries.
+    /// Total size of the entry bodies.
     pub(crate) bytes: usize,
 }
 
@@ -45,20 +45,20 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The log itself. A use after its end is a broken invariant: appends are ordered before `Stop`.
+    /// Panics after `close`. Invariant: all appends are queued before `Stop`.
     pub(crate) fn wal(&mut self) -> &mut Wal<D> {
         self.wal
             .as_mut()
             .expect("the log is used after it was closed")
     }
 
-    /// Lets go of the folder.
+    /// Closes the log and unlocks the data folder.
     pub(crate) fn close(&mut self) -> Result<(), WalError> {
         self.wal.take().map_or(Ok(()), Wal::close)
     }
 
-    /// Writes the appends and makes ONE sync. `wait` is called when the disk is full; when it
-    /// returns false, the rest is given up and there is no result. Any other error ends the process.
+    /// Writes the appends and syncs once. Calls `wait` while the disk is full, and gives up with `None` if it returns
+    /// false. Any other error exits the process.
     pub(crate) fn append(
         &mut self,
         appends: Vec<Append>,
@@ -119,7 +119,7 @@ impl<D: Disk> Log<D> {
             self.records = records;
             match written {
                 Ok(()) => break,
-                // Nothing of it was written.
+                // No record was written, so the write can be retried.
                 Err(WalError::NoSpace { .. }) => {
                     if !wait(self) {
                         self.records.clear();
@@ -134,10 +134,9 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// The log, for a driver that writes by itself when that saves two thread switches.
+/// Lets the driver write to the log directly, which saves two thread switches.
 pub(crate) trait DirectLog: Send + Sync {
-    /// Writes and syncs one append, unless the log is busy or short of room: then the append comes
-    /// back, for the disk thread.
+    /// Writes and syncs one append. If the log is busy or out of space, returns the append for the disk thread.
     fn append_now(&self, append: Append) -> Result<Durable, Append>;
 }
 
@@ -159,7 +158,7 @@ where
     }
 }
 
-/// How the log numbers what a body means. Written to disk: never renumber.
+/// The on-disk number of an entry kind. Never renumber.
 pub(crate) const fn kind(kind: EntryKind) -> u8 {
     match kind {
         EntryKind::Normal => 0,

@@ -1,5 +1,5 @@
-//! A snapshot on its way to the disk: a thread of its own, because some hundred megabytes must not
-//! stand between an append and its sync. It touches the log only to begin and to finish.
+//! Writes a snapshot on a separate thread, so that hundreds of megabytes do not delay log syncs. The thread locks the
+//! log only to begin and to finish.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use crate::replica::disk::lock;
 use crate::replica::disk::log::Log;
 use crate::replica::driver::inbox::{DriverMessage, Inbox};
 
-/// Bytes written between two looks at whether to stop: a fraction of a millisecond.
+/// Bytes written between checks of the stop flag: a fraction of a millisecond.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// A snapshot being written.
@@ -26,7 +26,6 @@ pub(crate) struct SnapshotTask {
     thread: JoinHandle<()>,
 }
 
-/// What the thread works on.
 struct Work<D: Disk> {
     log: Arc<Mutex<Log<D>>>,
     inbox: Arc<Inbox>,
@@ -36,7 +35,7 @@ struct Work<D: Disk> {
 }
 
 impl SnapshotTask {
-    /// Begins; the outcome is told to the driver. `None` when it came to nothing at once.
+    /// Starts the thread, which reports its result to the driver. Returns `None` if the start fails.
     pub(crate) fn begin<D: Disk>(
         log: &Arc<Mutex<Log<D>>>,
         inbox: &Arc<Inbox>,
@@ -73,17 +72,17 @@ impl SnapshotTask {
         match thread {
             Ok(thread) => Some(Self { stop, thread }),
             Err(error) => {
-                tracing::warn!("the snapshot is given up: failed to start its thread: {error}");
+                tracing::warn!("snapshot aborted: failed to start its thread: {error}");
                 inbox.tell(DriverMessage::SnapshotFailed);
                 None
             }
         }
     }
 
-    /// Gives it up, if it is not finished, and waits until nothing of it is going on.
+    /// Cancels an unfinished snapshot and joins the thread.
     pub(crate) fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
-        // A panic there has ended the process already.
+        // A panic in the thread would already have exited the process.
         let _ = self.thread.join();
     }
 }
@@ -111,15 +110,15 @@ impl<D: Disk> Work<D> {
     }
 }
 
-/// A snapshot that cannot be written is tried again later: it only spares log. Unless the disk has
-/// failed.
+/// Reports a failed snapshot. It only serves to shorten the log, so it can be retried later. A disk failure exits the
+/// process.
 fn give_up(inbox: &Inbox, error: &WalError) {
     if error.is_fatal() {
         Exit::DiskFailed.end(error, error.hint().as_deref());
     }
     tracing::warn!(
         hint = error.hint(),
-        "the snapshot is given up: failed to {}",
+        "snapshot aborted: failed to {}",
         chain(error)
     );
     inbox.tell(DriverMessage::SnapshotFailed);

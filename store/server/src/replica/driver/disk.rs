@@ -1,9 +1,8 @@
-//! The driver's side of the disk: which thread writes.
+//! Decides which thread writes an append.
 //!
-//! Two thread switches cost a single client as much as half a sync. So when one small append is all
-//! there is, and syncs are quick, the driver writes it itself; everything else goes to the disk
-//! thread, which works while the driver goes on. Both ways keep the order of appends: the driver
-//! writes only when nothing is on its way.
+//! Two thread switches cost a single client as much as half a sync. The driver therefore writes a lone small append
+//! itself, provided that syncs are fast. Everything else goes to the disk thread and overlaps with the driver's work.
+//! Appends stay ordered, because the driver writes only when none is in flight.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,34 +12,32 @@ use store_member::effects::Append;
 use crate::replica::disk::log::{DirectLog, Durable};
 use crate::replica::disk::{DiskQueue, Order};
 
-/// Entries of an append the driver writes by itself: a handful of clients that take turns. More
-/// mean that others wait already, and that overlapping work and sync pays.
+/// Maximum entries in a direct write. More entries indicate concurrent clients, for which overlapping the sync pays
+/// off.
 const ENTRIES_MAX: usize = 4;
 
-/// The same in bytes: one page, written in no time.
+/// Maximum bytes in a direct write: one page.
 const BYTES_MAX: usize = 4096;
 
-/// Longest smoothed write and sync the driver waits for: reads and other streams wait with it. A
-/// local flash disk takes 0.1 ms, with others at work 1 ms; a disk over the network or with a
-/// moving head more.
+/// Maximum smoothed duration of a direct write and sync, which blocks reads and streams. Local flash takes 0.1 ms, or 1
+/// ms under load. Network and spinning disks take longer.
 const SYNC_MAX: Duration = Duration::from_millis(2);
 
-/// Part of each new time in the smoothed one.
+/// Each sample has a weight of 1/16 in the moving average.
 const SMOOTHING: u32 = 16;
 
-/// After a time above the bound, appends the disk thread gets before the driver tries again.
+/// After slow direct writes, this many appends go to the disk thread before the driver tries again.
 const COOLDOWN: u32 = 256;
 
-/// The way to the disk.
 pub(crate) struct DriverDisk {
     queue: Arc<DiskQueue>,
     log: Arc<dyn DirectLog>,
-    /// Last append given to the disk thread, and last reported durable.
+    /// Numbers of the last append queued and of the last one synced.
     ordered: u64,
     durable: u64,
-    /// Smoothed time of the driver's own appends.
+    /// Moving average of the duration of direct writes.
     took: Duration,
-    /// Appends to go before the driver may write again.
+    /// Appends remaining until the driver may write directly again.
     cooldown: u32,
 }
 
@@ -73,7 +70,7 @@ impl DriverDisk {
         }));
     }
 
-    /// Writes the append here and now if that is the better way; else it comes back.
+    /// Writes the append on this thread if it qualifies. Otherwise returns it.
     pub(crate) fn append_now(&mut self, append: Append) -> Result<Durable, Append> {
         let bytes: usize = append.entries.iter().map(|entry| entry.body.len()).sum();
         let small = append.entries.len() <= ENTRIES_MAX && bytes <= BYTES_MAX;

@@ -1,9 +1,7 @@
-//! What waits for the driver: one queue for requests, stream events, messages of peers and reports of
-//! the disk.
+//! The driver's queue of requests, stream events, peer messages and disk reports.
 //!
-//! The driver takes all there is in one go. A sender wakes it only when it sleeps, so that under
-//! load neither side makes a system call per message. Bounded by requests and their bytes; what
-//! reports facts (disk, closed streams) is always let in.
+//! The driver drains it in one step. Senders wake the driver only if it sleeps, so there is no system call per message
+//! under load. Requests are bounded by count and size. Disk reports and stream events are always accepted.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -21,25 +19,22 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::replica::wait::wait_until;
 
-/// Requests that may wait for the driver's next turn: ten turns of its largest batch, some 100 ms
-/// of work.
+/// Maximum queued requests: ten full turns, about 100 ms of work.
 const REQUESTS_MAX: usize = 40_960;
 
-/// Bytes of commands that may wait for the driver's next turn: as many as may be in flight behind it.
+/// Maximum queued command bytes. Equals the limit on proposals in flight.
 const REQUEST_BYTES_MAX: u64 = 24 << 20;
 
-/// Bytes of messages of peers that may wait for the driver's next turn before their streams are read
-/// on: some turns' worth of what a follower takes.
+/// Reading from peers pauses at this many queued bytes, which is a few turns of work for a follower.
 const PEER_BYTES_MAX: u64 = 16 << 20;
 
-/// Messages in one turn from which on many clients are taken to be at work. A single client with its watchers leaves
-/// three or four; a thousand leave dozens.
+/// A turn with this many messages indicates many active clients. One client with watchers produces three or four, and a
+/// thousand clients produce dozens.
 const CROWD: usize = 8;
 
-/// What a request gets.
+/// The result of a request.
 pub(crate) type Outcome = (Header, Result<Body, Failure>);
 
-/// A request.
 #[derive(Debug)]
 pub(crate) enum Ask {
     Propose(Command),
@@ -49,11 +44,10 @@ pub(crate) enum Ask {
         actor: Option<Actor>,
     },
     Read(Read, Consistency),
-    /// To this member, or to whoever has most of the log.
+    /// Transfer to the given member, or to the voter with the longest log.
     TransferLeadership(Option<u64>),
 }
 
-/// A message for the driver.
 #[derive(Debug)]
 pub(crate) enum DriverMessage {
     Ask {
@@ -69,7 +63,6 @@ pub(crate) enum DriverMessage {
         stream: StreamId,
         event: StreamEvent,
     },
-    /// A peer has said something.
     Peer {
         from: u64,
         message: PeerMessage,
@@ -90,17 +83,17 @@ struct State {
     queue: Vec<DriverMessage>,
     requests: usize,
     bytes: u64,
-    /// Of messages of peers.
+    /// Size of the queued peer messages.
     peer_bytes: u64,
-    /// A stream waits for the driver to have taken them.
+    /// A peer stream is waiting for the queue to drain.
     peers_wait: bool,
     /// The driver's thread sleeps and must be woken.
     asleep: bool,
-    /// Until when it sleeps at most; `None` without end.
+    /// When the driver wakes by itself. `None` if it has no deadline.
     until: Option<Instant>,
-    /// Messages of the last turn; of a larger one before it, half after each turn since.
+    /// Peak number of messages per turn, halved on each turn.
     crowd: usize,
-    /// Nothing is taken any more.
+    /// New messages are rejected.
     closed: bool,
 }
 
@@ -109,13 +102,13 @@ struct State {
 pub(crate) struct Inbox {
     state: Mutex<State>,
     wake: Condvar,
-    /// The last turns found one message each: what the crowd says, to be read without the lock.
+    /// Whether recent turns had at most one message each. Readable without the lock.
     lone: AtomicBool,
     peer_room: Notify,
 }
 
 impl Inbox {
-    /// Leaves a message that is always let in. Dropped when the driver has stopped.
+    /// Queues a message regardless of the limits. Drops it if the driver has stopped.
     pub(crate) fn tell(&self, message: DriverMessage) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.closed {
@@ -125,7 +118,7 @@ impl Inbox {
         self.wake_driver(state);
     }
 
-    /// Leaves a request of about `bytes`.
+    /// Queues a request of approximately `bytes`.
     pub(crate) fn ask(
         &self,
         ask: Ask,
@@ -146,7 +139,7 @@ impl Inbox {
         Ok(())
     }
 
-    /// Leaves what a peer said in `bytes` of its stream.
+    /// Queues peer messages that took `bytes` on the wire.
     pub(crate) fn tell_from_peer(&self, from: u64, messages: &mut Vec<PeerMessage>, bytes: u64) {
         if messages.is_empty() {
             return;
@@ -163,7 +156,7 @@ impl Inbox {
         self.wake_driver(state);
     }
 
-    /// Waits until more messages of peers may be left. Safe to cancel.
+    /// Waits until the queue can accept more peer messages. Safe to cancel.
     pub(crate) async fn peer_room(&self) {
         loop {
             let room = self.peer_room.notified();
@@ -186,11 +179,11 @@ impl Inbox {
         }
     }
 
-    /// Sleeps while there is nothing to take, at most until `until`; `None` waits without end.
+    /// Sleeps until a message arrives or the deadline `until` passes.
     ///
-    /// A driver that is woken takes the core away from whoever woke it, who has read one request and was about to read
-    /// the next ones: turns become small, and each costs a switch there and back. So with many clients at work it first
-    /// lets the others go on. With few it does not: what one client asks for would wait for strangers on a busy machine.
+    /// A woken driver preempts the worker that woke it, which was about to read more requests. Turns then become small
+    /// and cost two context switches each. With many active clients, the driver therefore yields first. With few it
+    /// does not, because on a busy machine the request would wait for unrelated processes.
     pub(crate) fn wait(&self, until: Option<Instant>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if !state.queue.is_empty() {
@@ -211,7 +204,7 @@ impl Inbox {
         }
     }
 
-    /// Swaps all there is into `taken`, which must be empty.
+    /// Moves all queued messages into `taken`, which must be empty.
     pub(crate) fn take(&self, taken: &mut Vec<DriverMessage>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.crowd = state.queue.len().max(state.crowd / 2);
@@ -227,7 +220,7 @@ impl Inbox {
         }
     }
 
-    /// Whether the driver's thread sleeps, nothing waits for it, and messages come one by one.
+    /// Whether the driver thread is asleep and recent messages have arrived one at a time.
     pub(crate) fn is_quiet(&self) -> bool {
         if !self.lone.load(Ordering::Relaxed) {
             return false;
@@ -236,7 +229,7 @@ impl Inbox {
         state.asleep && !state.closed
     }
 
-    /// Wakes the driver's thread if it means to sleep for longer.
+    /// Wakes the driver thread if it would sleep past `wanted`.
     pub(crate) fn wake_by(&self, wanted: Option<Instant>) {
         let Some(wanted) = wanted else {
             return;
@@ -247,7 +240,7 @@ impl Inbox {
         }
     }
 
-    /// Takes nothing any more; returns what was left.
+    /// Closes the queue and returns the remaining messages.
     pub(crate) fn close(&self) -> Vec<DriverMessage> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.closed = true;

@@ -1,8 +1,8 @@
-//! Who takes a turn: the driver's own thread, or whoever asks when nothing else goes on.
+//! Decides where a turn runs: on the driver thread or, when the store is idle, in the requesting task.
 //!
-//! Waking the thread and being woken by it costs a lone client as much as its sync (some 30 µs each on a virtual
-//! machine). So a task that brings one request to a driver that sleeps, at a time when requests come one by one, takes the lock
-//! and the turn himself. Everybody else leaves his request in the inbox, where the thread finds many at once.
+//! Waking the thread and being woken by it costs a lone client as much as its sync (about 30 µs each on a virtual
+//! machine). If the driver sleeps and requests arrive one at a time, the task therefore takes the lock and runs the
+//! turn itself. Otherwise requests go to the inbox, where the thread handles them in batches.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
@@ -15,15 +15,15 @@ use crate::process::fatal::EndsWithThread;
 use crate::replica::driver::Driver;
 use crate::replica::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
 
-/// Done at once, or after others had the core.
+/// Completes immediately, or after yielding to other tasks.
 pub(crate) type Asking<'a> = Either<Ready<Result<(), Failure>>, BoxFuture<'a, Result<(), Failure>>>;
 
 /// The driver's lock; shared by its thread and the handles.
 pub(crate) struct DriverLock {
     inbox: Arc<Inbox>,
-    /// `None` once it has stopped: its folder is let go, whoever still holds a handle.
+    /// `None` after the driver has stopped, so that remaining handles do not keep the data folder locked.
     driver: Mutex<Option<Driver>>,
-    /// Requests that came while it was quiet.
+    /// Counts the requests that arrived while the driver was idle.
     asked: AtomicU64,
 }
 
@@ -36,7 +36,7 @@ impl DriverLock {
         }
     }
 
-    /// The driver thread: takes turns until told to stop; then everybody who waits is told so.
+    /// Body of the driver thread. Runs turns until `Stop`, then fails all pending requests.
     pub(crate) fn run(&self) {
         let mut messages = Vec::new();
         loop {
@@ -57,11 +57,11 @@ impl DriverLock {
         }
     }
 
-    /// Leaves a request of about `bytes`, or takes the turn it needs. Dropping the future before it has returned may give
-    /// the request up.
+    /// Queues a request of approximately `bytes`, or runs its turn inline. Dropping the future early may discard the
+    /// request.
     pub(crate) fn ask(&self, ask: Ask, bytes: u64, answer: oneshot::Sender<Outcome>) -> Asking<'_> {
         if self.inbox.is_quiet() {
-            // Boxed: what it holds while it lets others go on would be in the future of every call.
+            // Boxed so that the state held across the yield does not enlarge the future of every call.
             Either::Right(Box::pin(self.ask_in_quiet(ask, bytes, answer)))
         } else {
             Either::Left(ready(self.inbox.ask(ask, bytes, answer)))
@@ -80,7 +80,7 @@ impl DriverLock {
             let Some(driver) = driver_lock.as_mut() else {
                 return Err(Failure::Stopped);
             };
-            // A runtime would catch the panic of a task and go on with half a turn.
+            // The runtime would catch a panic and continue with a half-finished turn.
             let guard = EndsWithThread("driver");
             driver.turns(&mut vec![DriverMessage::Ask { ask, answer }]);
             drop(guard);
@@ -92,16 +92,14 @@ impl DriverLock {
         self.inbox.ask(ask, bytes, answer)
     }
 
-    /// Whether nobody else has a request when everybody who was ready has had the core: a thousand clients that find the
-    /// driver asleep would else take a turn and a sync each, one after the other, since who waits for a disk does not
-    /// read what the others have sent.
+    /// Yields, then checks that no other request has arrived. A worker that blocks on the disk reads no requests, so
+    /// without this check a thousand clients could each run a separate turn and sync.
     async fn is_alone(&self) -> bool {
         let mine = self.asked.fetch_add(1, Ordering::Relaxed) + 1;
         tokio::task::yield_now().await;
         self.asked.load(Ordering::Relaxed) == mine && self.inbox.is_quiet()
     }
 
-    /// The lock, if it is free.
     fn free(&self) -> Option<MutexGuard<'_, Option<Driver>>> {
         match self.driver.try_lock() {
             Ok(driver_lock) => Some(driver_lock),

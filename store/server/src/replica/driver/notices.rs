@@ -1,4 +1,5 @@
-//! What the member wants a person to know, as lines of the log.
+//! Logs the member's notices.
+//! The level, text and hint of each notice are defined here.
 
 use store_member::effects::{Notice, Shortfall, Unfit};
 use store_member::peer::check::Difference;
@@ -6,18 +7,18 @@ use store_member::verdict::Aspect;
 
 pub(super) fn log(notice: Notice) {
     match notice {
-        Notice::Leads { term } => tracing::info!(term, "this member leads"),
+        Notice::Leads { term } => tracing::info!(term, "this member became leader"),
         Notice::Follows { leader, term } => {
-            tracing::info!(leader = id(leader), term, "follows a leader");
+            tracing::info!(leader = id(leader), term, "following a leader");
         }
         Notice::Leaderless { term } => tracing::info!(term, "no leader"),
         Notice::Awaits { members } => {
             let members: Vec<String> = members.into_iter().map(id).collect();
             tracing::warn!(
                 members = members.join(","),
-                hint = "start them; a new cluster begins when all members of --initial-cluster have been heard, because \
-                        one of them might have its data already",
-                "this member has no data, and waits for others before it takes part"
+                hint = "start the listed members; a new cluster waits for all members of --initial-cluster, \
+                 because one of them might already have data",
+                "this member has no data and is waiting for other members before it joins"
             );
         }
         Notice::SpaceUsed {
@@ -27,33 +28,34 @@ pub(super) fn log(notice: Notice) {
         } => tracing::warn!(
             bytes,
             quota_bytes,
-            hint = "delete what is not needed and compact, or raise --quota-backend-bytes on all members",
+            hint =
+                "delete unneeded keys and compact, or raise --quota-backend-bytes on all members",
             "{percent} % of the quota is used"
         ),
         Notice::DiskSlow { ms } => {
             tracing::warn!(
                 ms,
-                hint = "look at the disk's load and health; a store needs one that syncs in milliseconds",
-                "the log's disk is slow: writes wait"
+                hint = "check the disk's load and health; the store needs syncs to finish within milliseconds",
+                "the log's disk is slow: writes are delayed"
             );
         }
         Notice::Yields { to, unfit } => {
             let why = match unfit {
-                Unfit::SlowDisk => "its disk is slow, others' are not",
-                Unfit::FullDisk => "its disk is full",
-                Unfit::Corrupt => "its state is wrong",
+                Unfit::SlowDisk => "this member's disk is slower than its peers'",
+                Unfit::FullDisk => "this member's disk is full",
+                Unfit::Corrupt => "this member's state is corrupt",
             };
-            tracing::warn!(to = id(to), "hands the lead over: {why}");
+            tracing::warn!(to = id(to), "transferring leadership: {why}");
         }
         Notice::TooFew(left) => too_few(&left),
         Notice::Differs(difference) => differs(&difference),
         Notice::StandsApart => tracing::error!(
             hint = "remove this member and add it again with an empty data folder, then disarm the alarm",
-            "this member answers no client: it has a CORRUPT alarm"
+            "this member stopped serving clients: it has a CORRUPT alarm"
         ),
-        Notice::ServesAgain => tracing::info!("this member answers clients"),
+        Notice::ServesAgain => tracing::info!("this member is serving clients"),
         Notice::ServesUnchecked => tracing::warn!(
-            "this member answers clients, although no other was there to compare its state with"
+            "this member is serving clients without a corruption check: no peer was available to compare with"
         ),
     }
 }
@@ -73,18 +75,19 @@ fn too_few(left: &Shortfall) {
         started,
         active,
         away = away.join(","),
-        hint = "start the members that are away, or remove these first",
-        "refuses a change of members: of {voters} voters after it {started} would be started and {active} heard of, {quorum} are needed"
+        hint = "start the unreachable members, or remove them first",
+        "membership change refused: it would leave {voters} voters with {started} started and {active} active, \
+         but a quorum needs {quorum}"
     );
 }
 
 fn differs(difference: &Difference) {
     let what = match difference.aspect {
-        Aspect::Changes => "applied other changes than the others",
+        Aspect::Changes => "applied different changes than its peers",
         Aspect::Contents => {
-            "holds other contents than the others, although the changes were the same"
+            "holds different data than its peers, although it applied the same changes"
         }
-        Aspect::Rest => "holds other leases, alarms, members or sizes than the others",
+        Aspect::Rest => "holds different leases, alarms, members or sizes than its peers",
     };
     let member = id(difference.member);
     match difference.since {
@@ -103,7 +106,7 @@ fn differs(difference: &Difference) {
     }
 }
 
-/// A member's id as etcd writes it.
+/// Formats a member id as etcd does.
 fn id(member: u64) -> String {
     format!("{member:016x}")
 }

@@ -1,5 +1,5 @@
-//! Where messages to peers go: to the lanes of their members. One for a member without lanes is
-//! dropped, as a network may.
+//! Routes outgoing messages to the send queue of each peer.
+//! Messages to unknown members are dropped, which raft tolerates like any network loss.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::replica::driver::inbox::{DriverMessage, Inbox};
 use crate::replica::peers::directory::Directory;
 use crate::replica::peers::lanes::Put;
 
-/// The way to the peers; shared by driver and disk thread.
+/// Shared by the driver and the disk thread.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     directory: Arc<Directory>,
@@ -23,13 +23,12 @@ impl Outbox {
         Self { directory, inbox }
     }
 
-    /// These are the members from now on, and those were.
+    /// Updates the current and the removed members.
     pub(crate) fn set_members(&self, members: &[MemberInfo], former: BTreeSet<u64>) {
         self.directory.set(members, former);
     }
 
-    /// Hands the messages to the links of their members, in order, and wakes each link once. Never
-    /// waits.
+    /// Queues the messages in order and wakes each link once. Never blocks.
     pub(crate) fn send(&self, messages: impl IntoIterator<Item = Envelope>) {
         let others = self.directory.others();
         let mut sent = false;

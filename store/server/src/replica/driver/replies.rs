@@ -1,9 +1,8 @@
-//! How answers get to those who asked.
+//! Delivers replies to the waiting tasks.
 //!
-//! Each answer wakes a task, and the driver's thread stands outside of the runtime: there a wake goes through the one queue
-//! that all workers share, and the first of a turn may take the core from the driver while it has the others in its hand,
-//! who then leave one by one. So the answers of a busy turn are handed to a carrier inside the runtime, at the price of one
-//! wake for all of them.
+//! The driver thread is outside the runtime, so each wake goes through the runtime's global queue. The first woken task
+//! may also preempt the driver, and the remaining replies then go out one by one. A busy turn therefore passes its
+//! replies to a dispatcher task inside the runtime, with a single wake.
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -11,20 +10,19 @@ use tokio::sync::oneshot;
 
 use crate::replica::driver::inbox::Outcome;
 
-/// Answers of one turn from which on the carrier takes them: with fewer, its own wake is no bargain.
+/// Minimum replies per turn for using the dispatcher. With fewer, waking it costs more than it saves.
 const BUSY: usize = 8;
 
-/// An answer and the way to who waits for it.
+/// A reply and the channel to its requester.
 type Letter = (oneshot::Sender<Outcome>, Outcome);
 
-/// See above.
 pub(crate) struct Replies {
     /// `None` for a driver that was started outside of a runtime.
     carrier: Option<UnboundedSender<Vec<Letter>>>,
 }
 
 impl Replies {
-    /// Starts the carrier, who ends with this.
+    /// Spawns the dispatcher task, which exits when this value is dropped.
     pub(crate) fn new() -> Self {
         let carrier = Handle::try_current().ok().map(|runtime| {
             let (carrier, mut bags) = unbounded_channel();
@@ -38,11 +36,10 @@ impl Replies {
         Self { carrier }
     }
 
-    /// Sees to it that all of them arrive.
     pub(crate) fn send(&self, letters: impl ExactSizeIterator<Item = Option<Letter>>) {
         match &self.carrier {
             Some(carrier) if letters.len() >= BUSY => {
-                // The runtime ends before the driver when a process ends in a hurry.
+                // In an abrupt shutdown, the runtime may stop before the driver.
                 if let Err(unsent) = carrier.send(letters.flatten().collect()) {
                     deliver(unsent.0);
                 }
@@ -54,7 +51,7 @@ impl Replies {
 
 fn deliver(letters: impl IntoIterator<Item = Letter>) {
     for (answer, outcome) in letters {
-        // Whoever asked may have gone.
+        // The request may have been cancelled.
         let _ = answer.send(outcome);
     }
 }
@@ -66,7 +63,7 @@ mod tests {
 
     use super::*;
 
-    /// Sends so many answers and waits for them; one in three has nobody who waits.
+    /// Sends replies and waits for them. Every third one has no requester.
     fn all_arrive(post: &Replies, letters: u64) {
         let mut awaited = Vec::new();
         let letters = (0..letters).map(|number| {

@@ -1,15 +1,15 @@
-//! How long to wait before dialling again.
+//! The delay before redialing a peer:
+//! exponential backoff with jitter.
 
 use std::time::Duration;
 
-/// After the first failure: a member that is being restarted is back within some of these.
+/// Initial delay. A restarting member is back within a few of these.
 const FIRST: Duration = Duration::from_millis(20);
 
-/// At most: half of etcd's default election timeout, so that a member that comes back is heard in
-/// the election that follows.
+/// Maximum delay: half of etcd's default election timeout, so a returning member takes part in the next election.
 const LONGEST: Duration = Duration::from_millis(500);
 
-/// After a refusal: a person has to act, and reads both logs.
+/// Delay after a rejected handshake, which an operator has to fix from the logs of both members.
 const REFUSED: Duration = Duration::from_secs(5);
 
 /// Doubles from [`FIRST`] to [`LONGEST`].
@@ -21,8 +21,8 @@ impl Backoff {
         Self(FIRST)
     }
 
-    /// The next pause; `refused` when dialling again will most likely give the same answer. `chance`
-    /// is below 1 and takes away up to half, so that members do not dial in step.
+    /// Returns the next delay. `refused` means that a retry will probably be rejected too. The random `chance` in
+    /// `0..1` shortens the delay by up to half, so members do not dial in lockstep.
     pub(super) fn next(&mut self, refused: bool, chance: f64) -> Duration {
         let pause = if refused { REFUSED } else { self.0 };
         self.0 = (self.0 * 2).min(LONGEST);

@@ -1,4 +1,5 @@
-//! How this member reaches others: over TLS where their URLs ask for it, and from which address.
+//! Opens connections to peers.
+//! Chooses the source address, and uses TLS if the URL requires it.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,21 +11,18 @@ use store_transport::tls::Keeper;
 
 use crate::config::address::Address;
 
-/// Bytes the system may hold for the network: what a heartbeat can have to wait for there. Enough for
-/// 100 MB/s at a round trip of 5 ms.
+/// Socket send buffer size, which bounds the data ahead of a heartbeat. Enough for 100 MB/s at a 5 ms round trip.
 const SEND_BUFFER_BYTES: u32 = 512 << 10;
 
-/// See the module.
 #[derive(Clone, Debug, Default)]
 pub struct Dialer {
-    /// For URLs that ask for TLS.
+    /// Certificates for URLs that require TLS.
     pub tls: Option<Arc<Keeper>>,
-    /// Where streams leave from; `None`: as the system's routes say.
+    /// Source address. `None` leaves the choice to the routing table.
     pub from: Option<IpAddr>,
 }
 
 impl Dialer {
-    /// Opens a stream to that address.
     pub(super) async fn dial(&self, url: &Address) -> io::Result<Stream> {
         let place = url.place();
         let near = Some(NearEnd {
@@ -39,10 +37,10 @@ impl Dialer {
         let Some(config) = config else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "this member has no settings for TLS with peers",
+                "peer TLS is not configured on this member",
             ));
         };
-        // The certificate is for the host as it was written.
+        // Verify the certificate against the host as written in the URL.
         let name = url.file().is_none().then_some(url.host.as_str());
         dial::secure(&place, name, config, near).await
     }

@@ -1,5 +1,5 @@
-//! Who the other members are, and where: changes while the store runs. Whoever sends looks here, the
-//! links follow.
+//! The current peers and their URLs, updated on membership changes.
+//! Senders look up queues here, and links are started and stopped to match.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,14 +15,13 @@ use crate::process::counters::{Counters, PeerCounters};
 /// The other members by id.
 pub(crate) type Others = BTreeMap<u64, Arc<Peer>>;
 
-/// Who is a member, this one included, and who was.
+/// The current members, including this one, and the ids of removed members.
 #[derive(Debug, Default)]
 struct Roll {
     members: Vec<MemberInfo>,
     former: BTreeSet<u64>,
 }
 
-/// The list of the others.
 #[derive(Debug)]
 pub(crate) struct Directory {
     /// This member's id.
@@ -47,7 +46,7 @@ impl Directory {
         self.roll().members.clone()
     }
 
-    /// Whether that was a member once, and is not any more.
+    /// Whether the member has been removed.
     pub(super) fn is_former(&self, id: u64) -> bool {
         self.roll().former.contains(&id)
     }
@@ -56,10 +55,9 @@ impl Directory {
         self.roll.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// These are the members now, and those were, for good. One that stays where it was keeps its link; one that moved gets
-    /// another.
+    /// Updates the current and the permanently removed members. A peer keeps its link unless its URLs changed.
     pub(crate) fn set(&self, members: &[MemberInfo], former: BTreeSet<u64>) {
-        // First, so that who follows the others finds it.
+        // Update this first, so that subscribers of `others` see it.
         *self.roll() = Roll {
             members: members.to_vec(),
             former,
@@ -67,7 +65,7 @@ impl Directory {
         let others = members.iter().filter(|member| member.id != self.own);
         let url = |url: &String| {
             let read = Address::parse("initial-cluster", url);
-            read.inspect_err(|error| tracing::warn!("passed over a peer's address: {error}"))
+            read.inspect_err(|error| tracing::warn!("ignoring an invalid peer URL: {error}"))
                 .ok()
         };
         self.others.send_modify(|known| {
@@ -97,17 +95,16 @@ impl Directory {
         });
     }
 
-    /// The others now. Not to be kept: it keeps changes out.
+    /// Borrows the peer map. Holding the borrow blocks updates.
     pub(crate) fn others(&self) -> watch::Ref<'_, Others> {
         self.others.borrow()
     }
 
-    /// One of them.
     pub(super) fn find(&self, id: u64) -> Option<Arc<Peer>> {
         self.others().get(&id).cloned()
     }
 
-    /// Tells of changes; the present state counts as one.
+    /// Subscribes to changes. The current state counts as the first change.
     pub(super) fn changes(&self) -> watch::Receiver<Others> {
         let mut changes = self.others.subscribe();
         changes.mark_changed();

@@ -1,10 +1,10 @@
-//! How messages become bytes of a stream: length, checksum, kind, content.
+//! The frame format of peer streams.
 //!
 //! ```text
 //! 4 bytes  length of kind and content, big endian
 //! 4 bytes  CRC-32C of kind and content, big endian
 //! 1 byte   kind: 0 a message, 1 a ping, 2 a pong
-//! …        content: a message's bytes; of ping and pong eight bytes that come back as they are
+//! … content: the encoded message, or eight bytes that a pong echoes from its ping
 //! ```
 
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -13,40 +13,37 @@ use store_member::peer::PeerMessage;
 /// Length and checksum.
 const HEAD_BYTES: usize = 8;
 
-/// Longest frame that is read: a segment of the log, which holds the largest entry twice. More is
-/// no frame of ours.
+/// Maximum frame size: one log segment, which is at least twice the largest entry.
 pub(super) const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// From this size on a message shares the buffer it was read into. Smaller ones are copied out, so
-/// that a small value kept for long does not keep a large buffer.
+/// Messages of at least this size share the read buffer. Smaller ones are copied, so that a small long-lived value does
+/// not pin a large buffer.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
 const MESSAGE: u8 = 0;
 const PING: u8 = 1;
 const PONG: u8 = 2;
 
-/// What a stream carries.
 #[derive(Debug, PartialEq)]
 pub(super) enum Frame {
     Message(PeerMessage),
-    /// To be answered by a pong with the same number.
+    /// The peer replies with a pong that carries the same number.
     Ping(u64),
     Pong(u64),
 }
 
-/// A stream says what is no frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
-    #[error("a frame of {0} bytes: between 1 and {FRAME_BYTES_MAX} are possible")]
+    #[error("invalid frame length {0}: expected 1 to {FRAME_BYTES_MAX} bytes")]
     Length(usize),
-    #[error("a frame whose checksum does not fit")]
+    #[error("frame checksum mismatch")]
     Checksum,
-    #[error("a frame of kind {0} that cannot be read")]
+    #[error("malformed frame of kind {0}")]
     Content(u8),
 }
 
 impl Frame {
-    /// Adds it to what is to be written.
+    /// Appends the encoded frame to `out`.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&[0; HEAD_BYTES]);
@@ -65,20 +62,20 @@ impl Frame {
             }
         }
         let body = &out[start + HEAD_BYTES..];
-        // The member bounds its messages far below; a longer one would be refused over there.
+        // The member's messages are far smaller, and the receiver would reject a longer one.
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let checksum = crc32c::crc32c(body);
         out[start..start + 4].copy_from_slice(&length.to_be_bytes());
         out[start + 4..start + HEAD_BYTES].copy_from_slice(&checksum.to_be_bytes());
     }
 
-    /// Bytes of kind and content of the frame that `buffer` begins with, as far as they are known: 0 before.
+    /// Returns the length field of the first frame in `buffer`, or 0 if that field is incomplete.
     pub(super) fn announced(buffer: &[u8]) -> usize {
         let length = buffer.first_chunk::<4>();
         length.map_or(0, |length| u32::from_be_bytes(*length) as usize)
     }
 
-    /// Takes the next whole frame out of `buffer`; `None` while there is none.
+    /// Removes the first frame from `buffer`. Returns `None` if it is incomplete.
     pub(super) fn take(buffer: &mut BytesMut) -> Result<Option<Self>, FrameError> {
         let Some((head, rest)) = buffer.split_first_chunk::<HEAD_BYTES>() else {
             return Ok(None);
@@ -89,7 +86,7 @@ impl Frame {
             return Err(FrameError::Length(length));
         }
         let Some(body) = rest.get(..length) else {
-            // The buffer grows as bytes arrive, not by what a head claims.
+            // Do not reserve memory based on the untrusted length.
             return Ok(None);
         };
         if crc32c::crc32c(body) != u32::from_be_bytes(checksum) {
@@ -165,7 +162,7 @@ mod tests {
             let mut changed = bytes.clone();
             changed[position] ^= 0x10;
             let mut buffer = BytesMut::from(&changed[..]);
-            // A longer frame than was written is waited for, and cut off by the pings' deadline.
+            // With a corrupted, longer length, the reader waits until the stream times out.
             let read = Frame::take(&mut buffer);
             assert!(
                 matches!(read, Err(_) | Ok(None)),

@@ -1,5 +1,5 @@
-//! The greeting: who dials whom in which cluster, and the answer. After a welcome the stream carries
-//! frames from the member that dialled.
+//! The peer handshake: request on the left, reply on the right. After a successful handshake, the dialing member sends
+//! frames.
 //!
 //! ```text
 //! 8 bytes  MAGIC                      8 bytes  MAGIC
@@ -9,35 +9,33 @@
 //! 8 bytes  member it wants            8 bytes  its member
 //! 4 bytes  CRC-32C of all before      4 bytes  CRC-32C of all before
 //! ```
-//! A greeting without any ids asks who the members are; see `inquiry.rs` for what follows its answer.
+//! A hello with all ids zero requests the member list, see `inquiry.rs`.
 //!
-//! Numbers are big endian. Magic and version stay where they are in all versions to come.
+//! Numbers are big endian. Magic and version must keep their offsets in all future versions.
 
 use store_wal::Identity;
 use thiserror::Error;
 
-/// What a stream between members begins with.
+/// The first bytes of a peer stream.
 const MAGIC: [u8; 8] = *b"\0mstpeer";
 
-/// The protocol this program speaks: the greeting, the frames, and what members say in them.
+/// Protocol version, covering the handshake, the frames and the messages.
 pub(super) const VERSION: u16 = 1;
 
-/// Bytes of a greeting.
 pub(super) const HELLO_BYTES: usize = 38;
-/// Bytes of its answer.
 pub(super) const ANSWER_BYTES: usize = 31;
 
-/// What a member that dials says.
+/// The handshake request of the dialing member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
     pub(super) version: u16,
-    /// Who dials, and in which cluster.
+    /// The dialing member and its cluster.
     pub(super) from: Identity,
-    /// Which member it wants.
+    /// The member that the dialer expects to reach.
     pub(super) to: u64,
 }
 
-/// What the other says to that.
+/// The handshake reply of the accepting member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) version: u16,
@@ -51,63 +49,64 @@ pub(super) enum Verdict {
     Version,
     Cluster,
     Member,
-    /// The one that dials was a member once.
+    /// The dialing member has been removed from the cluster.
     Removed,
     /// The list of members follows.
     Told,
 }
 
-/// Why a stream between two members does not come to be. Both sides say so.
+/// Why a handshake failed. Both sides log it.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    #[error("it speaks version {theirs} of the peer protocol, this member version {VERSION}")]
+    #[error("the peer uses protocol version {theirs}, but this member uses version {VERSION}")]
     Version { theirs: u16 },
-    #[error("it belongs to cluster {theirs:016x}, this member to cluster {ours:016x}")]
+    #[error(
+        "the peer belongs to cluster {theirs:016x}, but this member belongs to cluster {ours:016x}"
+    )]
     Cluster { theirs: u64, ours: u64 },
-    #[error("it wants member {wanted:016x}, this is member {ours:016x}")]
+    #[error("the peer expected member {wanted:016x}, but this is member {ours:016x}")]
     NotWanted { wanted: u64, ours: u64 },
-    #[error("there is member {found:016x}, not member {wanted:016x}")]
+    #[error("expected member {wanted:016x}, but reached member {found:016x}")]
     NotFound { found: u64, wanted: u64 },
-    #[error("it says that it is member {0:016x}, which is this one")]
+    #[error("the peer has the same id as this member, {0:016x}")]
     Itself(u64),
     #[error("member {0:016x} has been removed from the cluster")]
     Removed(u64),
-    #[error("it does not speak the peer protocol")]
+    #[error("the remote side does not speak the peer protocol")]
     Unknown,
-    #[error("it speaks TLS")]
+    #[error("the peer expects TLS")]
     SpeaksTls,
 }
 
 impl Refusal {
-    /// What a person can do.
     pub(crate) const fn hint(self) -> &'static str {
         match self {
-            Self::Version { .. } => "bring all members to the same release, one after the other",
+            Self::Version { .. } => "upgrade all members to the same release, one at a time",
             Self::Cluster { .. } => {
-                "members of one cluster need the same --initial-cluster and --initial-cluster-token at \
-                 their first start; a member started with others keeps their cluster in its data folder"
+                "all members need the same --initial-cluster and --initial-cluster-token at their first start; \
+                 after that, the cluster id is fixed in the data folder"
             }
             Self::NotWanted { .. } | Self::NotFound { .. } => {
-                "the URLs of --initial-cluster lead to another member than they say, or one of both has \
-                 the data folder of another member"
+                "check that each URL in --initial-cluster points to the member it names, and that each member \
+                 uses its own data folder"
             }
-            Self::Itself(_) => "two members have copies of one data folder: give one its own again",
+            Self::Itself(_) => "two members use copies of the same data folder: give each its own",
             Self::Removed(_) => {
-                "it ends by itself; to take part again, it is added as a new member and started with an \
-                 empty data folder and --initial-cluster-state=existing"
+                "the removed member exits automatically; to rejoin, add it as a new member and start it with \
+                 an empty data folder and --initial-cluster-state=existing"
             }
             Self::SpeaksTls => {
-                "its URL must begin with https://, in --initial-cluster and in the list of members"
+                "the peer's URL must begin with https://, in --initial-cluster and in the member list"
             }
             Self::Unknown => {
-                "the URLs of --initial-cluster must be those of --listen-peer-urls of each member"
+                "the URLs in --initial-cluster must match each member's --listen-peer-urls"
             }
         }
     }
 }
 
 impl Hello {
-    /// Asks who the members are.
+    /// Requests the member list.
     pub(super) const INQUIRY: Self = Self {
         version: VERSION,
         from: Identity {
@@ -128,7 +127,7 @@ impl Hello {
         out
     }
 
-    /// Reads one; of another version only the version is known.
+    /// Checks the version first, because other versions may lay out the remaining fields differently.
     pub(super) fn decode(bytes: &[u8; HELLO_BYTES]) -> Result<Self, Refusal> {
         let version = version(bytes)?;
         if version != VERSION {
@@ -145,7 +144,7 @@ impl Hello {
         })
     }
 
-    /// Whether the member `own` lets this one speak.
+    /// Checks whether the member `own` accepts this hello.
     pub(super) const fn check(&self, own: Identity) -> Result<(), Refusal> {
         if self.from.cluster != own.cluster {
             return Err(Refusal::Cluster {
@@ -167,7 +166,7 @@ impl Hello {
 }
 
 impl Answer {
-    /// The answer to a greeting that was checked.
+    /// Builds the reply for the result of [`Hello::check`].
     pub(super) const fn to(checked: Result<(), Refusal>, own: Identity) -> Self {
         let verdict = match checked {
             Ok(()) => Verdict::Welcome,
@@ -183,7 +182,7 @@ impl Answer {
         }
     }
 
-    /// The answer to [`Hello::INQUIRY`].
+    /// Builds the reply to [`Hello::INQUIRY`].
     pub(super) const fn told(by: Identity) -> Self {
         Self {
             version: VERSION,
@@ -203,7 +202,7 @@ impl Answer {
         out
     }
 
-    /// Reads one: by whom, if it is as hoped for, or why not.
+    /// Decodes the reply to `asked`. Returns the responder's identity or the reason for the rejection.
     pub(super) fn decode(bytes: &[u8; ANSWER_BYTES], asked: &Hello) -> Result<Identity, Refusal> {
         let version = version(bytes)?;
         sealed(bytes)?;

@@ -1,12 +1,11 @@
-//! Who the members are, asked by one that is to join: the list behind the answer to
-//! [`Hello::INQUIRY`].
+//! The member list that a joining member requests. It follows the reply to [`Hello::INQUIRY`].
 //!
 //! ```text
 //! 4 bytes  length of the list, big endian
 //! 4 bytes  CRC-32C of the list, big endian
 //! …        the list: an etcdserverpb.MemberListResponse
 //! ```
-//! It says no more than what any client of the cluster may ask.
+//! It reveals nothing that a client of the cluster could not request.
 
 use std::io;
 
@@ -24,32 +23,31 @@ use super::link::CONNECT_TIMEOUT;
 use crate::config::address::Address;
 use crate::replica::roster;
 
-/// Bytes of a list: some ten thousand members.
+/// Enough for about ten thousand members.
 const LIST_BYTES_MAX: usize = 1 << 20;
 
-/// What a member knows of its cluster.
+/// One member's view of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Told {
-    /// Who says so.
+    /// The responding member.
     pub(crate) by: Identity,
-    /// All members, that one among them.
+    /// All members, including the responder.
     pub(crate) members: Vec<MemberInfo>,
-    /// It answers who may take part (`store_member::peer::admission`). Earlier versions do not.
+    /// Whether the responder supports `store_member::peer::admission`. Earlier versions do not.
     pub(crate) admits: bool,
 }
 
-/// Why nothing was told.
 #[derive(Debug, Error)]
 pub(crate) enum AskError {
     #[error("connect")]
     Connect(#[from] io::Error),
-    #[error("no answer within {} s", CONNECT_TIMEOUT.as_secs())]
+    #[error("get a response within {} s", CONNECT_TIMEOUT.as_secs())]
     Silent,
     #[error("greet")]
     Refused(#[from] Refusal),
 }
 
-/// Asks the member at that address.
+/// Requests the member list from the peer at `url`.
 pub(crate) async fn ask(url: &Address, dialer: &Dialer) -> Result<Told, AskError> {
     let asked = async {
         let mut stream = dialer.dial(url).await?;
@@ -76,10 +74,10 @@ pub(crate) async fn ask(url: &Address, dialer: &Dialer) -> Result<Told, AskError
         .map_err(|_| AskError::Silent)?
 }
 
-/// The answer with the list behind it.
+/// Encodes the handshake reply, followed by the member list.
 pub(super) fn answer(by: Identity, members: Vec<MemberInfo>) -> Vec<u8> {
     let list = pb::MemberListResponse {
-        // Earlier versions send none, and pass over it.
+        // The header signals admission support. Earlier versions omit and ignore it.
         header: Some(pb::ResponseHeader {
             cluster_id: by.cluster,
             member_id: by.member,
@@ -95,7 +93,7 @@ pub(super) fn answer(by: Identity, members: Vec<MemberInfo>) -> Vec<u8> {
     out
 }
 
-/// Reads the list, and whether the sender admits; `None` when it is no list.
+/// Reads the member list and whether the sender supports admission. Returns `None` for invalid data.
 async fn read(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<Option<(Vec<MemberInfo>, bool)>> {

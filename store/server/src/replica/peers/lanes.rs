@@ -1,8 +1,7 @@
-//! What waits for one peer's stream: two lanes, so that a heartbeat does not stand behind megabytes
-//! of entries.
+//! The send queue of one peer. It has two lanes, so that a heartbeat does not wait behind megabytes of entries.
 //!
-//! The driver and the disk thread put in, the link takes out. When there is no stream, or more waits
-//! than may, messages are dropped: raft sends again what matters, once it knows.
+//! The driver and the disk thread enqueue, and the link dequeues. Messages are dropped while the peer is disconnected
+//! or the queue is full. Raft retransmits once it is notified.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,25 +12,23 @@ use tokio::sync::Notify;
 use super::frame::Frame;
 use super::message;
 
-/// Small messages that may wait: a heartbeat and an answer to each of as many appends as may be under
-/// way ([`store_member::limits::MESSAGES_IN_FLIGHT_MAX`]), four times over.
+/// Maximum queued small messages: four times a heartbeat plus a response per append in flight
+/// ([`store_member::limits::MESSAGES_IN_FLIGHT_MAX`]).
 const URGENT_MAX: usize = 1_024;
 
-/// Those kept while there is no stream: what is newest is of use to a member that has just come
-/// back, above all the call for a vote.
+/// Small messages kept while disconnected. The newest ones, especially vote requests, are useful to a returning member.
 const URGENT_UNCONNECTED_MAX: usize = 16;
 
-/// Large messages that may wait: as many as raft has under way to one peer, and others beside them.
+/// Maximum queued large messages: raft's in-flight limit per peer, and as many again for other messages.
 const BULK_MAX: usize = 2 * store_member::limits::MESSAGES_IN_FLIGHT_MAX;
 
-/// Bytes of them: twice what is admitted from clients, so that a peer that pauses for a moment loses
+/// Maximum bytes in the bulk lane: twice the amount admitted from clients, so that a short pause of the peer loses
 /// nothing.
 const BULK_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes taken at once from the bulk lane: what a heartbeat may have to wait for. 2 ms at 1 Gbit/s.
+/// Bulk bytes per write, which bounds the delay of a heartbeat: 2 ms at 1 Gbit/s.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The lanes to one peer.
 #[derive(Debug, Default)]
 pub(crate) struct Lanes {
     state: Mutex<State>,
@@ -42,23 +39,21 @@ pub(crate) struct Lanes {
 struct State {
     urgent: VecDeque<Frame>,
     bulk: VecDeque<(usize, PeerMessage)>,
-    /// Of the messages in `bulk`.
     bulk_bytes: usize,
     connected: bool,
     /// The link waits and must be woken.
     asleep: bool,
 }
 
-/// What became of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Put {
     Waits,
-    /// It, or another, was dropped that raft counts on.
+    /// A message that raft depends on was dropped: this one, and possibly earlier ones.
     Dropped,
 }
 
 impl Lanes {
-    /// Adds a message. [`Lanes::wake`] must follow; once for many.
+    /// Queues a message. Call [`Lanes::wake`] once after a batch.
     pub(crate) fn put(&self, message: PeerMessage) -> Put {
         let bytes = message::bytes(&message);
         let mut state = self.lock();
@@ -70,7 +65,7 @@ impl Lanes {
             return Put::Dropped;
         }
         if state.bulk.len() >= BULK_MAX || state.bulk_bytes + bytes > BULK_BYTES_MAX {
-            // Behind a gap none of them is of use: better that the stream runs empty.
+            // Entries after a gap are useless, so drop the whole lane and let the stream drain.
             state.drop_bulk();
             return Put::Dropped;
         }
@@ -89,7 +84,7 @@ impl Lanes {
         self.wake();
     }
 
-    /// Wakes the link if there is something for it.
+    /// Wakes the link if any messages are queued.
     pub(crate) fn wake(&self) {
         let mut state = self.lock();
         if state.asleep && !(state.urgent.is_empty() && state.bulk.is_empty()) {
@@ -99,7 +94,7 @@ impl Lanes {
         }
     }
 
-    /// The peer has been heard of: a link that pauses between two tries need not wait.
+    /// Cuts the link's reconnect delay short, because the peer has just contacted us.
     pub(super) fn nudge(&self) {
         if !self.lock().connected {
             self.wake.notify_one();
@@ -125,7 +120,7 @@ impl Lanes {
         self.wake.notified().await;
     }
 
-    /// Writes all urgent messages and a chunk of the others to `out`; nothing when nothing waits.
+    /// Encodes all urgent messages and one chunk of bulk messages into `out`.
     pub(super) fn take(&self, out: &mut Vec<u8>) {
         let mut state = self.lock();
         let urgent = std::mem::take(&mut state.urgent);
@@ -147,7 +142,7 @@ impl Lanes {
         }
     }
 
-    /// There is a stream, or none any more. What waited for the old one is gone with it.
+    /// Records a connect or disconnect. Drops everything except the newest urgent messages.
     pub(super) fn set_connected(&self, connected: bool) {
         let mut state = self.lock();
         state.connected = connected;
@@ -163,7 +158,7 @@ impl Lanes {
 }
 
 impl State {
-    /// Drops the oldest where there are too many: a newer one of its kind says more.
+    /// Drops the oldest message if the lane is full, since newer ones supersede it.
     fn put_urgent(&mut self, frame: Frame) {
         let max = if self.connected {
             URGENT_MAX

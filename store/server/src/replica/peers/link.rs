@@ -1,4 +1,5 @@
-//! The way out to one peer: dials, greets, carries what waits in the lanes, and begins again.
+//! The outgoing connection to one peer.
+//! Dials, performs the handshake, sends queued messages, and reconnects after a failure.
 
 use std::io;
 use std::sync::Arc;
@@ -20,44 +21,41 @@ use super::hello::{ANSWER_BYTES, Answer, Hello, Refusal, VERSION};
 use crate::config::address::Address;
 use crate::replica::driver::inbox::{DriverMessage, Inbox};
 
-/// For name, connection and greeting together.
+/// Covers name resolution, connecting and the handshake.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Between two questions whether the peer is there. It takes a silence of
-/// [`super::reception::SILENCE_MAX`] for a broken stream.
+/// The peer considers the stream broken after [`super::reception::SILENCE_MAX`] without data.
 const PING_PERIOD: Duration = Duration::from_secs(1);
 
-/// How long the peer may take nothing. One that is paused gets a new stream when it goes on.
+/// Maximum duration of a write. A paused peer gets a new stream when it resumes.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A stream that held this long was a good one: the next is dialled for without a pause.
+/// A connection that lasts this long resets the backoff.
 const GOOD: Duration = Duration::from_secs(1);
 
-/// What a buffer may keep from one write to the next.
+/// Buffer capacity retained between writes.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
-/// Why there is no stream.
 #[derive(Debug, Error)]
 enum LinkError {
     #[error("connect to {url}")]
     Connect { url: String, source: io::Error },
-    #[error("connect to {url}: no answer within {} s", CONNECT_TIMEOUT.as_secs())]
+    #[error("connect to {url}: timed out after {} s", CONNECT_TIMEOUT.as_secs())]
     ConnectTimeout { url: String },
-    #[error("greet {url}")]
+    #[error("complete the handshake with {url}")]
     Refused { url: String, source: Refusal },
     #[error("send to {url}")]
     Lost { url: String, source: io::Error },
 }
 
-/// The way to one peer.
 pub(super) struct Link {
     own: Identity,
     peer: Arc<Peer>,
     dialer: Dialer,
     inbox: Arc<Inbox>,
-    /// What pings count from.
+    /// Origin of ping timestamps.
     epoch: Instant,
-    /// What was logged last; the same is not said again.
+    /// The last logged error, to suppress repeats.
     said: String,
 }
 
@@ -79,7 +77,7 @@ impl Link {
         }
     }
 
-    /// Keeps a stream to the peer for as long as it is polled.
+    /// Maintains the connection until the future is dropped or this member is removed.
     pub(super) async fn run(mut self) {
         let peer = Arc::clone(&self.peer);
         let mut backoff = Backoff::new();
@@ -102,7 +100,7 @@ impl Link {
                 ..
             } = error
             {
-                // The others are done with this member.
+                // This member has been removed from the cluster.
                 let message = PeerMessage::Removed;
                 let from = peer.id;
                 self.inbox.tell(DriverMessage::Peer { from, message });
@@ -113,8 +111,8 @@ impl Link {
             tokio::select! {
                 // Safe to cancel: only a pause.
                 () = sleep(pause) => {}
-                // Safe to cancel: a nudge not taken is taken next time. After a refusal a person
-                // must act, and the peer's own tries would make us busy.
+                // Safe to cancel: a missed nudge stays pending. Ignored after a rejection, which needs an operator: the
+                // peer's own retries would cause a busy loop.
                 () = peer.lanes.nudged(), if !refused => {}
             }
         }
@@ -133,10 +131,10 @@ impl Link {
             stream.flush().await?;
             let mut answer = [0; ANSWER_BYTES];
             let verdict = match stream.read_exact(&mut answer).await {
-                // An alert of TLS (RFC 8446, 5.1).
+                // A TLS alert (RFC 8446, 5.1).
                 Ok(_) if answer.starts_with(&[0x15, 3]) => Err(Refusal::SpeaksTls),
                 Ok(_) => Answer::decode(&answer, &hello),
-                // It closed on a greeting it cannot read.
+                // The remote side could not parse the hello and closed the connection.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     Err(if answer.starts_with(&[0x15, 3]) {
                         Refusal::SpeaksTls
@@ -162,7 +160,7 @@ impl Link {
         }
     }
 
-    /// Carries messages until the stream breaks.
+    /// Sends messages until the stream fails.
     async fn carry(&mut self, stream: Stream, url: &Address) -> LinkError {
         let peer = Arc::clone(&self.peer);
         tracing::info!(
@@ -197,13 +195,12 @@ impl Link {
         loop {
             tokio::select! {
                 biased;
-                // Safe to cancel: a tick not returned is returned next time. Before the lanes, which
-                // may never run empty.
+                // Safe to cancel: no tick is lost. Polled first, because the lanes may never be empty.
                 _ = pings.tick() => self.ping().write(&mut out),
-                // Safe to cancel: what waits stays in the lanes.
+                // Safe to cancel: messages stay in the lanes.
                 () = peer.lanes.wait() => peer.lanes.take(&mut out),
-                // Safe to cancel: nothing is expected, only the end. So a peer that went down is
-                // known at once, not at the next message.
+                // Safe to cancel: no data is expected. Detects a closed connection immediately instead of at the next
+                // write.
                 read = back.read(&mut nothing) => {
                     read?;
                     return Err(io::ErrorKind::ConnectionAborted.into());
@@ -211,7 +208,7 @@ impl Link {
             }
             let written = async {
                 forth.write_all(&out).await?;
-                // A session of TLS holds back what the socket did not take.
+                // TLS buffers data that the socket has not accepted yet.
                 forth.flush().await
             };
             timeout(WRITE_TIMEOUT, written)
@@ -227,7 +224,7 @@ impl Link {
         Frame::Ping(u64::try_from(self.epoch.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// Logs what is new.
+    /// Logs the error unless it repeats the previous one.
     fn report(&mut self, error: &LinkError) {
         let text = chain(error);
         if text == self.said {
@@ -236,8 +233,8 @@ impl Link {
         let hint = match error {
             LinkError::Refused { source, .. } => Some(source.hint()),
             LinkError::Connect { url, .. } if url.starts_with("https://") => Some(
-                "the peer must listen there with an https:// URL, its certificate be for that host and \
-                 signed by an authority of --peer-trusted-ca-file",
+                "the peer must listen on an https:// URL, with a certificate that is valid for that host and \
+                 signed by a CA in --peer-trusted-ca-file",
             ),
             _ => None,
         };

@@ -1,4 +1,5 @@
-//! How large a message is and how urgent. What it means, and its bytes, are the member's business.
+//! Classifies peer messages by size and urgency.
+//! `store_member` defines their meaning and encoding.
 
 use protobuf::Message as _;
 use raft::eraftpb::MessageType;
@@ -6,12 +7,12 @@ use store_member::answer::Body;
 use store_member::command_bytes;
 use store_member::peer::PeerMessage;
 
-/// Largest message that may overtake others: votes, heartbeats, answers.
+/// Maximum size of a message that may overtake others, such as a vote, heartbeat or response.
 const URGENT_BYTES_MAX: usize = 1 << 10;
 
-/// About its size on the wire.
+/// Estimates the encoded size.
 pub(super) fn bytes(message: &PeerMessage) -> usize {
-    /// What is small in any of them.
+    /// Allowance for the small fixed fields.
     const REST: usize = 64;
     let of_all = |sizes: u64| usize::try_from(sizes).unwrap_or(usize::MAX);
     match message {
@@ -34,8 +35,8 @@ pub(super) fn bytes(message: &PeerMessage) -> usize {
     }
 }
 
-/// Whether a message of this size may overtake larger ones. Entries stay in order among themselves,
-/// even where there are none: each says where it goes on from the one before.
+/// Whether the message may overtake larger ones. Appends never do, even empty ones, because each refers to its
+/// predecessor.
 pub(super) fn is_urgent(message: &PeerMessage, bytes: usize) -> bool {
     let is_append = match message {
         PeerMessage::Raft(message) => message.get_msg_type() == MessageType::MsgAppend,

@@ -1,4 +1,5 @@
-//! The way in: accepts streams of peers, checks their greeting, hands what they say to the driver.
+//! Incoming peer connections.
+//! Accepts streams, checks their handshake and forwards their messages to the driver.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,24 +24,22 @@ use super::hello::{Answer, HELLO_BYTES, Hello, Refusal};
 use super::inquiry;
 use crate::replica::driver::inbox::Inbox;
 
-/// Longest silence on a stream: its pings come every second.
+/// Read timeout of a stream. Peers send a ping every second.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// For the greeting.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Streams that may be at their greeting at once: more are closed at once, so that whoever only
-/// connects does not use up files.
+/// Maximum concurrent handshakes. Further connections are closed, so silent ones cannot exhaust file descriptors.
 const GREETINGS_MAX: usize = 64;
 
-/// Streams at once: many times the members that any cluster has. More are closed, whoever they say they are.
+/// Maximum concurrent streams, far more than any cluster has members. Further ones are closed.
 const STREAMS_MAX: usize = 64;
 
-/// Bytes of half-read large frames of members that are not known, together: one of the largest. A member that was away
-/// may not know who leads now, and there is one of these.
+/// Total memory for partial large frames from unknown members: one frame of the maximum size. A member that was offline
+/// may not know the current leader, and there is only one leader.
 const UNKNOWN_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
-/// What room for them is counted in.
+/// Bytes per permit of that budget.
 const UNIT_BYTES: usize = 1 << 10;
 
 /// Bytes read at once: a batch of small messages, a quarter of a large one.
@@ -49,67 +48,65 @@ const READ_BYTES: usize = 256 << 10;
 /// Pause after a failed accept, which is nearly always "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Between two log lines of the same refusal: whoever is refused tries again every few seconds.
+/// Minimum interval between identical log lines. A rejected peer retries every few seconds.
 const SAID_AGAIN: Duration = Duration::from_mins(1);
 
-/// What all incoming streams share.
+/// State shared by all incoming streams.
 pub(super) struct Reception {
     own: Identity,
     directory: Arc<Directory>,
     inbox: Arc<Inbox>,
-    /// What pings count from.
+    /// Origin of ping timestamps.
     epoch: Instant,
     greetings: Semaphore,
-    /// Room for half-read frames of members that are not known.
+    /// Memory budget for partial frames from unknown members.
     unknown: Semaphore,
-    /// The stream in use of each peer: changing it ends the one before.
+    /// The active stream of each peer. Replacing an entry closes the previous stream.
     streams: Mutex<BTreeMap<u64, watch::Sender<()>>>,
-    /// The refusal logged last, and when.
+    /// The last logged rejection and its time.
     said: Mutex<Option<(String, Instant)>>,
 }
 
-/// Why a stream ended.
 #[derive(Debug, Error)]
 enum StreamError {
-    #[error("read from it")]
+    #[error("read from the peer")]
     Read(#[from] io::Error),
-    #[error("read from it: nothing for {} s", SILENCE_MAX.as_secs())]
+    #[error("read from the peer: no data for {} s", SILENCE_MAX.as_secs())]
     Silent,
-    #[error("read from it")]
+    #[error("read from the peer")]
     Frame(#[from] FrameError),
-    #[error("read from it: it is no known member, and others of that kind take all the memory")]
+    #[error("read from the peer: the memory limit for frames from unknown members is reached")]
     OpLimit,
 }
 
-/// Somebody who is not let in.
+/// Why an incoming connection was rejected.
 #[derive(Debug, Error)]
 enum Stranger {
-    #[error("read its greeting")]
+    #[error("read the handshake")]
     Read(#[from] io::Error),
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(transparent)]
     Rejected(#[from] Rejected),
-    #[error("it speaks TLS, and this port speaks in the clear")]
+    #[error("the peer began a TLS handshake on a plaintext port")]
     Tls,
 }
 
 impl Stranger {
     fn hint(&self) -> &'static str {
         match self {
-            Self::Read(_) => "the peer tries again",
+            Self::Read(_) => "the peer will retry",
             Self::Refused(refusal) => refusal.hint(),
             Self::Rejected(Rejected::Plain { .. }) | Self::Tls => {
-                "http:// or https:// must be the same in the listen URL of this member and in what the \
-                 others are told of it"
+                "use the same scheme, http:// or https://, in this member's listen URL and its advertised peer URL"
             }
             Self::Rejected(Rejected::Address(_)) => {
                 "give each member a certificate for the address it connects from, or start with \
                  --peer-skip-client-san-verification"
             }
             Self::Rejected(_) => {
-                "the certificate of the peer must be signed by an authority of --peer-trusted-ca-file, for \
-                 use by servers and clients, and not be past its end"
+                "the peer's certificate must be signed by a CA in --peer-trusted-ca-file, allow both server \
+                 and client authentication, and not be expired"
             }
         }
     }
@@ -144,7 +141,7 @@ impl Reception {
             Ok(Ok(met)) => met,
             Ok(Err(stranger)) => return self.turn_away(remote, &stranger),
             Err(_) => {
-                tracing::debug!(%remote, "a stream did not come to its greeting in time");
+                tracing::debug!(%remote, "peer handshake timed out");
                 return;
             }
         };
@@ -153,11 +150,11 @@ impl Reception {
         let Some(mut replaced) = self.replace(from) else {
             tracing::warn!(
                 peer = format!("{from:016x}"),
-                "closed a stream: there are too many"
+                "too many peer streams; closed the new one"
             );
             return;
         };
-        // It may have become one during its greeting.
+        // The member may have been removed during the handshake.
         if self.directory.is_former(from) {
             return;
         }
@@ -165,7 +162,7 @@ impl Reception {
             peer.lanes.nudge();
         }
         let ended = tokio::select! {
-            // Safe to cancel: the peer has a newer stream and sends again what matters.
+            // Safe to cancel: the peer has opened a newer stream and will retransmit.
             _ = replaced.changed() => return,
             ended = self.listen(stream, from) => ended,
         };
@@ -178,7 +175,7 @@ impl Reception {
         }
     }
 
-    /// Handshake, if there is to be one, and greeting.
+    /// Performs the TLS handshake, if any, and then the peer handshake.
     async fn meet(
         &self,
         socket: Socket,
@@ -212,7 +209,7 @@ impl Reception {
             }
             Ok(())
         });
-        // Who does not speak the protocol could not read the answer.
+        // A client of another protocol could not parse the reply.
         if checked != Err(Refusal::Unknown) {
             let answer = Answer::to(checked, self.own);
             stream.write_all(&answer.encode()).await?;
@@ -221,28 +218,28 @@ impl Reception {
         Ok(checked.and(hello))
     }
 
-    /// Makes a new stream that of the peer; the receiver tells when another takes its place. `None` when there are
-    /// too many.
+    /// Registers a peer's new stream. The receiver fires when that stream is replaced. Returns `None` at the stream
+    /// limit.
     fn replace(&self, from: u64) -> Option<watch::Receiver<()>> {
         let (sender, receiver) = watch::channel(());
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
-        // Of those that have ended nobody listens any more.
+        // Forget streams that have ended.
         streams.retain(|_, stream| !stream.is_closed());
         if streams.len() >= STREAMS_MAX && !streams.contains_key(&from) {
             return None;
         }
-        // Dropping the sender before ends that stream.
+        // Dropping the previous sender closes its stream.
         streams.insert(from, sender);
         Some(receiver)
     }
 
-    /// Ends the streams of those that are members no more: when they dial again, they are told.
+    /// Closes the streams of removed members. They learn of their removal when they reconnect.
     pub(super) fn end_former(&self) {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
         streams.retain(|member, _| !self.directory.is_former(*member));
     }
 
-    /// Hands on what the peer says, until its stream ends.
+    /// Forwards the peer's messages until its stream ends.
     async fn listen(&self, mut stream: Stream, from: u64) -> Result<(), StreamError> {
         let mut buffer = BytesMut::new();
         let mut messages = Vec::new();
@@ -254,7 +251,7 @@ impl Reception {
             if bytes == 0 {
                 return Ok(());
             }
-            // Not kept: a member may become known, or move, while it speaks.
+            // Looked up each time, because the member may be added or change its URLs during the stream.
             let peer = self.directory.find(from);
             while let Some(frame) = Frame::take(&mut buffer)? {
                 room = None;
@@ -275,12 +272,12 @@ impl Reception {
                 None => {}
             }
             self.inbox.tell_from_peer(from, &mut messages, bytes as u64);
-            // While the driver is behind, the peer waits too: its lanes fill, not our memory.
+            // Backpressure: while the driver is behind, messages queue up at the sender.
             self.inbox.peer_room().await;
         }
     }
 
-    /// Room for the frame that is half there, of a member that is not known; what is read at once anyway needs none.
+    /// Reserves memory for a partial frame from an unknown member. Frames that fit one read need no reservation.
     fn room(&self, buffer: &BytesMut) -> Result<Option<SemaphorePermit<'_>>, StreamError> {
         let bytes = Frame::announced(buffer);
         if bytes <= READ_BYTES {
@@ -318,7 +315,7 @@ impl Reception {
     }
 }
 
-/// Accepts on one listener for as long as it is polled.
+/// Accepts connections until the future is dropped.
 pub(super) async fn accept(
     listener: Listener,
     tls: Option<Arc<Keeper>>,
@@ -327,7 +324,7 @@ pub(super) async fn accept(
     let mut streams = JoinSet::new();
     loop {
         tokio::select! {
-            // Safe to cancel: a connection not returned stays with the system.
+            // Safe to cancel: a pending connection stays in the backlog.
             accepted = listener.accept() => match accepted {
                 Ok((socket, remote)) => {
                     let (reception, tls) = (Arc::clone(&reception), tls.clone());

@@ -1,4 +1,5 @@
-//! A real disk that can be told to fail.
+//! A real disk with fault injection, for tests.
+//! Can fail syncs and report a full disk.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use store_wal::{Disk, DiskFile, RealDisk};
 
-/// What fails now.
+/// The currently active faults.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
     pub(super) sync: Arc<AtomicBool>,

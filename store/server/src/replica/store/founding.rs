@@ -1,5 +1,5 @@
-//! Who this member is: by its folder where it has one, else by the list of first members. Refuses
-//! what contradicts itself before anything is touched.
+//! Determines this member's identity from its data folder or, on the first start, from the initial member list.
+//! Contradictions are rejected before anything is written.
 
 use std::path::{Path, PathBuf};
 
@@ -14,48 +14,42 @@ use crate::config::cluster::ClusterState;
 use crate::config::cluster::same;
 use crate::process::identity;
 
-/// The list of members does not go with the data folder.
+/// The member list contradicts the data folder or the running cluster.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum FoundingError {
-    /// The folder of another member of the list.
+    /// The folder belongs to another member of the cluster.
     #[error(
-        "data folder {} is that of member {found_name} ({found:016x}), not of {name} ({expected:016x})",
+        "data folder {} belongs to member {found_name} ({found:016x}), not to {name} ({expected:016x})",
         .dir.display()
     )]
     OtherMember {
-        /// The folder.
         dir: PathBuf,
         /// `--name`.
         name: String,
-        /// Its id by the list.
+        /// This member's id according to the list.
         expected: u64,
-        /// Whose the folder is: its name, or where it is if that is not known yet.
         found_name: String,
-        /// That one's id.
+        /// Id of the folder's owner.
         found: u64,
     },
-    /// The folder of another cluster.
     #[error(
-        "data folder {} belongs to cluster {found:016x}, but --initial-cluster and \
-         --initial-cluster-token make cluster {expected:016x}",
+        "data folder {} belongs to cluster {found:016x}, but --initial-cluster and --initial-cluster-token \
+         specify cluster {expected:016x}",
         .dir.display()
     )]
     OtherCluster {
-        /// The folder.
         dir: PathBuf,
-        /// Id of the cluster by the flags.
+        /// The cluster id derived from the flags.
         expected: u64,
         /// Id of the folder's cluster.
         found: u64,
     },
-    /// A cluster that runs cannot be joined.
     #[error("join the cluster")]
     Joining(#[from] JoinError),
 }
 
 impl FoundingError {
-    /// What a person can do.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
@@ -66,8 +60,8 @@ impl FoundingError {
                 "point --data-dir at this member's own folder, or start it as --name={found_name}"
             ),
             Self::OtherCluster { .. } => {
-                "point --data-dir at the folder of this cluster, or at an empty one to begin anew; if the \
-                 cluster's members have changed since it was made, start with \
+                "point --data-dir at this cluster's folder, or at an empty one to start over; if the \
+                 membership has changed since the cluster was created, start with \
                  --initial-cluster-state=existing"
                     .to_owned()
             }
@@ -76,20 +70,20 @@ impl FoundingError {
     }
 }
 
-/// This member and all the first ones.
+/// This member's identity and the initial membership.
 pub(super) struct Founding {
     pub(super) identity: Identity,
     pub(super) members: Vec<MemberInfo>,
-    /// This member was not among the first ones, so it begins with what the others send it.
+    /// This is not an initial member, so it receives its state from its peers.
     pub(super) joining: bool,
-    /// Id of the cluster by the flags, where the folder's is another and only its log can say whether both are the
-    /// same: see [`check_cluster`].
+    /// The cluster id derived from the flags, if it differs from the folder's. Only the log can show whether it is the
+    /// same cluster: see [`check_cluster`].
     pub(super) doubted: Option<u64>,
     /// See `store_member::Config::asks_peers`.
     pub(super) asks_peers: bool,
 }
 
-/// Settles who is who. `found` is what the folder says.
+/// Resolves identity and membership. `found` is the identity stored in the data folder.
 pub(super) fn settle(
     config: &StoreConfig,
     found: Option<Identity>,
@@ -132,11 +126,11 @@ pub(super) fn settle(
     let mut doubted = None;
     if config.members_given {
         check(config, &config.data_dir, &members, expected, found)?;
-        // A member is known by its URLs and the token. If it is the same, only the list has changed.
+        // A member id derives from its URLs and the token. If it matches, only the list has changed.
         let other = found.cluster != expected.cluster && found.member != expected.member;
         doubted = (other && config.cluster_state == ClusterState::New).then_some(expected.cluster);
     }
-    // A folder keeps the ids it was made with, as etcd's does.
+    // A data folder keeps its original ids, as in etcd.
     for member in &mut members {
         if member.id == own {
             member.id = found.member;
@@ -171,9 +165,11 @@ fn check(
     Ok(())
 }
 
-/// Refuses the folder of another cluster. One whose members have changed has another id by their list, and one of its
-/// later members has an id that is not made of the token, so the members in its log decide: this one must be among them
-/// where the list has it, and none may show that the cluster was made with another token.
+/// Rejects a data folder of another cluster.
+///
+/// Ids alone cannot decide this: an updated member list yields a different cluster id, and the ids of members added
+/// later do not derive from the token. So the membership in the log must contain this member with the listed URLs, and
+/// must not show that the cluster was created with another token.
 pub(super) fn check_cluster(
     config: &StoreConfig,
     found: Identity,
@@ -200,9 +196,8 @@ pub(super) fn check_cluster(
     })
 }
 
-/// Refuses the folder of another member, as the cluster knows it: one that joined later is not told by
-/// the ids of the first list. A member that is merely called otherwise now is no other, nor is one that
-/// moved.
+/// Rejects a data folder of another member. Uses the replicated membership, because the initial list does not yield the
+/// ids of members added later. A changed name or address alone is accepted.
 pub(super) fn check_folder(
     config: &StoreConfig,
     found: u64,
@@ -280,13 +275,13 @@ mod tests {
             ("a", "t", New, of("a", "t"), None),
             ("a", "t", Existing, of("a", "t"), None),
             ("a", "t", Existing, added_later, None),
-            ("a", "t", New, of("b", "t"), Some("is that of member b")),
+            ("a", "t", New, of("b", "t"), Some("belongs to member b")),
             (
                 "a",
                 "t",
                 Existing,
                 of("b", "t"),
-                Some("is that of member b"),
+                Some("belongs to member b"),
             ),
             ("a", "t", Existing, of("a", "u"), None),
         ] {
@@ -377,7 +372,7 @@ mod tests {
             assert_eq!(checked.is_ok(), fits, "{} {found}", config.name);
             if let Err(error) = checked {
                 assert!(
-                    error.to_string().contains("is that of member later"),
+                    error.to_string().contains("belongs to member later"),
                     "{error}"
                 );
             }

@@ -1,5 +1,5 @@
-//! How a member joins a cluster that runs: it asks the others who they are, finds itself on their
-//! list, and takes the ids from there. Whatever does not fit is refused before there is a folder.
+//! Joins a running cluster: fetches the member list from the peers, finds this member in it and adopts its ids.
+//! Mismatches are rejected before the data folder is created.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,107 +16,97 @@ use crate::config::cluster::{same, texts};
 use crate::replica::peers::Dialer;
 use crate::replica::peers::inquiry::{self, Told};
 
-/// How long to ask those that do not answer: they may be about to start.
+/// How long to retry unreachable members, which may still be starting.
 const ASKING: Duration = Duration::from_secs(5);
 
-/// How long to ask those that do not know of this member: whoever added it may have asked another one,
-/// and they all learn of it within some heartbeats.
+/// How long to retry members that do not list this one. A `member add` reaches all of them within a few heartbeats.
 const EXPECTING: Duration = Duration::from_secs(1);
 
-/// Between two rounds of asking.
+/// Delay between retries.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a cluster cannot be joined.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// Nobody else is listed.
-    #[error("--initial-cluster names no other member to ask")]
+    #[error("--initial-cluster lists no other member to contact")]
     Nobody,
-    /// Nobody answered.
-    #[error("no member of --initial-cluster tells who is in it: {reasons}")]
+    #[error("no member of --initial-cluster returned the member list: {reasons}")]
     Unanswered {
-        /// What each said, or why it did not.
+        /// The error for each URL.
         reasons: String,
     },
     /// The cluster does not know this member.
-    #[error("cluster {cluster:016x} expects no member at {urls}: it has {listed}")]
+    #[error("cluster {cluster:016x} has no member at {urls}: its members are {listed}")]
     NotListed {
         /// The cluster that answered.
         cluster: u64,
-        /// Where this member says that it is.
+        /// This member's advertised peer URLs.
         urls: String,
-        /// Who is a member there.
+        /// The cluster's member list.
         listed: String,
         /// `--name`.
         name: String,
     },
-    /// It has been started before, on other data.
+    /// This member has already run with another data folder.
     #[error(
         "member {member:016x} at {urls} has been started before, as {started}, and this data folder is empty"
     )]
     Started {
-        /// Its id.
         member: u64,
-        /// Its peer URLs.
         urls: String,
-        /// Its name.
         started: String,
     },
-    /// The list that was given is not the cluster's.
+    /// `--initial-cluster` differs from the cluster's member list.
     #[error("--initial-cluster is {given}, but cluster {cluster:016x} has {listed}")]
     OtherList {
         /// The cluster that answered.
         cluster: u64,
-        /// What was given.
         given: String,
-        /// Who is a member there.
+        /// The cluster's member list.
         listed: String,
     },
-    /// The data folder is that of a member of another cluster, or of another member.
+    /// The data folder belongs to another member or cluster.
     #[error(
-        "the data folder is that of member {found:016x} of cluster {found_cluster:016x}, but at {urls} \
-         cluster {cluster:016x} expects member {member:016x}"
+        "the data folder belongs to member {found:016x} of cluster {found_cluster:016x}, but cluster \
+         {cluster:016x} expects member {member:016x} at {urls}"
     )]
     OtherFolder {
-        /// Whose folder it is.
+        /// The member id stored in the folder.
         found: u64,
-        /// Of which cluster.
         found_cluster: u64,
-        /// Where this member says that it is.
+        /// This member's advertised peer URLs.
         urls: String,
         /// The cluster that answered.
         cluster: u64,
-        /// Who is expected there.
+        /// The member id that the cluster expects at `urls`.
         member: u64,
     },
-    /// The system refused what asking needs.
     #[error("set up the network")]
     System(#[from] std::io::Error),
 }
 
 impl JoinError {
-    /// What a person can do.
     pub(super) fn hint(&self) -> String {
         match self {
-            Self::Nobody => "list all members there, as `member add` prints it, or start a new cluster with \
-                             --initial-cluster-state=new"
+            Self::Nobody => "list all members in --initial-cluster, as `member add` prints it, or start a new \
+             cluster with --initial-cluster-state=new"
                 .to_owned(),
             Self::Unanswered { .. } => {
-                "the URLs must be those of --listen-peer-urls of members that run; to begin a new cluster, \
-                 start all members with --initial-cluster-state=new"
+                "the URLs must match the --listen-peer-urls of running members; to create a new cluster, start \
+                 all members with --initial-cluster-state=new"
                     .to_owned()
             }
             Self::NotListed { name, urls, .. } => format!(
-                "add it first: member add {name} --peer-urls={urls}; or check that --initial-cluster leads to \
-                 the right cluster and --initial-advertise-peer-urls is what was added"
+                "add this member first: member add {name} --peer-urls={urls}; or check that --initial-cluster \
+                 points to the right cluster and --initial-advertise-peer-urls matches the added URLs"
             ),
             Self::Started { member, .. } => format!(
-                "point --data-dir at its data; if that is lost: member remove {member:x}, then member add, and start it \
-                 with --initial-cluster-state=existing"
+                "point --data-dir at this member's data; if that is lost, run member remove {member:x} and \
+                 member add, then start with --initial-cluster-state=existing"
             ),
             Self::OtherList { .. } => {
-                "give all its members with all their URLs, as `member add` prints it".to_owned()
+                "list all members with all their URLs in --initial-cluster, as `member add` prints it".to_owned()
             }
             Self::OtherFolder { .. } => {
                 "point --data-dir at this member's own folder, or at an empty one".to_owned()
@@ -126,8 +116,7 @@ impl JoinError {
     }
 }
 
-/// Asks the others, and settles who this member is. `found` is who it is by its folder, where it has
-/// one already.
+/// Queries the peers to determine this member's identity. `found` is the identity in its data folder, if any.
 pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Founding, JoinError> {
     let (_, urls) = own_and_others(config);
     if urls.is_empty() {
@@ -143,9 +132,9 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Foun
         for (url, told) in urls.iter().zip(told) {
             match told.map(|told| settle(config, found, &told)) {
                 Ok(Ok(founding)) => settled = Some(founding),
-                // The others may know more.
+                // Another peer may have a newer list.
                 Ok(Err(error @ JoinError::NotListed { .. })) => refusal = Some(error),
-                // The others may know less.
+                // Final: a peer that disagrees has an older list.
                 Ok(Err(error @ JoinError::Started { .. })) => return Err(error),
                 Ok(Err(error)) => unfit = Some(error),
                 Err(error) => reasons.push(format!("{url}: failed to {}", chain(&error))),
@@ -167,20 +156,20 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Foun
         }
         tracing::info!(
             waits_for = refusal.map_or_else(|| reasons.join("; "), |refusal| refusal.to_string()),
-            "asks the members of the cluster to be joined"
+            "waiting for the member list of the cluster to join"
         );
         thread::sleep(PAUSE);
     }
 }
 
-/// Refuses an empty folder for a first member of a cluster that has served with it: one look at the members that are
-/// there, before anything is written. What they cannot say yet, they say to the member (`store_member`, `admission.rs`).
+/// Rejects an empty data folder for an initial member that has already served. Queries the reachable peers once, before
+/// anything is written. `admission.rs` in `store_member` covers peers that respond later.
 pub(super) fn check_new(config: &StoreConfig) -> Result<(), JoinError> {
     let (ours, urls) = own_and_others(config);
     for told in ask(&urls, &config.dialer)?.into_iter().flatten() {
         let mut members = told.members.iter();
         let known = members.find(|member| same(&addresses(&member.peer_urls), &ours));
-        // Where clients reach a member is known once it has served.
+        // A member has client URLs only after it has served.
         if let Some(known) = known.filter(|known| !known.client_urls.is_empty()) {
             return Err(JoinError::Started {
                 member: known.id,
@@ -192,7 +181,7 @@ pub(super) fn check_new(config: &StoreConfig) -> Result<(), JoinError> {
     Ok(())
 }
 
-/// Where this member is by `--initial-cluster`, and where all others are.
+/// Splits the URLs of `--initial-cluster` into this member's and all others.
 fn own_and_others(config: &StoreConfig) -> (Vec<Address>, Vec<Address>) {
     let (own, others): (Vec<_>, Vec<_>) = config
         .members
@@ -205,7 +194,7 @@ fn own_and_others(config: &StoreConfig) -> (Vec<Address>, Vec<Address>) {
     (places(own), places(others))
 }
 
-/// What each of them says. On a thread of its own: the one that starts a store may be anybody's.
+/// Queries all URLs concurrently. Uses a separate thread, because the caller may be inside a runtime.
 fn ask(urls: &[Address], dialer: &Dialer) -> std::io::Result<Vec<Result<Told, inquiry::AskError>>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
@@ -223,7 +212,7 @@ fn ask(urls: &[Address], dialer: &Dialer) -> std::io::Result<Vec<Result<Told, in
     )
 }
 
-/// Whether what a member says goes with what this one was told.
+/// Checks a peer's member list against the configuration and derives this member's identity.
 fn settle(
     config: &StoreConfig,
     found: Option<Identity>,
@@ -254,7 +243,7 @@ fn settle(
             member: own.id,
         });
     }
-    // Whoever has a name has voted and acknowledged: without its data it must not do so again.
+    // A member with a name has voted and acknowledged entries. It must not rejoin without that data.
     if !own.name.is_empty() && found.is_none() {
         return Err(JoinError::Started {
             member: own.id,
@@ -290,7 +279,7 @@ fn settle(
     })
 }
 
-/// Whether the list that was given has each of these members, and no other.
+/// Whether the configured list contains exactly these members.
 fn same_lists(config: &StoreConfig, members: &[MemberInfo]) -> bool {
     let has = |member: &MemberInfo| {
         let places = addresses(&member.peer_urls);
@@ -300,7 +289,7 @@ fn same_lists(config: &StoreConfig, members: &[MemberInfo]) -> bool {
     config.members.len() == members.len() && members.iter().all(has)
 }
 
-/// URLs of the wire, as far as they are any.
+/// Parses URLs, skipping invalid ones.
 pub(super) fn addresses(urls: &[String]) -> Vec<Address> {
     let read = urls
         .iter()
@@ -315,7 +304,7 @@ fn list(members: &[MemberInfo]) -> String {
     entries.collect::<Vec<_>>().join(",")
 }
 
-/// A member as `--initial-cluster` has it; one that has not started has no name.
+/// Formats a member in `--initial-cluster` syntax. A member has no name before its first start.
 fn entry(name: &str, urls: &[String]) -> String {
     let name = if name.is_empty() {
         "(not started)"
@@ -368,7 +357,7 @@ mod tests {
     #[test]
     fn a_member_finds_itself_by_its_urls() {
         let cluster = told(&[(1, "a", A), (2, "b", B), (3, "", C)]);
-        // Names of others do not count, nor how this machine is written.
+        // Names of other members are ignored, and all loopback spellings are equal.
         let config = config("c", &[("x", A), ("b", B), ("c", "http://localhost:1")]);
         let founding = settle(&config, None, &cluster).ok().unwrap();
         assert!(founding.joining);
@@ -380,7 +369,7 @@ mod tests {
         assert_eq!(founding.members[0], cluster.members[0]);
         assert_eq!(founding.members[2].name, "c");
         assert_eq!(founding.members[2].client_urls, ["http://clients:1"]);
-        // Its name is known once it has started; a start that was cut short goes on.
+        // A member has a name once it has started. An interrupted start can resume.
         let cluster = told(&[(1, "a", A), (2, "b", B), (3, "c", C)]);
         let again = settle(&config, Some(founding.identity), &cluster);
         assert_eq!(again.ok().unwrap().identity, founding.identity);
@@ -396,7 +385,7 @@ mod tests {
                 &whole[..],
                 None,
                 &[(1, "a", A)][..],
-                "0000000000000007 expects no member at http://127.0.0.1:1: it has a=http://a:1",
+                "0000000000000007 has no member at http://127.0.0.1:1: its members are a=http://a:1",
                 "member add c --peer-urls=http://127.0.0.1:1",
             ),
             (
@@ -429,7 +418,7 @@ mod tests {
                 &whole,
                 id(7, 2),
                 &[(1, "a", A), (3, "", C)],
-                "that of member 0000000000000002 of cluster 0000000000000007",
+                "belongs to member 0000000000000002 of cluster 0000000000000007",
                 "own folder",
             ),
             (

@@ -1,4 +1,5 @@
-//! From what a folder held to what it means: the machine of its snapshot, and the entries behind it.
+//! Recovery: rebuilds the state machine from a data folder's snapshot,
+//! and decodes the log entries that follow it.
 
 use std::path::Path;
 
@@ -11,11 +12,11 @@ use store_wal::{Disk, RealDisk, Wal, WalConfig};
 use super::StartError;
 use crate::replica::disk::log::kind;
 
-/// What a member that is stopped holds: all entries of its log applied, whether or not others knew of them. Changes
-/// nothing in the folder, and keeps stores from starting on it meanwhile. `None` when it is no folder of a member.
+/// Reads a stopped member's state with all log entries applied, committed or not. Locks the folder while reading and
+/// does not modify it. Returns `None` if it is not a data folder.
 ///
 /// # Errors
-/// When a store runs on it, or it is damaged.
+/// The folder is in use or damaged.
 pub fn read(
     dir: &Path,
     log_dir: Option<&Path>,
@@ -25,7 +26,7 @@ pub fn read(
     Ok(found.map(|(identity, machine, _)| (identity, machine)))
 }
 
-/// As [`read`], on any disk, with what the log said.
+/// Like [`read`], with a custom disk. Also returns the recovered log.
 pub(super) fn whole<D: Disk>(
     disk: &D,
     config: &WalConfig,
@@ -43,7 +44,7 @@ pub(super) fn whole<D: Disk>(
     Ok(Some((seen.identity, machine, recovered)))
 }
 
-/// Turns what the log held into what the member needs.
+/// Restores the snapshot and converts the log records to the member's types.
 pub(super) fn recover<D: Disk>(
     dir: &Path,
     found: store_wal::Recovered<D>,
@@ -53,11 +54,11 @@ pub(super) fn recover<D: Disk>(
             file = %cut.file.display(),
             offset = cut.offset,
             bytes = cut.bytes,
-            "removed a torn tail of the log: writes under way at the last crash, never acknowledged"
+            "removed a torn tail of the log: these writes were in progress at the last crash and never acknowledged"
         );
     }
     for refused in &found.snapshots_refused {
-        tracing::warn!("passed over a snapshot: {}", chain(refused));
+        tracing::warn!("skipped a snapshot: {}", chain(refused));
     }
     let mut machine = Machine::new(Limits::NONE);
     let mut mark = None;
@@ -85,7 +86,7 @@ pub(super) fn recover<D: Disk>(
         }
         machine = restore.finish().map_err(unreadable)?;
         if machine.applied().0 != index {
-            return Err(unfit("the index of its state"));
+            return Err(unfit("the applied index"));
         }
     }
     let entries = found.entries.into_iter().map(|entry| {

@@ -1,5 +1,5 @@
-//! `--force-new-cluster`: the member that is left goes on alone, with its data and its ids. Written into its log in one
-//! batch before it starts, so that a crash leaves all of it or nothing.
+//! `--force-new-cluster`: the surviving member continues alone, keeping its data and ids. The removal of the others is
+//! logged in one batch before the start, so it is atomic across a crash.
 
 use store_member::record::Recovered;
 use store_wal::{Disk, Entry, Record, Vote, Wal, WalConfig};
@@ -7,19 +7,19 @@ use store_wal::{Disk, Entry, Record, Vote, Wal, WalConfig};
 use super::{StartError, recovering};
 use crate::replica::disk::log::kind;
 
-/// What the log must say; found before it is opened to be written.
+/// The records to append, computed before the log is opened for writing.
 pub(super) struct Survivor {
     entries: Vec<store_member::record::Entry>,
     vote: store_member::record::Vote,
 }
 
-/// Reads the folder of a member that is stopped. `None` when there is nobody to do without.
+/// Reads a stopped member's data folder. Returns `None` if there are no other members to remove.
 pub(super) fn survivor<D: Disk>(
     disk: &D,
     config: &WalConfig,
 ) -> Result<Option<Survivor>, StartError> {
     let Some((identity, machine, recovered)) = recovering::whole(disk, config)? else {
-        tracing::warn!("--force-new-cluster on a folder without data: a new cluster begins anyway");
+        tracing::warn!("--force-new-cluster has no effect on an empty data folder");
         return Ok(None);
     };
     let Some((entries, vote)) = store_member::survivor(identity.member, &machine, &recovered)
@@ -29,18 +29,18 @@ pub(super) fn survivor<D: Disk>(
         });
     };
     if entries.is_empty() {
-        tracing::info!("--force-new-cluster: this member is alone already");
+        tracing::info!("--force-new-cluster: this member is already the only one");
         return Ok(None);
     }
     tracing::warn!(
         lost = entries.len(),
-        "--force-new-cluster: all other members are taken out; leave the flag out from now on"
+        "--force-new-cluster: removing all other members; omit the flag on future starts"
     );
     Ok(Some(Survivor { entries, vote }))
 }
 
 impl Survivor {
-    /// Writes it, and adds it to what was found.
+    /// Appends the records to the log and to `recovered`.
     pub(super) fn write<D: Disk>(
         self,
         wal: &mut Wal<D>,
