@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use hickory_proto::rr::Name;
 use ipnet::IpNet;
-use store_client::connect::{Files, Options, Tls};
-use store_client::endpoint::{Endpoint, EndpointError};
+use store_client::connect::{Files, Options, login};
+use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint, EndpointError};
 
 use crate::args::{Args, RegistryArgs};
 use crate::forward::Servers;
@@ -17,7 +17,6 @@ use crate::table::Settings;
 const DOMAIN_DEFAULT: &str = "muster.internal";
 /// Port of DNS.
 const PORT_DEFAULT: u16 = 53;
-const ENDPOINTS_DEFAULT: &str = "http://127.0.0.1:2379";
 const PREFIX_DEFAULT: &str = "/services";
 /// 1 s: an address that is gone is asked for again within a second, and a busy client asks once in it.
 const TTL_DEFAULT: Duration = Duration::from_secs(1);
@@ -222,46 +221,17 @@ fn host_name() -> String {
 fn store(args: &RegistryArgs) -> Result<Options, ConfigError> {
     let endpoints = args.endpoints.as_deref().unwrap_or(ENDPOINTS_DEFAULT);
     let mut store = Options::new(Endpoint::parse_list(endpoints)?);
-    store.user = credentials(args)?;
-    store.tls = tls(args)?;
-    Ok(store)
-}
-
-fn credentials(args: &RegistryArgs) -> Result<Option<(String, String)>, ConfigError> {
-    let Some(user) = &args.user else {
-        // The environment may have a password that is for something else.
-        return Ok(None);
-    };
-    let pair = match &args.password {
-        Some(password) => Some((user.as_str(), password.as_str())),
-        None => user.split_once(':'),
-    };
-    let want = "NAME:PASSWORD, or --password beside it";
-    let pair = pair.ok_or_else(|| wrong("user", user, want))?;
-    Ok(Some((pair.0.to_owned(), pair.1.to_owned())))
-}
-
-fn tls(args: &RegistryArgs) -> Result<Option<Tls>, ConfigError> {
-    let read = |path: &PathBuf| {
-        std::fs::read(path).map_err(|source| ConfigError::Read {
-            path: path.clone(),
-            source,
-        })
-    };
-    let identity = args.cert.as_ref().zip(args.key.as_ref());
-    if args.cacert.is_none() && identity.is_none() {
-        return Ok(None);
+    // A password without a user is ignored: the environment may set it for another program.
+    if let Some(user) = &args.user {
+        let missing = || wrong("user", user, "NAME:PASSWORD, or --password beside it");
+        store.user = Some(login(user, args.password.as_deref()).ok_or_else(missing)?);
     }
-    let identity_pem = identity.map(|(cert, key)| Ok::<_, ConfigError>((read(cert)?, read(key)?)));
-    Ok(Some(Tls {
-        ca_pem: args.cacert.as_ref().map(read).transpose()?,
-        identity_pem: identity_pem.transpose()?,
-        server_name: None,
-        files: Files {
-            ca: args.cacert.clone(),
-            identity: identity.map(|(cert, key)| (cert.clone(), key.clone())),
-        },
-    }))
+    let files = Files {
+        ca: args.cacert.clone(),
+        identity: args.cert.clone().zip(args.key.clone()),
+    };
+    store.tls = files.load(|path, source| ConfigError::Read { path, source })?;
+    Ok(store)
 }
 
 #[cfg(test)]

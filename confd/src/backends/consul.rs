@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt as _, StreamExt as _};
+use http_client::{Client, TlsFiles};
 use hyper::Method;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -29,7 +30,6 @@ use super::diff::Keys;
 use super::follow::{Reader, Trouble, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, prefix};
-use crate::system::web::{self, Site, Trust};
 
 /// 10 s: a server with a leader answers within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ pub struct Consul {
     /// Servers or agents; the next is asked when one does not answer. Never empty.
     pub servers: Vec<Target>,
     /// Certificates.
-    pub trust: Trust,
+    pub trust: TlsFiles,
     /// Token of its access control, if it asks for one.
     pub token: Option<String>,
     /// User and password for a proxy in front of it.
@@ -146,7 +146,7 @@ struct Folder {
 
 /// A server, and the queries that it has not answered yet.
 struct Open {
-    site: Arc<Site>,
+    client: Arc<Client>,
     blocked: FuturesUnordered<BoxFuture<'static, (usize, Result<Told, Trouble>)>>,
     /// The state of each watch, in their order.
     watched: Vec<Watched>,
@@ -168,7 +168,11 @@ enum Told {
     Index(u64),
 }
 
-async fn ask(site: &Site, path: String, index: Option<u64>) -> Result<web::Answer, Trouble> {
+async fn ask(
+    client: &Client,
+    path: String,
+    index: Option<u64>,
+) -> Result<http_client::Response, Trouble> {
     let (path, longest) = match index {
         Some(index) => {
             let path = format!("{path}&index={index}&wait={}s", BLOCK.as_secs());
@@ -176,36 +180,46 @@ async fn ask(site: &Site, path: String, index: Option<u64>) -> Result<web::Answe
         }
         None => (path, CALL_TIMEOUT),
     };
-    site.ask(Method::GET, &path, &HeaderMap::new(), Bytes::new(), longest)
+    client
+        .send_timeout(Method::GET, &path, &HeaderMap::new(), Bytes::new(), longest)
         .await
-        .map_err(|why| unreachable(site, &why))
+        .map_err(|why| unreachable(client, &why))
 }
 
-fn unreachable(site: &Site, why: &str) -> Trouble {
+fn unreachable(client: &Client, why: &http_client::RequestError) -> Trouble {
     Trouble::hinted(
-        format!("Consul at {}: {why}", site.name()),
+        format!("Consul at {}: {why}", client.name()),
         "no agent answers there; --node names others",
     )
 }
 
-async fn list(site: &Site, beginning: &str, index: Option<u64>) -> Result<Listing, Trouble> {
+async fn list(client: &Client, beginning: &str, index: Option<u64>) -> Result<Listing, Trouble> {
     let path = utf8_percent_encode(beginning, PATH);
-    let answer = ask(site, format!("/v1/kv/{path}?recurse=true"), index).await?;
-    answers::listing(&answer, &site.name())
+    let answer = ask(client, format!("/v1/kv/{path}?recurse=true"), index).await?;
+    answers::listing(&answer, &client.name())
 }
 
 /// The index of all that begins so, and whether some of it was left out. The first names are all that is sent; the index
 /// counts what is below them (<https://developer.hashicorp.com/consul/api-docs/kv>, "separator").
-async fn names(site: &Site, beginning: &str, index: Option<u64>) -> Result<(u64, bool), Trouble> {
+async fn names(
+    client: &Client,
+    beginning: &str,
+    index: Option<u64>,
+) -> Result<(u64, bool), Trouble> {
     let path = utf8_percent_encode(beginning, PATH);
-    let answer = ask(site, format!("/v1/kv/{path}?keys=true&separator=/"), index).await?;
-    answers::names(&answer, &site.name())
+    let answer = ask(
+        client,
+        format!("/v1/kv/{path}?keys=true&separator=/"),
+        index,
+    )
+    .await?;
+    answers::names(&answer, &client.name())
 }
 
-async fn may_read(site: &Site, key: &str) -> Result<bool, Trouble> {
+async fn may_read(client: &Client, key: &str) -> Result<bool, Trouble> {
     let body = Bytes::from(answers::right_to_read(key).to_string());
-    let answer = site
-        .ask(
+    let answer = client
+        .send_timeout(
             Method::PUT,
             "/v1/txn",
             &HeaderMap::new(),
@@ -213,8 +227,8 @@ async fn may_read(site: &Site, key: &str) -> Result<bool, Trouble> {
             CALL_TIMEOUT,
         )
         .await
-        .map_err(|why| unreachable(site, &why))?;
-    answers::may_read(&answer, &site.name())
+        .map_err(|why| unreachable(client, &why))?;
+    answers::may_read(&answer, &client.name())
 }
 
 /// Whether the first has keys that the second has not.
@@ -241,10 +255,10 @@ impl Folder {
     }
 
     /// The newest listing, and its index.
-    async fn look(&self, site: &Site) -> Result<(u64, Answer), Trouble> {
+    async fn look(&self, client: &Client) -> Result<(u64, Answer), Trouble> {
         let listed = match self.fresh.clone() {
             Some(listing) => Ok(listing),
-            None => list(site, &self.beginning, None).await,
+            None => list(client, &self.beginning, None).await,
         };
         let mut listing = match listed {
             Err(trouble) if trouble.reason == Reason::Refused => {
@@ -258,7 +272,7 @@ impl Folder {
                 listing.keys.is_empty() || whole.is_some_and(|held| lacks(held, &listing.keys));
             // Rights that end take keys away. Where none went, no question is needed.
             if (whole.is_none() || has_shrunk || listing.is_filtered)
-                && let Some(why) = self.doubt(site, &listing).await?
+                && let Some(why) = self.doubt(client, &listing).await?
             {
                 let shown = listing.keys;
                 return Ok((listing.index, Answer::Partial { shown, why }));
@@ -267,7 +281,7 @@ impl Folder {
                 return Ok((listing.index, Answer::Whole(listing.keys)));
             }
             // The right may be younger than the listing.
-            let again = list(site, &self.beginning, None).await?;
+            let again = list(client, &self.beginning, None).await?;
             let agrees = !lacks(&listing.keys, &again.keys);
             listing = again;
             if agrees {
@@ -276,29 +290,29 @@ impl Folder {
         }
         let message = format!(
             "Consul at {}: keys of {} go faster than they are read",
-            site.name(),
+            client.name(),
             self.asked
         );
         Err(Trouble::new(message).because(Reason::Busy))
     }
 
     /// Why more may be there than a listing shows.
-    async fn doubt(&self, site: &Site, listing: &Listing) -> Result<Option<Trouble>, Trouble> {
+    async fn doubt(&self, client: &Client, listing: &Listing) -> Result<Option<Trouble>, Trouble> {
         let folder = format!("{}/", self.beginning.trim_end_matches('/'));
-        let (reason, what) = if !may_read(site, &folder).await? {
+        let (reason, what) = if !may_read(client, &folder).await? {
             (Reason::Unconfirmed, "it does not let this token read")
         } else if listing.is_filtered
             // What was left out may be a neighbour that begins in the same way.
             && (self.beginning.is_empty()
                 || self.beginning.ends_with('/')
-                || names(site, &folder, None).await?.1)
+                || names(client, &folder, None).await?.1)
         {
             (Reason::Hidden, "it hides from this token some keys of")
         } else {
             return Ok(None);
         };
         let trouble = Trouble::hinted(
-            format!("Consul at {}: {what} /{folder}", site.name()),
+            format!("Consul at {}: {what} /{folder}", client.name()),
             "the last known keys stay. Give a token with key_prefix read on it (--auth-token or CONSUL_HTTP_TOKEN), or take \
              what is shown for all there is with --accept-partial",
         );
@@ -317,7 +331,7 @@ impl Open {
             let Some(index) = index.filter(|_| !watched.is_blocked) else {
                 continue;
             };
-            let (site, beginning) = (self.site.clone(), watch.beginning.clone());
+            let (client, beginning) = (self.client.clone(), watch.beginning.clone());
             let (is_single, is_idle) = (watch.is_single(), watched.is_idle);
             let pause = spread.delay();
             watched.is_blocked = true;
@@ -326,7 +340,7 @@ impl Open {
                     tokio::time::sleep(pause).await;
                 }
                 match (is_single, index) {
-                    (true, _) => list(&site, &beginning, Some(index))
+                    (true, _) => list(&client, &beginning, Some(index))
                         .await
                         .map(Told::Listing),
                     (false, 0) => {
@@ -334,7 +348,7 @@ impl Open {
                         Ok(Told::Index(0))
                     }
                     (false, _) => {
-                        let told = names(&site, &beginning, Some(index)).await;
+                        let told = names(&client, &beginning, Some(index)).await;
                         told.map(|(index, _)| Told::Index(index))
                     }
                 }
@@ -352,14 +366,14 @@ impl ConsulReader {
             let target = servers[self.next % servers.len()].clone();
             self.next += 1;
             let headers = self.options.headers()?;
-            let site = Site::new(target, &self.options.trust, headers);
-            let site = site.map_err(|why| Trouble::new(format!("Consul: {why}")))?;
+            let client = Client::new(target, &self.options.trust, headers);
+            let client = client.map_err(|why| Trouble::new(format!("Consul: {why}")))?;
             // Indexes are one server's, and another may know more or less.
             for folder in &mut self.folders {
                 folder.forget();
             }
             self.open = Some(Open {
-                site: Arc::new(site),
+                client: Arc::new(client),
                 blocked: FuturesUnordered::new(),
                 watched: vec![Watched::default(); self.watches.len()],
             });
@@ -370,7 +384,7 @@ impl ConsulReader {
     }
 
     async fn all(&mut self) -> Result<Vec<Part>, Trouble> {
-        let site = self.open()?.site.clone();
+        let client = self.open()?.client.clone();
         // Before its folders are read, so that nothing falls between.
         for (at, watch) in self.watches.iter().enumerate() {
             let watched = self.open.as_mut().and_then(|open| open.watched.get_mut(at));
@@ -378,7 +392,7 @@ impl ConsulReader {
                 continue;
             };
             if !watch.is_single() {
-                watched.index = match names(&site, &watch.beginning, None).await {
+                watched.index = match names(&client, &watch.beginning, None).await {
                     Ok((index, _)) => Some(index),
                     // With `acl.enable_key_list_policy`.
                     Err(trouble) if trouble.reason == Reason::Refused => Some(0),
@@ -389,7 +403,7 @@ impl ConsulReader {
         let mut looks = Vec::new();
         for (at, folder) in self.folders.iter().enumerate() {
             if folder.answer.is_none() {
-                looks.push(folder.look(&site).map(move |seen| (at, seen)).boxed());
+                looks.push(folder.look(&client).map(move |seen| (at, seen)).boxed());
             }
         }
         let looks: Vec<_> = stream::iter(looks)
@@ -532,7 +546,7 @@ impl Reader for ConsulReader {
     }
 
     fn endpoint(&self) -> String {
-        let site = self.open.as_ref().map(|open| open.site.name());
-        site.unwrap_or_default()
+        let client = self.open.as_ref().map(|open| open.client.name());
+        client.unwrap_or_default()
     }
 }

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Parser as _;
 use end_to_end::confdir::Confdir;
 use end_to_end::wait;
+use http_client::TlsFiles;
 use serde_json::json;
 use store_client::mirror::{Event, KeyRange};
 use tokio::runtime::Runtime;
@@ -17,7 +18,6 @@ use super::played::{Played, Reply, Request};
 use super::{Backend as _, Consul};
 use crate::daemon::run::Agent;
 use crate::settings::config::Args;
-use crate::system::web::{self, Trust};
 
 #[derive(clap::Parser)]
 struct Program {
@@ -409,8 +409,8 @@ fn vault_s_answers_and_a_good_file() {
 
 fn backend(server: &Played, token: usize) -> Consul {
     Consul {
-        servers: vec![web::target(&server.address().to_string(), "http", 8500).unwrap()],
-        trust: Trust::default(),
+        servers: vec![http_client::target(&server.address().to_string(), "http", 8500).unwrap()],
+        trust: TlsFiles::default(),
         token: Some(token.to_string()),
         user: None,
         accept_partial: false,

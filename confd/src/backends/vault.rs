@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use http_client::{Client, TlsFiles};
 use hyper::Method;
 use hyper::header::{HeaderMap, HeaderValue};
 use store_client::mirror::KeyRange;
@@ -25,7 +26,6 @@ use super::complete::{Answer, Part};
 use super::follow::{Reader, Trouble, follow};
 use super::trouble::Reason;
 use super::{Backend, Source};
-use crate::system::web::{Site, Trust};
 
 /// 1 min between logins that do not help.
 const LOGIN_AGAIN: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ pub struct Vault {
     /// Servers; the next is asked when one does not answer. Never empty.
     pub servers: Vec<Target>,
     /// Certificates.
-    pub trust: Trust,
+    pub trust: TlsFiles,
     /// Who we say we are.
     pub login: Login,
     /// Where that method is mounted, if not at its usual place.
@@ -105,14 +105,14 @@ impl VaultReader {
             })?;
             headers.insert("x-vault-namespace", namespace);
         }
-        let site = Site::new(target, &options.trust, headers.clone());
-        let site = site.map_err(|why| Trouble::new(format!("Vault: {why}")))?;
+        let client = Client::new(target, &options.trust, headers.clone());
+        let client = client.map_err(|why| Trouble::new(format!("Vault: {why}")))?;
         self.is_away = false;
         match &mut self.open {
-            Some(open) => open.site = site,
+            Some(open) => open.client = client,
             None => {
                 self.open = Some(Open {
-                    site,
+                    client,
                     trust: options.trust.clone(),
                     headers,
                     granted: None,
@@ -325,7 +325,7 @@ impl Reader for VaultReader {
     fn endpoint(&self) -> String {
         self.open
             .as_ref()
-            .map(|open| open.site.name())
+            .map(|open| open.client.name())
             .unwrap_or_default()
     }
 }

@@ -16,12 +16,12 @@ mod schema;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use store_client::connect::{self, Tls};
-use store_client::endpoint::Endpoint;
+use store_client::connect;
+use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint};
 
 pub use self::access::Access;
 pub use self::again::Origin;
@@ -42,8 +42,6 @@ use crate::render::hash::ContentHash;
 use crate::settings::dialect;
 use crate::settings::front::{Front, Wish};
 
-/// Where the store is looked for unless told otherwise.
-pub const ENDPOINTS_DEFAULT: &str = "http://127.0.0.1:2379";
 /// Where resources and templates are.
 pub const CONFDIR_DEFAULT: &str = "/etc/confd";
 /// Where the state of applied files is kept.
@@ -513,29 +511,14 @@ impl Args {
         options.user = user.map(|user| {
             let password =
                 or(&self.password, file.text("password").ok().flatten()).unwrap_or_default();
-            // etcdctl's form, name and password in one.
-            match user.split_once(':') {
-                Some((name, password)) => (name.to_owned(), password.to_owned()),
-                None => (user, password),
-            }
+            // Here a password in NAME:PASSWORD wins over the separate setting.
+            connect::login(&user, None).unwrap_or((user, password))
         });
         let files = connect::Files {
             ca: self.file_of(&self.cacert, file, "client_cakeys")?,
             identity: self.identity(file)?,
         };
-        let ca_pem = files.ca.as_deref().map(read_bytes).transpose()?;
-        let identity_pem = match &files.identity {
-            Some((cert, key)) => Some((read_bytes(cert)?, read_bytes(key)?)),
-            None => None,
-        };
-        if ca_pem.is_some() || identity_pem.is_some() {
-            options.tls = Some(Tls {
-                ca_pem,
-                identity_pem,
-                server_name: None,
-                files,
-            });
-        }
+        options.tls = files.load(|path, source| ConfigError::Unreadable { path, source })?;
         Ok(options)
     }
 }
@@ -550,13 +533,6 @@ fn switch(text: &str) -> Result<bool, String> {
 
 fn or(given: &Option<String>, file: Option<String>) -> Option<String> {
     given.clone().or(file)
-}
-
-fn read_bytes(path: &Path) -> Result<Vec<u8>, ConfigError> {
-    std::fs::read(path).map_err(|source| ConfigError::Unreadable {
-        path: path.to_owned(),
-        source,
-    })
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use registrator_catalog::layout::{Kind, Layout};
 use store_client::connect::Options;
-use store_client::endpoint::Endpoint;
+use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint};
 use store_transport::dial::Target;
 
 use access::{credentials, tls};
@@ -140,8 +140,6 @@ pub enum StopPolicy {
     Revoke,
 }
 
-/// etcd's client URL on the same host.
-pub const ENDPOINTS_DEFAULT: &str = "http://127.0.0.1:2379";
 /// 30 s: only a host or agent that dies needs it, containers that stop are deregistered at once; a
 /// longer outage of the agent than a slow restart should not unregister what still serves.
 pub const TTL_SECONDS_DEFAULT: i64 = 30;

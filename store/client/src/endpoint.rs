@@ -13,6 +13,9 @@ pub struct Endpoint {
     file: bool,
 }
 
+/// Default of `--endpoints` for every agent.
+pub const ENDPOINTS_DEFAULT: &str = "http://127.0.0.1:2379";
+
 /// etcd's client port, used when an endpoint names none.
 const PORT_DEFAULT: u16 = 2379;
 

@@ -7,12 +7,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use http_client::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::backends::diff::Keys;
 use crate::backends::trouble::{Reason, Trouble};
-use crate::system::web::Answer;
 
 /// Keys below a beginning, at an index.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ struct Shown {
 }
 
 /// The index and whether something was left out, of any listing; `None` where the status says that nothing is shown.
-fn head(answer: &Answer, name: &str) -> Result<(u64, bool, bool), Trouble> {
+fn head(answer: &Response, name: &str) -> Result<(u64, bool, bool), Trouble> {
     let index = answer.header("x-consul-index");
     let index = index.and_then(|index| index.parse::<u64>().ok());
     let is_there = match (answer.status, index) {
@@ -46,7 +46,7 @@ fn head(answer: &Answer, name: &str) -> Result<(u64, bool, bool), Trouble> {
             let what = format!(
                 "status {} without an index of Consul: {}",
                 answer.status,
-                answer.said()
+                answer.excerpt()
             );
             return Err(invalid(name, &what));
         }
@@ -69,11 +69,11 @@ fn invalid(name: &str, why: &str) -> Trouble {
 }
 
 /// Anything but a listing.
-fn refused(answer: &Answer, name: &str) -> Trouble {
+fn refused(answer: &Response, name: &str) -> Trouble {
     let message = format!(
         "Consul at {name}: status {}: {}",
         answer.status,
-        answer.said()
+        answer.excerpt()
     );
     match answer.status {
         401 | 403 => Trouble::hinted(
@@ -84,14 +84,14 @@ fn refused(answer: &Answer, name: &str) -> Trouble {
         // Too many requests, or connections; no leader; a proxy without a server behind it
         // (https://developer.hashicorp.com/consul/docs/agent/limits).
         429 | 500..=599 => Trouble {
-            wait: answer.retry_after(),
+            wait: http_client::retry_after(&answer.headers),
             ..Trouble::new(message).because(Reason::Busy)
         },
         _ => Trouble::new(message).because(Reason::Invalid),
     }
 }
 
-pub(super) fn listing(answer: &Answer, name: &str) -> Result<Listing, Trouble> {
+pub(super) fn listing(answer: &Response, name: &str) -> Result<Listing, Trouble> {
     let (index, is_filtered, is_there) = head(answer, name)?;
     let shown: Vec<Shown> = match is_there {
         true => serde_json::from_slice(&answer.body)
@@ -114,7 +114,7 @@ pub(super) fn listing(answer: &Answer, name: &str) -> Result<Listing, Trouble> {
 }
 
 /// The index of a listing of names, and whether something was left out.
-pub(super) fn names(answer: &Answer, name: &str) -> Result<(u64, bool), Trouble> {
+pub(super) fn names(answer: &Response, name: &str) -> Result<(u64, bool), Trouble> {
     head(answer, name).map(|(index, is_filtered, _)| (index, is_filtered))
 }
 
@@ -124,7 +124,7 @@ pub(super) fn right_to_read(key: &str) -> Value {
 }
 
 /// Whether its answer says that the key may be read. Anything else than a word about the index does not.
-pub(super) fn may_read(answer: &Answer, name: &str) -> Result<bool, Trouble> {
+pub(super) fn may_read(answer: &Response, name: &str) -> Result<bool, Trouble> {
     match answer.status {
         200 => Ok(true),
         409 => {
@@ -145,14 +145,14 @@ mod tests {
 
     use super::*;
 
-    fn answer(status: u16, headers: &[(&'static str, &str)], body: &str) -> Answer {
+    fn answer(status: u16, headers: &[(&'static str, &str)], body: &str) -> Response {
         let pair = |(name, value): &(&'static str, &str)| {
             (
                 HeaderName::from_static(name),
                 HeaderValue::from_str(value).unwrap(),
             )
         };
-        Answer {
+        Response {
             status,
             headers: headers.iter().map(pair).collect::<HeaderMap>(),
             body: Bytes::from(body.to_owned()),

@@ -2,19 +2,19 @@
 //! anything and one that may not be known to have anything can both be a 404, so emptiness takes a word about the token's
 //! rights (<https://developer.hashicorp.com/vault/api-docs/system/capabilities-self>).
 
+use http_client::Response;
 use serde_json::Value;
 
 use crate::backends::trouble::{Reason, Trouble};
-use crate::system::web::Answer;
 
 /// What the server gives; `None` where there is nothing.
-pub(super) fn judged(answer: &Answer, name: &str, path: &str) -> Result<Option<Value>, Trouble> {
+pub(super) fn judged(answer: &Response, name: &str, path: &str) -> Result<Option<Value>, Trouble> {
     let said = serde_json::from_slice::<Value>(&answer.body).ok();
     let fault = said
         .as_ref()
         .and_then(|said| said.pointer("/errors/0")?.as_str());
     let message = || {
-        let text = fault.map_or_else(|| answer.said(), str::to_owned);
+        let text = fault.map_or_else(|| answer.excerpt(), str::to_owned);
         format!("Vault at {name}: {path}: status {}: {text}", answer.status)
     };
     let invalid = || {
@@ -23,7 +23,7 @@ pub(super) fn judged(answer: &Answer, name: &str, path: &str) -> Result<Option<V
     };
     let busy = |hint: Option<&str>| Trouble {
         hint: hint.map(str::to_owned),
-        wait: answer.retry_after(),
+        wait: http_client::retry_after(&answer.headers),
         ..Trouble::new(message()).because(Reason::Busy)
     };
     match answer.status {
@@ -69,7 +69,7 @@ pub(super) fn may_list(answer: &Value) -> bool {
 
 /// Scheme, host and port of the active server, to which a standby sends its clients, as Vault's own does
 /// (<https://developer.hashicorp.com/vault/docs/concepts/ha>, "Client redirection"). Never from TLS to none: the token goes along.
-pub(super) fn redirect(answer: &Answer, is_secure: bool) -> Option<String> {
+pub(super) fn redirect(answer: &Response, is_secure: bool) -> Option<String> {
     let place = answer
         .header("location")
         .filter(|_| matches!(answer.status, 307 | 308))?;
@@ -87,12 +87,12 @@ mod tests {
 
     use super::*;
 
-    fn answer(status: u16, header: Option<(&'static str, &str)>, body: &str) -> Answer {
+    fn answer(status: u16, header: Option<(&'static str, &str)>, body: &str) -> Response {
         let mut headers = HeaderMap::new();
         if let Some((name, value)) = header {
             headers.insert(name, value.parse().unwrap());
         }
-        Answer {
+        Response {
             status,
             headers,
             body: Bytes::from(body.to_owned()),

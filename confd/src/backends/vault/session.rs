@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use http_client::{Client, TlsFiles};
 use hyper::Method;
 use hyper::header::{HeaderMap, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -17,7 +18,6 @@ use crate::backends::complete::Answer;
 use crate::backends::diff::Keys;
 use crate::backends::prefix;
 use crate::backends::trouble::{Reason, Trouble};
-use crate::system::web::{self, Site, Trust};
 
 /// 10 s: a server that is unsealed answers within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,8 +55,8 @@ impl Root {
 
 /// A server, and what lets us in. The token counts for all servers of a cluster.
 pub(super) struct Open {
-    pub(super) site: Site,
-    pub(super) trust: Trust,
+    pub(super) client: Client,
+    pub(super) trust: TlsFiles,
     pub(super) headers: HeaderMap,
     pub(super) granted: Option<Granted>,
     /// When the token needs care; `None` if it never does.
@@ -102,10 +102,10 @@ impl Open {
         let uri = format!("/v1/{path}");
         let mut sent_on = 0;
         loop {
-            let name = self.site.name();
+            let name = self.client.name();
             let answer = self
-                .site
-                .ask(method.clone(), &uri, &headers, body.clone(), CALL_TIMEOUT)
+                .client
+                .send_timeout(method.clone(), &uri, &headers, body.clone(), CALL_TIMEOUT)
                 .await;
             let answer = answer.map_err(|why| {
                 let message = format!("Vault at {name}: {why}");
@@ -116,11 +116,11 @@ impl Open {
                 return answers::judged(&answer, &name, path);
             };
             sent_on += 1;
-            let target = web::target(&active, "https", 8200);
+            let target = http_client::target(&active, "https", 8200);
             let target =
                 target.map_err(|error| Trouble::new(format!("Vault at {name}: {error}")))?;
-            let site = Site::new(target, &self.trust, self.headers.clone());
-            self.site = site.map_err(|why| Trouble::new(format!("Vault: {why}")))?;
+            let client = Client::new(target, &self.trust, self.headers.clone());
+            self.client = client.map_err(|why| Trouble::new(format!("Vault: {why}")))?;
         }
     }
 
@@ -213,7 +213,7 @@ impl Open {
             // A secret that is listed and not there was deleted in KV 2, or something has changed in between: the names, or
             // what the token may see.
             if !shows_all && hidden.is_none() && self.list(&mount, &folder).await? != names {
-                let name = self.site.name();
+                let name = self.client.name();
                 let message = format!("Vault at {name}: {folder} changed while it was read");
                 return Err(Trouble::new(message).because(Reason::Busy));
             }
@@ -232,7 +232,7 @@ impl Open {
         if hidden.is_none() && keys.is_empty() && !self.may_list(&mount, path).await? {
             let message = format!(
                 "Vault at {}: {path}: nothing is there, or the token may not know",
-                self.site.name()
+                self.client.name()
             );
             hidden = Some(Trouble::new(message).because(Reason::Unconfirmed));
         }

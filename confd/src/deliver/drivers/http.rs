@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use http_client::{Client, Response, TlsFiles};
 use hyper::body::Bytes;
 use hyper::header::HeaderMap;
 use hyper::{Method, Uri};
@@ -12,7 +13,6 @@ use super::{fault, hinted};
 use crate::decide::agent::Fault;
 use crate::decide::reload::DockerAction;
 use crate::decide::resource::socket_file;
-use crate::system::web::{self, Answer, Site, Trust};
 
 /// Longest for one question; the reload of a service may take that long.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,15 +26,15 @@ pub(super) async fn ask(method: &str, url: &str) -> Result<String, Fault> {
         )
     };
     let (target, path) = parse(url).map_err(fault)?;
-    let site = Site::new(target, &Trust::default(), HeaderMap::new()).map_err(failed)?;
-    let answer = send(&site, method, &path).await.map_err(failed)?;
-    if answer.is_good() {
+    let client = Client::new(target, &TlsFiles::default(), HeaderMap::new()).map_err(failed)?;
+    let answer = send(&client, method, &path).await.map_err(failed)?;
+    if answer.is_success() {
         return Ok(String::from_utf8_lossy(&answer.body).into_owned());
     }
     Err(fault(format!(
         "{method} {url}: status {}: {}",
         answer.status,
-        answer.said()
+        answer.excerpt()
     )))
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn parse(url: &str) -> Result<(Target, String), String> {
     };
     let usual = if scheme == "https" { 443 } else { 80 };
     let authority = format!("{scheme}://{host}:{}", uri.port_u16().unwrap_or(usual));
-    let target = web::target(&authority, scheme, usual).map_err(|_| bad())?;
+    let target = http_client::target(&authority, scheme, usual).map_err(|_| bad())?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     Ok((target, path.to_owned()))
 }
@@ -78,14 +78,15 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
             "the engine does not run, or confd may not use its socket",
         )
     };
-    let site = Site::new(
+    let client = Client::new(
         through(socket, "docker"),
-        &Trust::default(),
+        &TlsFiles::default(),
         HeaderMap::new(),
     )
     .map_err(failed)?;
-    let call =
-        async |method: &'static str, path: String| send(&site, method, &path).await.map_err(failed);
+    let call = async |method: &'static str, path: String| {
+        send(&client, method, &path).await.map_err(failed)
+    };
     let filters = serde_json::json!({"label": [label], "status": ["running"]}).to_string();
     let list = call(
         "GET",
@@ -93,7 +94,7 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
     )
     .await?;
     let found: Vec<serde_json::Value> = serde_json::from_slice(&list.body)
-        .map_err(|_| failed(format!("status {}: {}", list.status, list.said())))?;
+        .map_err(|_| failed(format!("status {}: {}", list.status, list.excerpt())))?;
     if found.is_empty() {
         tracing::warn!("no running container has the label {label}");
     }
@@ -109,7 +110,7 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
             return Err(fault(format!(
                 "Docker on container {id}: status {}: {}",
                 answer.status,
-                answer.said()
+                answer.excerpt()
             )));
         }
     }
@@ -128,11 +129,13 @@ fn escaped(text: &str) -> String {
         .collect()
 }
 
-async fn send(site: &Site, method: &str, path: &str) -> Result<Answer, String> {
+async fn send(client: &Client, method: &str, path: &str) -> Result<Response, String> {
     let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
     let headers = HeaderMap::new();
-    site.ask(method, path, &headers, Bytes::new(), ANSWER_TIMEOUT)
+    client
+        .send_timeout(method, path, &headers, Bytes::new(), ANSWER_TIMEOUT)
         .await
+        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -7,13 +7,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use http_client::TlsFiles;
+use store_client::connect;
 use store_transport::dial::Target;
 
 use super::{Args, BackendKind, Config, ConfigError, File, or, redis_address};
 use crate::backends::redis::Certificates;
 use crate::backends::{Consul, Login, Redis, Vault, ZooKeeper};
 use crate::decide::resource::Layer;
-use crate::system::web::{self, Trust};
 
 /// Where a pod finds the token of its service account (Kubernetes documentation, "Service accounts").
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
@@ -360,8 +361,8 @@ impl Args {
         }
     }
 
-    fn trust(&self, file: &File) -> Result<Trust, ConfigError> {
-        Ok(Trust {
+    fn trust(&self, file: &File) -> Result<TlsFiles, ConfigError> {
+        Ok(TlsFiles {
             authorities: self.file_of(&self.cacert, file, "client_cakeys")?,
             identity: self.identity(file)?,
         })
@@ -371,9 +372,8 @@ impl Args {
     fn user(&self, file: &File) -> Result<Option<(String, String)>, ConfigError> {
         let user = or(&self.user, file.text("username")?).filter(|user| !user.is_empty());
         let password = or(&self.password, file.text("password")?);
-        Ok(user.map(|user| match (user.split_once(':'), password) {
-            (Some((name, password)), None) => (name.to_owned(), password.to_owned()),
-            (_, password) => (user.clone(), password.unwrap_or_default()),
+        Ok(user.map(|user| {
+            connect::login(&user, password.as_deref()).unwrap_or((user, String::new()))
         }))
     }
 
@@ -382,7 +382,7 @@ impl Args {
         let nodes = self.nodes(file, &format!("127.0.0.1:{port}"))?;
         let targets = nodes
             .iter()
-            .map(|node| web::target(node, &scheme, port))
+            .map(|node| http_client::target(node, &scheme, port))
             .collect::<Result<_, _>>();
         targets.map_err(|error| {
             let hint =
@@ -426,7 +426,7 @@ impl Args {
     }
 
     pub(super) fn zookeeper(&self, file: &File) -> Result<ZooKeeper, ConfigError> {
-        if self.trust(file)? != Trust::default() {
+        if self.trust(file)? != TlsFiles::default() {
             return Err(fault(
                 "zookeeper",
                 "is spoken to in the clear",

@@ -1,28 +1,19 @@
-//! Consul's HTTP API: one request, one answer, over connections that are used again. Knows paths and no meaning.
+//! Requests to Consul's HTTP API: adds the token, waits out rate limits and reads Consul's response headers.
+//! Callers choose the paths and interpret the bodies.
 
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
+use http_client::{Client, RequestError, TlsFiles};
+use hyper::header::{HeaderMap, HeaderValue};
+use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use store_transport::Stream;
-use store_transport::dial::{self, Target};
-use store_transport::tls::rustls::ClientConfig;
-use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::time::{sleep, timeout};
 
 use super::{Options, RateLimit};
 use crate::registry::CALL_TIMEOUT;
 use crate::system::clock::rand_seed;
 
-/// 8 connections wait for the next request; more are closed after theirs.
-const IDLE_MAX: usize = 8;
-/// 64 MiB: a list of 100,000 services.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Header with the number of the last change to what was asked for.
 const INDEX: &str = "x-consul-index";
 /// Header that says whether something was left out (Consul API, "Filtered results by ACLs").
@@ -37,11 +28,8 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
 
 /// The way to one Consul agent.
 pub(super) struct Api {
-    target: Target,
-    tls: Option<Arc<ClientConfig>>,
-    token: Option<String>,
+    client: Client,
     rate_limit: RateLimit,
-    idle: Mutex<Vec<SendRequest<Full<Bytes>>>>,
 }
 
 /// What came back.
@@ -90,28 +78,19 @@ impl Api {
     /// # Errors
     /// When they cannot be used.
     pub(super) fn new(options: &Options) -> Result<Self, String> {
-        let tls = if options.target.secure == Some(true) {
-            let settings = Settings {
-                own_as_client: options
-                    .identity
-                    .clone()
-                    .map(|(certificate, key)| CertificateFiles { certificate, key }),
-                authorities: options.authorities.clone(),
-                dials: true,
-                ..Settings::default()
-            };
-            Material::load(&settings)
-                .map_err(|error| error.to_string())?
-                .client
-        } else {
-            None
+        let files = TlsFiles {
+            authorities: options.authorities.clone(),
+            identity: options.identity.clone(),
         };
+        let mut headers = HeaderMap::new();
+        if let Some(token) = &options.token {
+            let token = HeaderValue::from_str(token)
+                .map_err(|_| "Consul: the token is not a valid HTTP header value")?;
+            headers.insert("x-consul-token", token);
+        }
         Ok(Self {
-            target: options.target.clone(),
-            tls,
-            token: options.token.clone(),
+            client: Client::new(options.target.clone(), &files, headers)?,
             rate_limit: options.rate_limit.clone(),
-            idle: Mutex::default(),
         })
     }
 
@@ -148,53 +127,8 @@ impl Api {
         body: Bytes,
     ) -> Result<Answer, String> {
         let said = |why: &dyn std::fmt::Display| format!("Consul: {method} {path}: {why}");
-        let answer = async {
-            loop {
-                if let Some(left) = self.rate_limit.left() {
-                    sleep(left).await;
-                }
-                let idle = self.lock().pop();
-                let used = idle.is_some();
-                let mut sender = match idle {
-                    Some(sender) if sender.is_closed() => continue,
-                    Some(sender) => sender,
-                    None => self.connect().await?,
-                };
-                let request = self.request(&method, path, body.clone())?;
-                let answer = match sender.try_send_request(request).await {
-                    Ok(answer) => answer,
-                    // The other side closed the connection before it took the request.
-                    Err(error) if used && error.message().is_some() => continue,
-                    Err(error) => return Err(error.error().to_string()),
-                };
-                let status = answer.status();
-                if status == StatusCode::TOO_MANY_REQUESTS {
-                    // Nothing was done, so the same may be asked again.
-                    self.rate_limit.reached(answer.headers(), rand_seed());
-                    continue;
-                }
-                let index = answer.headers().get(INDEX);
-                let index = index.and_then(|text| text.to_str().ok()?.parse().ok());
-                let is_filtered = answer
-                    .headers()
-                    .get(FILTERED)
-                    .is_some_and(|text| text == "true");
-                let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
-                let body = body.await.map_err(|error| error.to_string())?.to_bytes();
-                let mut idle = self.lock();
-                if idle.len() < IDLE_MAX {
-                    idle.push(sender);
-                }
-                return Ok(Answer {
-                    status,
-                    body,
-                    index: index.unwrap_or(0),
-                    is_filtered,
-                });
-            }
-        };
-        match timeout(limit, answer).await {
-            Ok(answer) => answer.map_err(|why: String| said(&why)),
+        match timeout(limit, self.send(&method, path, body)).await {
+            Ok(answer) => answer.map_err(|why| said(&why)),
             Err(_) => Err(said(&match self.rate_limit.left() {
                 Some(left) => format!("429, too many requests: asked again in {left:.0?}"),
                 None => format!("no answer within {limit:?}"),
@@ -202,40 +136,28 @@ impl Api {
         }
     }
 
-    fn request(
-        &self,
-        method: &Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<Request<Full<Bytes>>, String> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(hyper::header::HOST, &self.target.authority);
-        if let Some(token) = &self.token {
-            request = request.header("x-consul-token", token);
+    /// Sends the request, and again after each 429: Consul did not execute it.
+    async fn send(&self, method: &Method, path: &str, body: Bytes) -> Result<Answer, RequestError> {
+        let headers = HeaderMap::new();
+        loop {
+            if let Some(left) = self.rate_limit.left() {
+                sleep(left).await;
+            }
+            let response = self
+                .client
+                .send(method.clone(), path, &headers, body.clone())
+                .await?;
+            if response.status == StatusCode::TOO_MANY_REQUESTS {
+                self.rate_limit.reached(&response.headers, rand_seed());
+                continue;
+            }
+            let index = response.header(INDEX).and_then(|text| text.parse().ok());
+            return Ok(Answer {
+                status: StatusCode::from_u16(response.status).map_err(hyper::http::Error::from)?,
+                index: index.unwrap_or(0),
+                is_filtered: response.header(FILTERED) == Some("true"),
+                body: response.body,
+            });
         }
-        request
-            .body(Full::new(body))
-            .map_err(|error| error.to_string())
-    }
-
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, String> {
-        let place = &self.target.place;
-        let stream = match &self.tls {
-            Some(config) => dial::secure(place, None, Arc::clone(config), None).await,
-            None => dial::plain(place, None).await.map(Stream::Plain),
-        };
-        let stream = stream.map_err(|error| error.to_string())?;
-        let (sender, connection) = handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| error.to_string())?;
-        // Ends when the sender is dropped or the other side closes; what went wrong is told with the request.
-        tokio::spawn(connection);
-        Ok(sender)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<SendRequest<Full<Bytes>>>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,9 +3,9 @@
 //! share this, so that none asks while another was told to wait.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use hyper::header::{HeaderMap, RETRY_AFTER};
+use hyper::header::HeaderMap;
 use store_client::backoff::Backoff;
 use tokio::time::Instant;
 
@@ -30,8 +30,7 @@ impl Eq for RateLimit {}
 impl RateLimit {
     /// It was answered 429 with these headers; `seed` spreads the agents.
     pub(super) fn reached(&self, headers: &HeaderMap, seed: u64) {
-        let asked = headers.get(RETRY_AFTER);
-        let asked = asked.and_then(|text| wait_of(text.to_str().ok()?.trim()));
+        let asked = http_client::retry_after(headers);
         let spread = Backoff::new(PAUSE, PAUSE, seed).delay();
         let wait = asked.unwrap_or(PAUSE).min(PAUSE_MAX) + spread;
         *self.lock() = Some(Instant::now() + wait);
@@ -48,15 +47,6 @@ impl RateLimit {
     }
 }
 
-/// Seconds, or a date.
-fn wait_of(text: &str) -> Option<Duration> {
-    if let Ok(seconds) = text.parse() {
-        return Some(Duration::from_secs(seconds));
-    }
-    let date = httpdate::parse_http_date(text).ok()?;
-    date.duration_since(SystemTime::now()).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,7 +57,7 @@ mod tests {
             let (limit, mut headers) = (RateLimit::default(), HeaderMap::new());
             assert_eq!(limit.left(), None);
             if let Some(text) = text {
-                headers.insert(RETRY_AFTER, text.parse().unwrap());
+                headers.insert("retry-after", text.parse().unwrap());
             }
             limit.clone().reached(&headers, seed);
             limit.left().unwrap()

@@ -1,15 +1,15 @@
-//! Requests over HTTP, in the clear, over TLS and through socket files: one request, one answer, over connections that
-//! are used again. Knows paths and no meaning.
+//! The HTTP/1.1 client of the agents: plain TCP, TLS or a Unix socket, with a pool of idle connections.
+//! Used for Consul, Vault and reload requests. Callers interpret the status and follow redirects.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use diagnostics::chain;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, RETRY_AFTER};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use store_transport::Stream;
@@ -17,25 +17,42 @@ use store_transport::dial::{self, Place, Target};
 use store_transport::tls::rustls::ClientConfig;
 use store_transport::tls::{CertificateFiles, Material, Settings};
 
-/// 8 connections wait for the next request, as many as Consul is asked blocking queries over; more are closed after theirs.
+/// 8 idle connections, one for each blocking query that confd sends to Consul. Others are closed after their request.
 const IDLE_MAX: usize = 8;
-/// Longest answer that is read. 64 MiB: all keys of a Consul server at its own bounds for one transaction each.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// 10 s from the head of an answer to its end: a page that never ends is no answer, however long its head may take.
+/// 64 MiB: enough for a list of 100,000 Consul services.
+const BODY_BYTES_MAX: usize = 64 << 20;
+/// 10 s from the response headers to the end of the body. Limits an endless body even in a long blocking query.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest piece of an answer that is shown.
-const SHOWN_CHARS_MAX: usize = 200;
+/// Longest excerpt of a body in a message.
+const EXCERPT_CHARS_MAX: usize = 200;
 
-/// Whom to believe and what to show over TLS.
+/// PEM files for `https` and `unixs` targets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Trust {
-    /// Certificates that may have signed the other side's (PEM); `None`: those the system trusts.
+pub struct TlsFiles {
+    /// CA certificates that verify the server; `None` uses the system's.
     pub authorities: Option<PathBuf>,
-    /// Our certificate and its key (PEM), if it asks for one.
+    /// Client certificate and its key.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// An address that cannot be.
+/// A request got no complete response. An error status is a [`Response`], not an error.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    #[error(transparent)]
+    Invalid(#[from] hyper::http::Error),
+    #[error(transparent)]
+    Connect(#[from] std::io::Error),
+    #[error(transparent)]
+    Protocol(#[from] hyper::Error),
+    /// The body was cut off or is too large.
+    #[error(transparent)]
+    Body(Box<dyn std::error::Error + Send + Sync>),
+    #[error("response body not complete within {BODY_TIMEOUT:?}")]
+    BodyTimeout,
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{address:?} {problem}")]
 pub struct BadAddress {
@@ -43,11 +60,7 @@ pub struct BadAddress {
     problem: String,
 }
 
-/// Reads `host`, `host:port` or a URL of http, https, unix or unixs, without a path; what it does not say is `scheme` and
-/// the port `port`.
-///
-/// # Errors
-/// What is wrong with it.
+/// Parses `host`, `host:port` or an http, https, unix or unixs URL without a path. `scheme` and `port` are the defaults.
 pub fn target(address: &str, scheme: &str, port: u16) -> Result<Target, BadAddress> {
     let bad = |problem: String| BadAddress {
         address: address.to_owned(),
@@ -65,7 +78,7 @@ pub fn target(address: &str, scheme: &str, port: u16) -> Result<Target, BadAddre
     if rest.is_empty() || rest.contains('/') {
         return Err(bad("is not a host with a port".to_owned()));
     }
-    // Behind the brackets of IPv6 a colon is that of the port.
+    // Only a colon after the brackets of an IPv6 address starts the port.
     let host_end = rest.rfind(']').map_or(0, |at| at + 1);
     let whole = match rest[host_end..].contains(':') {
         true => format!("{scheme}://{rest}"),
@@ -74,47 +87,49 @@ pub fn target(address: &str, scheme: &str, port: u16) -> Result<Target, BadAddre
     Target::parse(&whole).map_err(|error| bad(error.to_string()))
 }
 
-/// What came back.
-#[derive(Debug, Clone)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
+/// The delay in a `Retry-After` header: seconds or a future date (RFC 9110, section 10.2.3).
+#[must_use]
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    if let Ok(seconds) = text.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let date = httpdate::parse_http_date(text).ok()?;
+    date.duration_since(SystemTime::now()).ok()
 }
 
-impl Answer {
-    pub(crate) fn is_good(&self) -> bool {
+#[derive(Debug, Clone)]
+pub struct Response {
+    pub status: u16,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+impl Response {
+    #[must_use]
+    pub fn is_success(&self) -> bool {
         (200..=299).contains(&self.status)
     }
 
-    /// The first line of what it says.
-    pub(crate) fn said(&self) -> String {
+    /// The start of the first non-empty line of the body, for messages.
+    #[must_use]
+    pub fn excerpt(&self) -> String {
         let text = String::from_utf8_lossy(&self.body);
         let line = text.lines().find(|line| !line.trim().is_empty());
         line.unwrap_or_default()
             .chars()
-            .take(SHOWN_CHARS_MAX)
+            .take(EXCERPT_CHARS_MAX)
             .collect()
     }
 
-    /// How long the server wants to be left alone: seconds or a date (RFC 9110, section 10.2.3).
-    pub(crate) fn retry_after(&self) -> Option<Duration> {
-        let text = self.header("retry-after")?.trim();
-        if let Ok(seconds) = text.parse() {
-            return Some(Duration::from_secs(seconds));
-        }
-        let date = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
-        Duration::try_from(date.duration_since(jiff::Timestamp::now())).ok()
-    }
-
-    /// A header as text.
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 }
 
-/// The way to one server.
-pub(crate) struct Site {
+/// A client for one server.
+pub struct Client {
     target: Target,
     tls: Option<Arc<ClientConfig>>,
     /// Sent with every request.
@@ -122,19 +137,16 @@ pub(crate) struct Site {
     idle: Mutex<Vec<SendRequest<Full<Bytes>>>>,
 }
 
-impl Site {
-    /// Reads the certificates there are.
-    ///
-    /// # Errors
-    /// When they cannot be used.
-    pub(crate) fn new(target: Target, trust: &Trust, headers: HeaderMap) -> Result<Self, String> {
+impl Client {
+    /// Loads the TLS files if the target uses TLS, and fails if they are unusable. Connects on the first request.
+    pub fn new(target: Target, files: &TlsFiles, headers: HeaderMap) -> Result<Self, String> {
         let tls = if target.secure == Some(true) {
             let settings = Settings {
-                own_as_client: trust
+                own_as_client: files
                     .identity
                     .clone()
                     .map(|(certificate, key)| CertificateFiles { certificate, key }),
-                authorities: trust.authorities.clone(),
+                authorities: files.authorities.clone(),
                 dials: true,
                 ..Settings::default()
             };
@@ -152,8 +164,9 @@ impl Site {
         })
     }
 
-    /// Where it is, for people.
-    pub(crate) fn name(&self) -> String {
+    /// The server's URL or socket path, for messages.
+    #[must_use]
+    pub fn name(&self) -> String {
         match &self.target.place {
             Place::File(path) => path.display().to_string(),
             Place::Host(..) => {
@@ -163,29 +176,28 @@ impl Site {
         }
     }
 
-    /// One request; `longest` bounds all of it. An error is one of the way; what the server refuses is an answer.
-    pub(crate) async fn ask(
+    /// Like [`Client::send`], with a timeout that includes connecting.
+    pub async fn send_timeout(
         &self,
         method: Method,
         path: &str,
         headers: &HeaderMap,
         body: Bytes,
-        longest: Duration,
-    ) -> Result<Answer, String> {
-        let talk = self.talk(method, path, headers, body);
-        match tokio::time::timeout(longest, talk).await {
-            Ok(answer) => answer,
-            Err(_) => Err("no answer".to_owned()),
-        }
+        timeout: Duration,
+    ) -> Result<Response, RequestError> {
+        tokio::time::timeout(timeout, self.send(method, path, headers, body))
+            .await
+            .map_err(|_| RequestError::Timeout(timeout))?
     }
 
-    async fn talk(
+    /// Sends a request and reads the whole response. Waits for the response headers without a timeout.
+    pub async fn send(
         &self,
         method: Method,
         path: &str,
         headers: &HeaderMap,
         body: Bytes,
-    ) -> Result<Answer, String> {
+    ) -> Result<Response, RequestError> {
         loop {
             let idle = self.lock().pop();
             let used = idle.is_some();
@@ -195,24 +207,24 @@ impl Site {
                 None => self.connect().await?,
             };
             let request = self.request(method.clone(), path, headers, body.clone())?;
-            let answer = match sender.try_send_request(request).await {
-                Ok(answer) => answer,
-                // The other side closed the connection before it took the request.
+            let response = match sender.try_send_request(request).await {
+                Ok(response) => response,
+                // The server closed an idle connection before the request was sent, so a retry is safe.
                 Err(error) if used && error.message().is_some() => continue,
-                Err(error) => return Err(error.error().to_string()),
+                Err(error) => return Err(error.into_error().into()),
             };
-            let (head, body) = answer.into_parts();
+            let (head, body) = response.into_parts();
             let last = head.headers.get(hyper::header::CONNECTION);
             let last = last.is_some_and(|word| word.as_bytes().eq_ignore_ascii_case(b"close"));
-            let body = Limited::new(body, ANSWER_BYTES_MAX).collect();
+            let body = Limited::new(body, BODY_BYTES_MAX).collect();
             let body = tokio::time::timeout(BODY_TIMEOUT, body).await;
-            let body = body.map_err(|_| "the answer does not end".to_owned())?;
-            let body = body.map_err(|error| error.to_string())?.to_bytes();
+            let body = body.map_err(|_| RequestError::BodyTimeout)?;
+            let body = body.map_err(RequestError::Body)?.to_bytes();
             let mut idle = self.lock();
             if idle.len() < IDLE_MAX && !last {
                 idle.push(sender);
             }
-            return Ok(Answer {
+            return Ok(Response {
                 status: head.status.as_u16(),
                 headers: head.headers,
                 body,
@@ -226,30 +238,26 @@ impl Site {
         path: &str,
         headers: &HeaderMap,
         body: Bytes,
-    ) -> Result<Request<Full<Bytes>>, String> {
-        let request = Request::builder()
+    ) -> Result<Request<Full<Bytes>>, RequestError> {
+        let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(hyper::header::HOST, &self.target.authority)
-            .body(Full::new(body));
-        let mut request = request.map_err(|error| error.to_string())?;
+            .body(Full::new(body))?;
         for (name, value) in self.headers.iter().chain(headers) {
             request.headers_mut().insert(name.clone(), value.clone());
         }
         Ok(request)
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, String> {
+    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
         let place = &self.target.place;
         let stream = match &self.tls {
             Some(config) => dial::secure(place, None, Arc::clone(config), None).await,
             None => dial::plain(place, None).await.map(Stream::Plain),
         };
-        let stream = stream.map_err(|error| error.to_string())?;
-        let (sender, connection) = handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| error.to_string())?;
-        // Ends when the sender is dropped or the other side closes; what went wrong is told with the request.
+        let (sender, connection) = handshake(TokioIo::new(stream?)).await?;
+        // Ends when the sender is dropped or the server closes. Errors surface in the request.
         tokio::spawn(connection);
         Ok(sender)
     }
@@ -268,12 +276,7 @@ mod tests {
         let wait = |text: &str| {
             let mut headers = HeaderMap::new();
             headers.insert("retry-after", text.parse().unwrap());
-            let answer = Answer {
-                status: 429,
-                headers,
-                body: Bytes::new(),
-            };
-            answer.retry_after()
+            retry_after(&headers)
         };
         assert_eq!(wait("120"), Some(Duration::from_secs(120)));
         assert!(wait("Tue, 31 Dec 2999 23:59:59 GMT") > Some(Duration::from_secs(1)));
