@@ -5,13 +5,13 @@ use std::fmt::Write;
 
 use crate::characters::is_printable;
 use crate::comparison::{equals_any, order};
-use crate::evaluation::Held;
+use crate::evaluation::TypedValue;
 use crate::format::formatted;
 use crate::printer::{joined, type_name};
 use crate::quoted::first;
 use crate::value::{Type, Value, Width};
 
-type Result<T = Held> = std::result::Result<T, String>;
+type Result<T = TypedValue> = std::result::Result<T, String>;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Builtin {
@@ -20,14 +20,14 @@ pub(crate) struct Builtin {
     pub(crate) fixed: usize,
     /// Whether further arguments may follow.
     pub(crate) is_variadic: bool,
-    call: fn(&[Held]) -> Result,
+    call: fn(&[TypedValue]) -> Result,
 }
 
 const fn builtin(
     name: &'static str,
     fixed: usize,
     is_variadic: bool,
-    call: fn(&[Held]) -> Result,
+    call: fn(&[TypedValue]) -> Result,
 ) -> Builtin {
     Builtin {
         name,
@@ -43,7 +43,7 @@ const BUILTINS: &[Builtin] = &[
     builtin("call", 1, true, last),
     builtin("eq", 1, true, |held| {
         let values = values(held);
-        given(Value::Bool(equals_any(&values[0], &values[1..])?))
+        ok_value(Value::Bool(equals_any(&values[0], &values[1..])?))
     }),
     builtin("ge", 2, false, |held| {
         ordered(held, |order| order != Ordering::Less)
@@ -51,9 +51,9 @@ const BUILTINS: &[Builtin] = &[
     builtin("gt", 2, false, |held| {
         ordered(held, |order| order == Ordering::Greater)
     }),
-    builtin("html", 0, true, |held| given(html(&text(held)).into())),
+    builtin("html", 0, true, |held| ok_value(html(&text(held)).into())),
     builtin("index", 1, true, index),
-    builtin("js", 0, true, |held| given(js(&text(held)).into())),
+    builtin("js", 0, true, |held| ok_value(js(&text(held)).into())),
     builtin("le", 2, false, |held| {
         ordered(held, |order| order != Ordering::Greater)
     }),
@@ -63,33 +63,35 @@ const BUILTINS: &[Builtin] = &[
     }),
     builtin("ne", 2, false, |held| {
         let values = values(held);
-        given(Value::Bool(!equals_any(&values[0], &values[1..])?))
+        ok_value(Value::Bool(!equals_any(&values[0], &values[1..])?))
     }),
     builtin("not", 1, false, |held| {
-        given(Value::Bool(!held[0].value.is_true()))
+        ok_value(Value::Bool(!held[0].value.is_true()))
     }),
     builtin("or", 1, true, last),
-    builtin("print", 0, true, |held| given(joined(&values(held)).into())),
+    builtin("print", 0, true, |held| {
+        ok_value(joined(&values(held)).into())
+    }),
     builtin("printf", 1, true, |held| {
         let values = values(held);
         let Value::String(format) = &values[0] else {
             return Err("the format must be a string".to_owned());
         };
-        given(formatted(format, &values[1..]).into())
+        ok_value(formatted(format, &values[1..]).into())
     }),
     builtin("println", 0, true, |held| {
         let values = values(held);
         let format = vec!["%v"; values.len()].join(" ") + "\n";
-        given(formatted(format.as_bytes(), &values).into())
+        ok_value(formatted(format.as_bytes(), &values).into())
     }),
     builtin("slice", 1, true, slice),
     builtin("urlquery", 0, true, |held| {
-        given(urlquery(&text(held)).into())
+        ok_value(urlquery(&text(held)).into())
     }),
 ];
 
 impl Builtin {
-    pub(crate) fn call(&self, arguments: &[Held]) -> Result {
+    pub(crate) fn call(&self, arguments: &[TypedValue]) -> Result {
         (self.call)(arguments)
     }
 
@@ -108,24 +110,24 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "most functions can fail")]
-fn given(value: Value) -> Result {
-    Ok(Held::of(value))
+fn ok_value(value: Value) -> Result {
+    Ok(TypedValue::of(value))
 }
 
-fn last(held: &[Held]) -> Result {
+fn last(held: &[TypedValue]) -> Result {
     Ok(held.last().cloned().unwrap_or_default())
 }
 
-fn values(held: &[Held]) -> Vec<Value> {
+fn values(held: &[TypedValue]) -> Vec<Value> {
     held.iter().map(|held| held.value.clone()).collect()
 }
 
-fn ordered(held: &[Held], wanted: fn(Ordering) -> bool) -> Result {
+fn ordered(held: &[TypedValue], wanted: fn(Ordering) -> bool) -> Result {
     let order = order(&held[0].value, &held[1].value)?;
-    given(Value::Bool(order.is_some_and(wanted)))
+    ok_value(Value::Bool(order.is_some_and(wanted)))
 }
 
-fn length(held: &[Held]) -> Result {
+fn length(held: &[TypedValue]) -> Result {
     let value = held[0].value.pointee();
     let length = match &value {
         Value::String(text) => text.len(),
@@ -137,11 +139,11 @@ fn length(held: &[Held]) -> Result {
         }
         other => return Err(format!("len of type {}", type_name(other))),
     };
-    given(Value::Int(i64::try_from(length).unwrap_or(i64::MAX)))
+    ok_value(Value::Int(i64::try_from(length).unwrap_or(i64::MAX)))
 }
 
 /// Converts a value to an index in `0..=length`.
-fn place(held: &Held, length: usize) -> Result<usize> {
+fn place(held: &TypedValue, length: usize) -> Result<usize> {
     let number = match &held.value {
         Value::Nil if !held.is_boxed => return Err("cannot index slice/array with nil".to_owned()),
         value => value
@@ -154,29 +156,29 @@ fn place(held: &Held, length: usize) -> Result<usize> {
         .ok_or_else(|| format!("index out of range: {number}"))
 }
 
-fn index(held: &[Held]) -> Result {
+fn index(held: &[TypedValue]) -> Result {
     if let Value::Nil = held[0].value {
         return Err("index of untyped nil".to_owned());
     }
     let mut item = held[0].clone();
     for at in &held[1..] {
-        let at = &Held::of(at.value.clone());
+        let at = &TypedValue::of(at.value.clone());
         item = match &item.value.pointee() {
             Value::Nil => return Err("index of nil pointer".to_owned()),
             Value::String(text) => {
                 let byte = text.get(place(at, text.len())?);
                 let byte = byte.ok_or("reflect: string index out of range")?;
-                Held::of(Value::Sized(Width::Uint8, i64::from(*byte)))
+                TypedValue::of(Value::Sized(Width::Uint8, i64::from(*byte)))
             }
             Value::List(list) => {
                 let item = list.items().get(place(at, list.items().len())?);
                 let item = item.ok_or("reflect: slice index out of range")?;
-                Held::element(item.clone(), list.element)
+                TypedValue::element(item.clone(), list.element)
             }
             Value::Map(map) => match &at.value {
                 Value::String(key) => {
                     let value = map.entries().get(key).cloned().unwrap_or_default();
-                    Held::element(value, map.element)
+                    TypedValue::element(value, map.element)
                 }
                 Value::Nil => return Err("value is nil; should be of type string".to_owned()),
                 other => {
@@ -190,7 +192,7 @@ fn index(held: &[Held]) -> Result {
     Ok(item)
 }
 
-fn slice(held: &[Held]) -> Result {
+fn slice(held: &[TypedValue]) -> Result {
     let item = held[0].value.pointee();
     let length = match &item {
         Value::Nil => return Err("slice of untyped nil".to_owned()),
@@ -221,7 +223,7 @@ fn slice(held: &[Held]) -> Result {
             return Err(format!("invalid slice index: {one} > {next}"));
         }
     }
-    given(match item {
+    ok_value(match item {
         Value::List(list) => Value::List(list.part(from, to)),
         Value::String(text) => text[from..to].into(),
         other => other,
@@ -229,7 +231,7 @@ fn slice(held: &[Held]) -> Result {
 }
 
 /// Joins the arguments of an escaping function as `print` does.
-fn text(held: &[Held]) -> Vec<u8> {
+fn text(held: &[TypedValue]) -> Vec<u8> {
     let shown = |value: &Value| match value {
         Value::Nil => "<no value>".into(),
         other => other.pointee(),

@@ -11,14 +11,14 @@ use crate::value::{List, Map, Type, Value};
 
 /// A value together with the static type information that Go would have about it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Held {
+pub(crate) struct TypedValue {
     pub(crate) value: Value,
     /// The static type is `interface {}`, as for an element of a `map[string]interface {}`. Error messages then name
     /// that type, and `Nil` is a nil interface instead of a missing value.
     pub(crate) is_boxed: bool,
 }
 
-impl Held {
+impl TypedValue {
     pub(crate) fn of(value: Value) -> Self {
         Self {
             value,
@@ -42,28 +42,28 @@ impl Held {
     }
 }
 
-type Result<T = Held> = std::result::Result<T, Fault>;
+type Result<T = TypedValue> = std::result::Result<T, Fault>;
 
 /// The position and source text of a node, for error messages.
 #[derive(Clone, Copy)]
-pub(crate) struct At<'t> {
+pub(crate) struct ErrorContext<'t> {
     offset: usize,
     shown: &'t dyn Display,
 }
 
-impl<'t> From<&'t Expression> for At<'t> {
+impl<'t> From<&'t Expression> for ErrorContext<'t> {
     fn from(expression: &'t Expression) -> Self {
         Self::new(expression.offset, expression)
     }
 }
 
-impl<'t> From<&'t Command> for At<'t> {
+impl<'t> From<&'t Command> for ErrorContext<'t> {
     fn from(command: &'t Command) -> Self {
         Self::new(command.offset, command)
     }
 }
 
-impl<'t> At<'t> {
+impl<'t> ErrorContext<'t> {
     pub(crate) fn new(offset: usize, shown: &'t dyn Display) -> Self {
         Self { offset, shown }
     }
@@ -102,19 +102,19 @@ impl Callee<'_> {
 
 /// The unevaluated arguments of a call, plus the value piped in from the previous command.
 #[derive(Clone)]
-struct Given<'t> {
-    words: &'t [Expression],
-    last: Option<Held>,
+struct CallArgs<'t> {
+    operands: &'t [Expression],
+    last: Option<TypedValue>,
 }
 
-impl Given<'_> {
+impl CallArgs<'_> {
     const NONE: Self = Self {
-        words: &[],
+        operands: &[],
         last: None,
     };
 
     fn count(&self) -> usize {
-        self.words.len() + usize::from(self.last.is_some())
+        self.operands.len() + usize::from(self.last.is_some())
     }
 }
 
@@ -124,11 +124,11 @@ pub(crate) struct Scope<'t> {
     /// Name of the current template; one file may define several.
     pub(crate) name: &'t [u8],
     /// The variable stack, innermost last.
-    pub(crate) variables: Vec<(&'t str, Held)>,
+    pub(crate) variables: Vec<(&'t str, TypedValue)>,
     /// Index in `variables` of the current template's first variable.
     pub(crate) own: usize,
     /// The node evaluated last. Errors are reported at this position.
-    pub(crate) at: At<'t>,
+    pub(crate) at: ErrorContext<'t>,
 }
 
 impl<'t> Scope<'t> {
@@ -146,7 +146,7 @@ impl<'t> Scope<'t> {
         }
     }
 
-    fn variable(&mut self, name: &str) -> Result<&mut Held> {
+    fn variable(&mut self, name: &str) -> Result<&mut TypedValue> {
         let own = self.variables[self.own..]
             .iter()
             .rposition(|(known, _)| *known == name);
@@ -157,18 +157,18 @@ impl<'t> Scope<'t> {
     }
 
     /// Assigns to an existing variable.
-    pub(crate) fn assign(&mut self, name: &str, value: Held) -> Result<()> {
+    pub(crate) fn assign(&mut self, name: &str, value: TypedValue) -> Result<()> {
         *self.variable(name)? = value;
         Ok(())
     }
 
     /// Evaluates a pipeline, binds the result to its variables and returns it.
-    pub(crate) fn pipe(&mut self, dot: &Held, pipe: &'t Pipe) -> Result {
-        self.at = At::new(pipe.offset, pipe);
+    pub(crate) fn pipe(&mut self, dot: &TypedValue, pipe: &'t Pipe) -> Result {
+        self.at = ErrorContext::new(pipe.offset, pipe);
         let mut value = None;
         for command in &pipe.commands {
             let next = self.command(dot, command, value.take())?;
-            value = Some(Held::of(next.value));
+            value = Some(TypedValue::of(next.value));
         }
         let value = value.unwrap_or_default();
         for name in &pipe.variables {
@@ -181,12 +181,17 @@ impl<'t> Scope<'t> {
         Ok(value)
     }
 
-    fn command(&mut self, dot: &Held, command: &'t Command, last: Option<Held>) -> Result {
-        let (word, words) = match command.words.split_first() {
+    fn command(
+        &mut self,
+        dot: &TypedValue,
+        command: &'t Command,
+        last: Option<TypedValue>,
+    ) -> Result {
+        let (word, operands) = match command.operands.split_first() {
             Some(split) => split,
-            None => return Ok(Held::default()),
+            None => return Ok(TypedValue::default()),
         };
-        let given = Given { words, last };
+        let given = CallArgs { operands, last };
         match &word.kind {
             Operand::Field(_)
             | Operand::Chain(..)
@@ -202,13 +207,13 @@ impl<'t> Scope<'t> {
                 match constant {
                     Operand::Nil => Err(self.fault("nil is not a command")),
                     Operand::Dot => Ok(dot.clone()),
-                    _ => self.constant(word, Type::Any).map(Held::of),
+                    _ => self.constant(word, Type::Any).map(TypedValue::of),
                 }
             }
         }
     }
 
-    fn refuse_arguments(&self, word: &Expression, given: &Given<'_>) -> Result<()> {
+    fn refuse_arguments(&self, word: &Expression, given: &CallArgs<'_>) -> Result<()> {
         match given.count() {
             0 => Ok(()),
             _ => Err(self.fault(format!("can't give argument to non-function {word}"))),
@@ -218,10 +223,10 @@ impl<'t> Scope<'t> {
     /// Evaluates an operand that may take arguments. A function's error is reported at `whole`.
     fn called(
         &mut self,
-        dot: &Held,
+        dot: &TypedValue,
         word: &'t Expression,
-        whole: At<'t>,
-        given: &Given<'t>,
+        whole: ErrorContext<'t>,
+        given: &CallArgs<'t>,
     ) -> Result {
         self.at = word.into();
         match &word.kind {
@@ -249,35 +254,35 @@ impl<'t> Scope<'t> {
                     None => Err(self.fault(format!("{name:?} is not a defined function"))),
                 }
             }
-            _ => Ok(Held::default()),
+            _ => Ok(TypedValue::default()),
         }
     }
 
     /// Evaluates a chain of fields. The last one may be a method with arguments.
     fn fields(
         &mut self,
-        dot: &Held,
-        mut value: Held,
+        dot: &TypedValue,
+        mut value: TypedValue,
         names: &'t [String],
-        at: At<'t>,
-        given: &Given<'t>,
+        at: ErrorContext<'t>,
+        given: &CallArgs<'t>,
     ) -> Result {
         let Some((last, names)) = names.split_last() else {
             return Ok(value);
         };
         for name in names {
-            value = self.field(dot, &value, name, at, &Given::NONE)?;
+            value = self.field(dot, &value, name, at, &CallArgs::NONE)?;
         }
         self.field(dot, &value, last, at, given)
     }
 
     fn field(
         &mut self,
-        dot: &Held,
-        owner: &Held,
+        dot: &TypedValue,
+        owner: &TypedValue,
         name: &'t str,
-        at: At<'t>,
-        given: &Given<'t>,
+        at: ErrorContext<'t>,
+        given: &CallArgs<'t>,
     ) -> Result {
         let has_arguments = given.count() > 0;
         match &owner.value {
@@ -285,7 +290,7 @@ impl<'t> Scope<'t> {
                 let owner = owner.type_name();
                 return Err(self.fault(format!("nil pointer evaluating {owner}.{name}")));
             }
-            Value::Nil => return Ok(Held::default()),
+            Value::Nil => return Ok(TypedValue::default()),
             Value::Object(object) => {
                 if let Some(method) = object.method(name) {
                     return self.call(dot, Callee::Function(&method), name, at, given);
@@ -297,7 +302,7 @@ impl<'t> Scope<'t> {
                         let message = "has arguments but cannot be invoked as function";
                         return Err(self.fault(format!("{name} {message}")));
                     }
-                    return Ok(Held::of(value.clone()));
+                    return Ok(TypedValue::of(value.clone()));
                 }
             }
             Value::Map(map) => {
@@ -306,7 +311,7 @@ impl<'t> Scope<'t> {
                     return Err(self.fault(message));
                 }
                 let value = map.entries().get(name.as_bytes());
-                let found = value.map(|value| Held::element(value.clone(), map.element));
+                let found = value.map(|value| TypedValue::element(value.clone(), map.element));
                 return Ok(found.unwrap_or_default());
             }
             _ => {}
@@ -317,11 +322,11 @@ impl<'t> Scope<'t> {
 
     fn call(
         &mut self,
-        dot: &Held,
+        dot: &TypedValue,
         callee: Callee<'_>,
         name: &str,
-        whole: At<'t>,
-        given: &Given<'t>,
+        whole: ErrorContext<'t>,
+        given: &CallArgs<'t>,
     ) -> Result {
         let (fixed, got) = (callee.fixed(), given.count());
         if got < fixed || (got > fixed && !callee.is_variadic()) {
@@ -339,7 +344,7 @@ impl<'t> Scope<'t> {
             _ => None,
         };
         let mut arguments = Vec::with_capacity(got);
-        for (at, word) in given.words.iter().enumerate() {
+        for (at, word) in given.operands.iter().enumerate() {
             let argument = self.argument(dot, word, callee.parameter(at))?;
             if stops_at == Some(argument.value.is_true()) {
                 return Ok(argument);
@@ -347,16 +352,16 @@ impl<'t> Scope<'t> {
             arguments.push(argument);
         }
         if let Some(last) = &given.last {
-            arguments.push(self.fitted(last.clone(), callee.parameter(got - 1))?);
+            arguments.push(self.check_type(last.clone(), callee.parameter(got - 1))?);
         }
         let result = match callee {
             Callee::Builtin(_) if name == "call" => Err(no_function(given, &arguments).into()),
             Callee::Builtin(builtin) => builtin.call(&arguments).map_err(Failure::from),
             Callee::Function(function) => {
                 let values: Vec<Value> = arguments.into_iter().map(|held| held.value).collect();
-                function.call(&values).map(|value| Held {
+                function.call(&values).map(|value| TypedValue {
                     value,
-                    is_boxed: function.gives_any,
+                    is_boxed: function.returns_any,
                 })
             }
         };
@@ -369,7 +374,7 @@ impl<'t> Scope<'t> {
     }
 
     /// Evaluates an argument and checks it against the type `wanted`, if given.
-    fn argument(&mut self, dot: &Held, word: &'t Expression, wanted: Option<Type>) -> Result {
+    fn argument(&mut self, dot: &TypedValue, word: &'t Expression, wanted: Option<Type>) -> Result {
         self.at = word.into();
         let value = match &word.kind {
             Operand::Dot => dot.clone(),
@@ -378,33 +383,35 @@ impl<'t> Scope<'t> {
                     Some(wanted) if !wanted.has_nil() => {
                         Err(self.fault(format!("cannot assign nil to {wanted}")))
                     }
-                    wanted => Ok(Held::of(nil(wanted))),
+                    wanted => Ok(TypedValue::of(nil(wanted))),
                 };
             }
             Operand::Pipe(pipe) => self.pipe(dot, pipe)?,
             constant if constant.is_constant() => {
                 return self
                     .constant(word, wanted.unwrap_or(Type::Any))
-                    .map(Held::of);
+                    .map(TypedValue::of);
             }
-            _ => self.called(dot, word, word.into(), &Given::NONE)?,
+            _ => self.called(dot, word, word.into(), &CallArgs::NONE)?,
         };
-        self.fitted(value, wanted)
+        self.check_type(value, wanted)
     }
 
     /// Checks that a value has the type `wanted`, dereferencing a pointer if needed.
-    fn fitted(&self, held: Held, wanted: Option<Type>) -> Result {
+    fn check_type(&self, held: TypedValue, wanted: Option<Type>) -> Result {
         let Some(wanted) = wanted.filter(|wanted| *wanted != Type::Any) else {
             return Ok(held);
         };
         let message = match held.value.type_of() {
             Some(found) if found == wanted => return Ok(held),
-            None if !held.is_boxed && wanted.has_nil() => return Ok(Held::of(nil(Some(wanted)))),
+            None if !held.is_boxed && wanted.has_nil() => {
+                return Ok(TypedValue::of(nil(Some(wanted))));
+            }
             None if !held.is_boxed => format!("invalid value; expected {wanted}"),
             found => {
                 let pointee = held.value.pointee();
                 if pointee.type_of() == Some(wanted) {
-                    return Ok(Held::of(pointee));
+                    return Ok(TypedValue::of(pointee));
                 }
                 let found = found.unwrap_or(Type::Any);
                 format!("wrong type for value; expected {wanted}; got {found}")
@@ -452,9 +459,9 @@ fn nil(wanted: Option<Type>) -> Value {
 }
 
 /// The error message of `call`. It always fails, because template values are never functions.
-fn no_function(given: &Given<'_>, arguments: &[Held]) -> String {
+fn no_function(given: &CallArgs<'_>, arguments: &[TypedValue]) -> String {
     let value = arguments.first().map(|held| &held.value);
-    let name = match (given.words.first(), value) {
+    let name = match (given.operands.first(), value) {
         (_, None | Some(Value::Nil)) => return "call of nil".to_owned(),
         (Some(word), _) => word.to_string(),
         (None, Some(Value::String(text))) => String::from_utf8_lossy(text).into_owned(),

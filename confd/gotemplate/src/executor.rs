@@ -3,7 +3,7 @@
 //! Active blocks and templates are kept on an explicit stack instead of the thread's stack, so a template can recurse
 //! as deeply as in Go.
 
-use crate::evaluation::{At, Held, Scope};
+use crate::evaluation::{ErrorContext, Scope, TypedValue};
 use crate::fault::Fault;
 use crate::node::{Branch, Invocation, Node, Nodes};
 use crate::printer::{printed, shown};
@@ -19,7 +19,7 @@ type Result<T> = std::result::Result<T, Fault>;
 struct Frame<'t> {
     nodes: &'t [Node],
     next: usize,
-    dot: Held,
+    dot: TypedValue,
     /// Length of the variable stack to restore when the frame ends.
     variables: usize,
     kind: Kind<'t>,
@@ -59,16 +59,16 @@ impl Items {
     }
 
     /// Returns the index or key, and the element.
-    fn get(&self, at: usize) -> (Held, Held) {
+    fn get(&self, at: usize) -> (TypedValue, TypedValue) {
         let number = i64::try_from(at).unwrap_or(i64::MAX);
         match self {
             Self::List(items, element) => (
-                Held::of(Value::Int(number)),
-                Held::element(items[at].clone(), element),
+                TypedValue::of(Value::Int(number)),
+                TypedValue::element(items[at].clone(), element),
             ),
             Self::Map(items, element) => (
-                Held::of(Value::String(items[at].0.clone())),
-                Held::element(items[at].1.clone(), element),
+                TypedValue::of(Value::String(items[at].0.clone())),
+                TypedValue::element(items[at].1.clone(), element),
             ),
             Self::Count(_, like) => {
                 let value = match like {
@@ -76,7 +76,7 @@ impl Items {
                     Value::Object(object) => object.with_number(number),
                     _ => Value::Int(number),
                 };
-                (Held::of(value.clone()), Held::of(value))
+                (TypedValue::of(value.clone()), TypedValue::of(value))
             }
         }
     }
@@ -86,14 +86,14 @@ impl Items {
 pub(crate) fn run(template: &Template, data: Value) -> Result<Vec<u8>> {
     let name = template.file.as_bytes();
     let nodes: &[Node] = template.trees.get(name).map_or(&[], Nodes::as_slice);
-    let data = Held::of(data);
+    let data = TypedValue::of(data);
     let mut executor = Executor {
         scope: Scope {
             template,
             name,
             variables: vec![("$", data.clone())],
             own: 0,
-            at: At::new(0, &""),
+            at: ErrorContext::new(0, &""),
         },
         frames: vec![Frame {
             nodes,
@@ -127,7 +127,7 @@ impl<'t> Executor<'t> {
                 frame.next += 1;
                 return Ok(Some(node));
             }
-            if !self.turn()? {
+            if !self.next_iteration()? {
                 self.end();
             }
         }
@@ -147,7 +147,7 @@ impl<'t> Executor<'t> {
     }
 
     /// Starts the next iteration of the innermost frame. Returns false if it is not a loop or has no items left.
-    fn turn(&mut self) -> Result<bool> {
+    fn next_iteration(&mut self) -> Result<bool> {
         let Some(frame) = self.frames.last_mut() else {
             return Ok(false);
         };
@@ -178,7 +178,7 @@ impl<'t> Executor<'t> {
         Ok(true)
     }
 
-    fn push(&mut self, nodes: &'t [Node], dot: Held, variables: usize, kind: Kind<'t>) {
+    fn push(&mut self, nodes: &'t [Node], dot: TypedValue, variables: usize, kind: Kind<'t>) {
         self.frames.push(Frame {
             nodes,
             next: 0,
@@ -226,7 +226,7 @@ impl<'t> Executor<'t> {
         Ok(())
     }
 
-    fn range(&mut self, branch: &'t Branch, dot: Held, variables: usize) -> Result<()> {
+    fn range(&mut self, branch: &'t Branch, dot: TypedValue, variables: usize) -> Result<()> {
         let value = self.scope.pipe(&dot, &branch.pipe)?.value.pointee();
         let items = self.items(&value, branch.pipe.variables.len())?;
         if items.len() == 0 {
@@ -240,7 +240,7 @@ impl<'t> Executor<'t> {
             variables: self.scope.variables.len(),
         };
         self.push(&branch.body, dot, variables, Kind::Loop(turns));
-        self.turn().map(|_| ())
+        self.next_iteration().map(|_| ())
     }
 
     fn items(&self, value: &Value, variables: usize) -> Result<Items> {
@@ -266,8 +266,8 @@ impl<'t> Executor<'t> {
         Err(self.scope.fault(message.replacen('%', &value, 1)))
     }
 
-    fn invoke(&mut self, invocation: &'t Invocation, dot: &Held) -> Result<()> {
-        self.scope.at = At::new(invocation.offset, invocation);
+    fn invoke(&mut self, invocation: &'t Invocation, dot: &TypedValue) -> Result<()> {
+        self.scope.at = ErrorContext::new(invocation.offset, invocation);
         let Some((name, nodes)) = self.scope.template.trees.get_key_value(&invocation.name) else {
             let name = crate::quoted::quote(&invocation.name);
             return Err(self.scope.fault(format!("template {name} not defined")));
@@ -278,7 +278,7 @@ impl<'t> Executor<'t> {
         }
         let dot = match &invocation.pipe {
             Some(pipe) => self.scope.pipe(dot, pipe)?,
-            None => Held::default(),
+            None => TypedValue::default(),
         };
         // Variables declared by the pipeline belong to the calling template.
         let variables = self.scope.variables.len();

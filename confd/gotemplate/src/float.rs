@@ -50,14 +50,14 @@ pub(crate) fn formatted(number: f64, verb: char, precision: Option<usize>) -> St
 }
 
 /// Appends a zero for each place beyond `PLACES_MAX`.
-fn lengthened(mut text: String, places: usize) -> String {
+fn pad_zeros(mut text: String, places: usize) -> String {
     let missing = places.saturating_sub(PLACES_MAX);
     text.extend(std::iter::repeat_n('0', missing));
     text
 }
 
 fn fixed(number: f64, places: usize) -> String {
-    lengthened(format!("{number:.*}", places.min(PLACES_MAX)), places)
+    pad_zeros(format!("{number:.*}", places.min(PLACES_MAX)), places)
 }
 
 fn scientific(number: f64, places: Option<usize>) -> String {
@@ -67,7 +67,7 @@ fn scientific(number: f64, places: Option<usize>) -> String {
     };
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
-    let mantissa = lengthened(mantissa.to_owned(), places.unwrap_or(0));
+    let mantissa = pad_zeros(mantissa.to_owned(), places.unwrap_or(0));
     with_exponent(mantissa, 'e', exponent)
 }
 

@@ -52,11 +52,11 @@ impl Format<'_> {
             }
         }
         if !self.is_reordered && self.next < self.values.len() {
-            self.left_over();
+            self.print_extra();
         }
     }
 
-    fn left_over(&mut self) {
+    fn print_extra(&mut self) {
         self.printer.text("%!(EXTRA ");
         for (at, value) in self.values[self.next..].iter().enumerate() {
             self.printer.text(if at > 0 { ", " } else { "" });

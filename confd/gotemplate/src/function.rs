@@ -19,7 +19,7 @@ pub struct Function {
     /// The last parameter may be given any number of times.
     pub(crate) is_variadic: bool,
     /// The result type is `interface {}`.
-    pub(crate) gives_any: bool,
+    pub(crate) returns_any: bool,
     body: Arc<Body>,
 }
 
@@ -32,7 +32,7 @@ impl Function {
         Self {
             parameters,
             is_variadic: false,
-            gives_any: false,
+            returns_any: false,
             body: Arc::new(body),
         }
     }
@@ -47,7 +47,7 @@ impl Function {
     /// Declares the result type as `interface {}`.
     #[must_use]
     pub fn any(mut self) -> Self {
-        self.gives_any = true;
+        self.returns_any = true;
         self
     }
 

@@ -51,7 +51,7 @@ pub(crate) struct Pipe {
 #[derive(Debug, Clone)]
 pub(crate) struct Command {
     pub(crate) offset: usize,
-    pub(crate) words: Vec<Expression>,
+    pub(crate) operands: Vec<Expression>,
 }
 
 /// An operand with its byte offset in the source.
@@ -132,7 +132,7 @@ impl Display for Pipe {
 
 impl Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        separated(f, self.words.iter().map(Enclosed), " ")
+        separated(f, self.operands.iter().map(Enclosed), " ")
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use crate::quoted::{Unit, unescaped};
+use crate::quoted::{Unescaped, unescaped};
 use crate::value::Value;
 
 /// A constant with its value in every type that can represent it.
@@ -41,8 +41,8 @@ impl Number {
             return Err(format!("malformed character constant: {text}"));
         }
         let code = match unit {
-            Unit::Byte(byte) => u32::from(byte),
-            Unit::Character(char) => u32::from(char),
+            Unescaped::Byte(byte) => u32::from(byte),
+            Unescaped::Character(char) => u32::from(char),
         };
         Ok(Self {
             int: Some(code.into()),

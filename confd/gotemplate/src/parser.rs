@@ -99,15 +99,15 @@ impl<'a> Parser<'a> {
         token
     }
 
-    fn peek_solid(&mut self) -> &'a Token {
+    fn peek_non_space(&mut self) -> &'a Token {
         while self.peek().kind == Kind::Space {
             self.next();
         }
         self.peek()
     }
 
-    fn next_solid(&mut self) -> &'a Token {
-        self.peek_solid();
+    fn next_non_space(&mut self) -> &'a Token {
+        self.peek_non_space();
         self.next()
     }
 
@@ -172,14 +172,14 @@ impl<'a> Parser<'a> {
     }
 
     fn expect_right(&mut self, context: &str) -> Result<()> {
-        let token = self.next_solid();
+        let token = self.next_non_space();
         match token.kind {
             Kind::Right => Ok(()),
             _ => Err(self.unexpected(token, context)),
         }
     }
 
-    fn deeper(&mut self, token: &Token) -> Result<()> {
+    fn enter_nested(&mut self, token: &Token) -> Result<()> {
         self.depth += 1;
         match self.depth > NESTING_MAX {
             true => Err(self.fault(token, "max expression depth exceeded")),
@@ -193,7 +193,7 @@ impl<'a> Parser<'a> {
         while self.peek().kind != Kind::End {
             let start = self.at;
             if self.next().kind == Kind::Left {
-                let keyword = self.next_solid();
+                let keyword = self.next_non_space();
                 if self.is_keyword(keyword, "define") {
                     self.definition()?;
                     continue;
@@ -225,10 +225,10 @@ impl<'a> Parser<'a> {
 
     fn definition(&mut self) -> Result<()> {
         const CONTEXT: &str = "define clause";
-        let token = self.next_solid();
+        let token = self.next_non_space();
         let name = self.template_name(token, CONTEXT)?;
         self.expect_right(CONTEXT)?;
-        let nodes = self.own_scope("define", CONTEXT)?;
+        let nodes = self.template_body("define", CONTEXT)?;
         self.add(name, nodes)
     }
 
@@ -244,7 +244,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses the body of a `define` or `block`, which cannot access outer variables.
-    fn own_scope(&mut self, keyword: &'static str, context: &str) -> Result<Nodes> {
+    fn template_body(&mut self, keyword: &'static str, context: &str) -> Result<Nodes> {
         let variables = std::mem::replace(&mut self.variables, vec!["$".to_owned()]);
         let loops = std::mem::take(&mut self.loops);
         let (nodes, stop) = self.list(keyword)?;
@@ -262,9 +262,9 @@ impl<'a> Parser<'a> {
         let line = self.tokens[self.at.saturating_sub(1)].line;
         self.open.push((keyword, line));
         let next = self.peek();
-        self.deeper(next)?;
+        self.enter_nested(next)?;
         let mut nodes = Nodes::new();
-        while self.peek_solid().kind != Kind::End {
+        while self.peek_non_space().kind != Kind::End {
             match self.statement()? {
                 Ok(node) => nodes.push(node),
                 Err(stop) => {
@@ -283,7 +283,7 @@ impl<'a> Parser<'a> {
     }
 
     fn statement(&mut self) -> Result<std::result::Result<Node, Stop>> {
-        let token = self.next_solid();
+        let token = self.next_non_space();
         match token.kind {
             Kind::Text => Ok(Ok(Node::Text(self.bytes(token).into()))),
             Kind::Left => {
@@ -297,7 +297,7 @@ impl<'a> Parser<'a> {
     }
 
     fn action(&mut self) -> Result<std::result::Result<Node, Stop>> {
-        let token = self.peek_solid();
+        let token = self.peek_non_space();
         if token.kind != Kind::Keyword {
             return self.pipe("command", &Kind::Right).map(Node::Action).map(Ok);
         }
@@ -316,7 +316,7 @@ impl<'a> Parser<'a> {
             }
             b"else" => {
                 // Leave the `if` of `{{else if}}` for the enclosing block to consume.
-                let next = self.peek_solid();
+                let next = self.peek_non_space();
                 if !self.is_keyword(next, "if") && !self.is_keyword(next, "with") {
                     self.expect_right("else")?;
                 }
@@ -394,9 +394,9 @@ impl<'a> Parser<'a> {
 
     fn invocation(&mut self) -> Result<Invocation> {
         const CONTEXT: &str = "template clause";
-        let token = self.next_solid();
+        let token = self.next_non_space();
         let name = self.template_name(token, CONTEXT)?;
-        let pipe = if self.peek_solid().kind == Kind::Right {
+        let pipe = if self.peek_non_space().kind == Kind::Right {
             self.next();
             None
         } else {
@@ -412,10 +412,10 @@ impl<'a> Parser<'a> {
     /// Parses `{{block}}`, which defines a template and invokes it in place.
     fn block(&mut self) -> Result<Invocation> {
         const CONTEXT: &str = "block clause";
-        let token = self.next_solid();
+        let token = self.next_non_space();
         let name = self.template_name(token, CONTEXT)?;
         let pipe = self.pipe(CONTEXT, &Kind::Right)?;
-        let nodes = self.own_scope("block", CONTEXT)?;
+        let nodes = self.template_body("block", CONTEXT)?;
         self.add(name.clone(), nodes)?;
         Ok(Invocation {
             offset: token.start,
@@ -467,7 +467,7 @@ impl<'a> Parser<'a> {
     }
 
     fn term(&mut self) -> Result<Option<Expression>> {
-        self.peek_solid();
+        self.peek_non_space();
         let place = self.at;
         let token = self.next();
         let invalid = |message: String| self.fault(token, message);
@@ -507,7 +507,7 @@ impl<'a> Parser<'a> {
                 Operand::Text(text.into(), self.string(token))
             }
             Kind::Open => {
-                self.deeper(token)?;
+                self.enter_nested(token)?;
                 let pipe = self.pipe("parenthesized pipeline", &Kind::Close)?;
                 self.depth -= 1;
                 Operand::Pipe(pipe)

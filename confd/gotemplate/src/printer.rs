@@ -117,7 +117,7 @@ impl Printer {
             }
         };
         if !fits {
-            self.misfit(value, verb, flags);
+            self.bad_verb(value, verb, flags);
         }
     }
 
@@ -127,13 +127,13 @@ impl Printer {
         self.value(inner, verb, flags);
         if self.out[before..].starts_with(b"%!") {
             self.out.truncate(before);
-            self.misfit(value, verb, flags);
+            self.bad_verb(value, verb, flags);
         }
         true
     }
 
     /// Prints a bad-verb error such as `%!d(string=a)`.
-    fn misfit(&mut self, value: &Value, verb: char, flags: &Flags) {
+    fn bad_verb(&mut self, value: &Value, verb: char, flags: &Flags) {
         self.text(&format!("%!{verb}({}=", type_name(value)));
         let outer = std::mem::replace(&mut self.is_failing, true);
         self.value(value, 'v', flags);

@@ -106,8 +106,8 @@ pub(crate) fn unquoted(literal: &[u8]) -> Option<Vec<u8>> {
     while !rest.is_empty() {
         let (unit, length) = unescaped(rest, *mark)?;
         match unit {
-            Unit::Byte(byte) => out.push(byte),
-            Unit::Character(char) => out.extend(char.encode_utf8(&mut [0; 4]).as_bytes()),
+            Unescaped::Byte(byte) => out.push(byte),
+            Unescaped::Character(char) => out.extend(char.encode_utf8(&mut [0; 4]).as_bytes()),
         }
         rest = &rest[length..];
     }
@@ -116,13 +116,13 @@ pub(crate) fn unquoted(literal: &[u8]) -> Option<Vec<u8>> {
 
 /// One decoded character of a literal, or the byte of a hex or octal escape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unit {
+pub(crate) enum Unescaped {
     Byte(u8),
     Character(char),
 }
 
 /// Decodes the first character or escape inside a literal quoted with `mark`, and returns it with its source length.
-pub(crate) fn unescaped(text: &[u8], mark: u8) -> Option<(Unit, usize)> {
+pub(crate) fn unescaped(text: &[u8], mark: u8) -> Option<(Unescaped, usize)> {
     let byte = *text.first()?;
     if byte == mark || byte == b'\n' {
         return None;
@@ -130,10 +130,10 @@ pub(crate) fn unescaped(text: &[u8], mark: u8) -> Option<(Unit, usize)> {
     if byte != b'\\' {
         let (char, length) = first(text);
         let char = char.unwrap_or(char::REPLACEMENT_CHARACTER);
-        return Some((Unit::Character(char), length));
+        return Some((Unescaped::Character(char), length));
     }
     let kind = *text.get(1)?;
-    let simple = |char| Some((Unit::Character(char), 2));
+    let simple = |char| Some((Unescaped::Character(char), 2));
     match kind {
         b'a' => simple('\u{7}'),
         b'b' => simple('\u{8}'),
@@ -146,19 +146,19 @@ pub(crate) fn unescaped(text: &[u8], mark: u8) -> Option<(Unit, usize)> {
         b'\'' | b'"' if kind == mark => simple(char::from(kind)),
         b'x' => {
             let byte = u8::try_from(digits(text.get(2..4)?, 16)?).ok()?;
-            Some((Unit::Byte(byte), 4))
+            Some((Unescaped::Byte(byte), 4))
         }
         b'u' => Some((
-            Unit::Character(char::from_u32(digits(text.get(2..6)?, 16)?)?),
+            Unescaped::Character(char::from_u32(digits(text.get(2..6)?, 16)?)?),
             6,
         )),
         b'U' => Some((
-            Unit::Character(char::from_u32(digits(text.get(2..10)?, 16)?)?),
+            Unescaped::Character(char::from_u32(digits(text.get(2..10)?, 16)?)?),
             10,
         )),
         b'0'..=b'7' => {
             let byte = u8::try_from(digits(text.get(1..4)?, 8)?).ok()?;
-            Some((Unit::Byte(byte), 4))
+            Some((Unescaped::Byte(byte), 4))
         }
         _ => None,
     }

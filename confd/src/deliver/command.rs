@@ -20,7 +20,7 @@ const OUTPUT_BYTES_MAX: usize = 16 << 10;
 /// Time between SIGTERM and SIGKILL. Cleanup handlers normally need milliseconds.
 const KILL_GRACE: Duration = Duration::from_secs(2);
 /// How long to keep reading after the shell exits. A background process may hold the pipe open indefinitely.
-const DRAIN: Duration = Duration::from_millis(50);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub enum CommandError {
         source: io::Error,
     },
     /// The command exited with a non-zero status.
-    #[error("{what} failed ({status}){}", said(output))]
+    #[error("{what} failed ({status}){}", summary(output))]
     Failed {
         /// `check_cmd` or `reload_cmd`.
         what: &'static str,
@@ -42,7 +42,7 @@ pub enum CommandError {
         output: String,
     },
     /// The command timed out and its process group was killed.
-    #[error("{what} was killed after {after:?}{}", said(output))]
+    #[error("{what} was killed after {after:?}{}", summary(output))]
     TimedOut {
         /// `check_cmd` or `reload_cmd`.
         what: &'static str,
@@ -81,20 +81,20 @@ impl CommandError {
 }
 
 /// Picks the line for the error message: the first that mentions an error, otherwise the last.
-fn said(output: &str) -> String {
+fn summary(output: &str) -> String {
     let lines = || {
         output
             .lines()
             .map(str::trim)
             .filter(|line| !line.is_empty())
     };
-    let telling = |line: &&str| {
+    let is_error = |line: &&str| {
         let line = line.to_ascii_lowercase();
         ["emerg", "alert", "error", "fatal"]
             .iter()
             .any(|word| line.contains(word))
     };
-    match lines().find(telling).or_else(|| lines().next_back()) {
+    match lines().find(is_error).or_else(|| lines().next_back()) {
         Some(line) => format!(": {line}"),
         None => String::new(),
     }
@@ -314,7 +314,7 @@ async fn wait(
 /// Reads what is left in the pipe.
 async fn drain(output: &mut pipe::Receiver, tail: &mut Tail) {
     let mut buffer = vec![0; 4096];
-    let end = Instant::now() + DRAIN;
+    let end = Instant::now() + DRAIN_TIMEOUT;
     while let Ok(Ok(count @ 1..)) = tokio::time::timeout_at(end, output.read(&mut buffer)).await {
         tail.push(&buffer[..count]);
     }

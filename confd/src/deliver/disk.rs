@@ -128,8 +128,8 @@ impl Disk for OsDisk {
         // Reserve space first, so that a full disk fails before the old content is touched.
         let written = reserve(&file, content.len())
             .and_then(|()| fill(&mut file, content, attributes))
-            .and_then(|owned| end_at(&file, content.len()).map(|()| owned));
-        written.map_err(|error| match put_back(&mut file, &old) {
+            .and_then(|owned| truncate(&file, content.len()).map(|()| owned));
+        written.map_err(|error| match restore(&mut file, &old) {
             Ok(()) => error,
             Err(other) => io::Error::other(format!(
                 "{error}; failed to restore the old content: {other}; the file is damaged until a pass succeeds"
@@ -195,16 +195,16 @@ fn reserve(file: &File, len: usize) -> io::Result<()> {
 }
 
 /// Truncates the file, dropping the rest of a longer old content and any unused preallocated space.
-fn end_at(file: &File, len: usize) -> io::Result<()> {
+fn truncate(file: &File, len: usize) -> io::Result<()> {
     file.set_len(len as u64)?;
     file.sync_all()
 }
 
 /// Restores the old content. On most file systems its blocks are still allocated, so this needs no free space.
-fn put_back(file: &mut File, old: &[u8]) -> io::Result<()> {
+fn restore(file: &mut File, old: &[u8]) -> io::Result<()> {
     file.rewind()?;
     file.write_all(old)?;
-    end_at(file, old.len())
+    truncate(file, old.len())
 }
 
 fn fill(file: &mut File, content: &[u8], attributes: Attributes) -> io::Result<bool> {

@@ -97,7 +97,7 @@ pub(crate) async fn verify(
                 }
                 Err(fault) => last = fault,
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     match tokio::time::timeout(resource.reload_cmd_timeout, asking).await {
@@ -115,7 +115,7 @@ pub(crate) async fn fetch(url: &str) -> Result<String, Fault> {
 const SHOWN_CHARS_MAX: usize = 80;
 
 /// Poll interval while a service reloads. 20 ms is about the time that new workers need to start.
-const LOOK_AGAIN: std::time::Duration = std::time::Duration::from_millis(20);
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 
 fn fault(message: impl Into<String>) -> Fault {
     Fault {

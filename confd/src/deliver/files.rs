@@ -48,7 +48,7 @@ pub enum FileError {
     },
     /// The destination is not a regular file, or is an unsafe symlink.
     #[error("dest {} {problem}", path.display())]
-    Unfit {
+    InvalidDest {
         path: PathBuf,
         problem: &'static str,
     },
@@ -73,7 +73,7 @@ impl FileError {
                 ),
                 _ => None,
             },
-            Self::Unfit { .. } => Some("set dest to the path of a regular file".to_owned()),
+            Self::InvalidDest { .. } => Some("set dest to the path of a regular file".to_owned()),
             Self::Account(_) => Some("create the account, or set a numeric uid or gid".to_owned()),
         }
     }
@@ -104,7 +104,7 @@ struct Target {
 
 fn target(disk: &dyn Disk, dest: &Path) -> Result<Target, FileError> {
     let unfit = |problem| {
-        Err(FileError::Unfit {
+        Err(FileError::InvalidDest {
             path: dest.to_owned(),
             problem,
         })
@@ -143,7 +143,7 @@ pub fn is_gone(disk: &dyn Disk, dest: &Path) -> Result<bool, FileError> {
 pub fn remove(disk: &dyn Disk, dest: &Path) -> Result<(), FileError> {
     let stat = disk.stat(dest).map_err(io_error("stat", dest))?;
     if stat.is_some_and(|stat| matches!(stat.kind, Kind::Directory | Kind::Special)) {
-        return Err(FileError::Unfit {
+        return Err(FileError::InvalidDest {
             path: dest.to_owned(),
             problem: "is not a regular file",
         });

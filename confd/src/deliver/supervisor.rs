@@ -19,7 +19,7 @@ use crate::decide::env_file;
 use crate::deliver::drivers::signal_number;
 
 /// Interval between scans for orphaned zombies. They are harmless for 1 s.
-const REAP: Duration = Duration::from_secs(1);
+const REAP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An external request to the supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,21 +42,21 @@ pub(crate) async fn supervise(
 ) {
     let begun = Instant::now();
     let seed = u64::from(std::process::id());
-    let mut keeper = Keeper {
+    let mut supervisor = Supervisor {
         command: settings.command.clone(),
         env_file: settings.env_file.clone(),
-        starts_anew: settings.change.is_none(),
+        restarts_on_change: settings.change.is_none(),
         child: None,
         ended: BTreeSet::new(),
     };
     let mut machine = Machine::new(settings, seed);
     let mut effects = Vec::new();
-    let mut reaping = tokio::time::interval(REAP);
+    let mut reaping = tokio::time::interval(REAP_INTERVAL);
     let mut unanswered: Vec<Change> = Vec::new();
     let mut input = Input::Tick;
     loop {
         machine.step(begun.elapsed(), input, &mut effects);
-        let failed = effects.drain(..).any(|effect| !keeper.perform(effect));
+        let failed = effects.drain(..).any(|effect| !supervisor.perform(effect));
         if failed {
             input = Input::Ended;
             continue;
@@ -74,16 +74,16 @@ pub(crate) async fn supervise(
         input = loop {
             tokio::select! {
                 // Cancel safe: a change stays in the channel until received.
-                Some(change) = changes.recv() => match keeper.objection() {
+                Some(change) = changes.recv() => match supervisor.restart_error() {
                     // Fails only if the caller has stopped waiting.
-                    Some(objection) => _ = change.send(Err(objection)),
+                    Some(restart_error) => _ = change.send(Err(restart_error)),
                     None => {
                         unanswered.push(change);
                         break Input::Changed;
                     }
                 },
                 // Cancel safe: the exit status stays available.
-                ended = keeper.wait() => {
+                ended = supervisor.wait() => {
                     match machine.is_ending() {
                         true => tracing::info!("the service ended: {ended}"),
                         false => tracing::warn!("the service ended: {ended}"),
@@ -93,11 +93,11 @@ pub(crate) async fn supervise(
                 () = sleep_until(deadline) => break Input::Tick,
                 // Cancel safe: an order stays in the channel until received.
                 order = orders.recv() => match order {
-                    Some(Order::Signal(signal)) => keeper.signal(signal),
+                    Some(Order::Signal(signal)) => supervisor.signal(signal),
                     Some(Order::Stop) | None => break Input::Stop,
                 },
                 // Cancel safe: a missed tick fires immediately.
-                _ = reaping.tick() => keeper.reap(),
+                _ = reaping.tick() => supervisor.reap(),
             }
         };
     }
@@ -110,17 +110,17 @@ async fn sleep_until(deadline: Option<Instant>) {
     }
 }
 
-struct Keeper {
+struct Supervisor {
     command: String,
     env_file: Option<PathBuf>,
     /// A change restarts the child, so the env file must be validated before the child is stopped.
-    starts_anew: bool,
+    restarts_on_change: bool,
     child: Option<Child>,
     /// The zombies found by the previous scan.
     ended: BTreeSet<i32>,
 }
 
-impl Keeper {
+impl Supervisor {
     /// Returns false if the child failed to start.
     fn perform(&mut self, effect: Effect) -> bool {
         match effect {
@@ -164,8 +164,8 @@ impl Keeper {
 
     /// Returns an error message if the running child must not be restarted because its env file is invalid. confd
     /// validates the files that it renders; this catches edits by others.
-    fn objection(&self) -> Option<String> {
-        if !self.starts_anew || self.child.is_none() {
+    fn restart_error(&self) -> Option<String> {
+        if !self.restarts_on_change || self.child.is_none() {
             return None;
         }
         let error = self.environment().err()?;

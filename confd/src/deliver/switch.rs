@@ -58,7 +58,7 @@ fn failed<'a>(verb: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> F
     files::io_error(verb, path)
 }
 
-fn holds(disk: &dyn Disk, path: &Path, hash: ContentHash) -> bool {
+fn has_content(disk: &dyn Disk, path: &Path, hash: ContentHash) -> bool {
     disk.read(path)
         .is_ok_and(|content| ContentHash::of(&content) == hash)
 }
@@ -131,8 +131,11 @@ pub fn all(
             Err(error) => {
                 let back = steps[..=place]
                     .iter()
-                    .try_for_each(|step| put_back(disk, step));
-                if back.and_then(|()| forget(disk, &journal, &steps)).is_err() {
+                    .try_for_each(|step| restore(disk, step));
+                if back
+                    .and_then(|()| clean_up(disk, &journal, &steps))
+                    .is_err()
+                {
                     tracing::error!(
                         resource = resource.name,
                         "only some files of the set were replaced, and the rollback failed"
@@ -142,7 +145,7 @@ pub fn all(
             }
         }
     }
-    if let Err(error) = forget(disk, &journal, &steps) {
+    if let Err(error) = clean_up(disk, &journal, &steps) {
         notes.push(format!(
             "failed to remove the journal or backups of the set: {error}"
         ));
@@ -169,10 +172,10 @@ fn of(stat: Stat) -> Attributes {
 }
 
 /// Rolls back one file: restores its backup, or removes it if it was newly created.
-fn put_back(disk: &dyn Disk, step: &Step) -> Result<(), FileError> {
+fn restore(disk: &dyn Disk, step: &Step) -> Result<(), FileError> {
     match &step.before {
         Some(before) => move_over(disk, before, &step.target),
-        None if holds(disk, &step.target, step.hash) => {
+        None if has_content(disk, &step.target, step.hash) => {
             disk.remove(&step.target)
                 .map_err(failed("remove", &step.target))?;
             sync_folder(disk, &step.target)
@@ -182,7 +185,7 @@ fn put_back(disk: &dyn Disk, step: &Step) -> Result<(), FileError> {
 }
 
 /// Finishes a switch: removes the journal first, then the backups.
-fn forget(disk: &dyn Disk, journal: &Path, steps: &[Step]) -> Result<(), FileError> {
+fn clean_up(disk: &dyn Disk, journal: &Path, steps: &[Step]) -> Result<(), FileError> {
     disk.remove(journal).map_err(failed("remove", journal))?;
     sync_folder(disk, journal)?;
     for before in steps.iter().filter_map(|step| step.before.as_ref()) {
@@ -204,13 +207,13 @@ pub fn heal(disk: &dyn Disk, resource: &Resource) -> Result<Found, FileError> {
         disk.remove(&journal).map_err(failed("remove", &journal))?;
         return Ok(Found::Nothing);
     };
-    let done = |step: &Step| holds(disk, &step.target, step.hash);
+    let done = |step: &Step| has_content(disk, &step.target, step.hash);
     let on = steps
         .iter()
-        .all(|step| done(step) || holds(disk, &step.staged, step.hash));
+        .all(|step| done(step) || has_content(disk, &step.staged, step.hash));
     for step in &steps {
         if !on {
-            put_back(disk, step)?;
+            restore(disk, step)?;
         } else if !done(step) {
             move_over(disk, &step.staged, &step.target)?;
         }
@@ -219,7 +222,7 @@ pub fn heal(disk: &dyn Disk, resource: &Resource) -> Result<Found, FileError> {
         disk.remove(&step.staged)
             .map_err(failed("remove", &step.staged))?;
     }
-    forget(disk, &journal, &steps)?;
+    clean_up(disk, &journal, &steps)?;
     Ok(if on { Found::New } else { Found::Old })
 }
 

@@ -78,7 +78,7 @@ pub fn calls<'a>(
     let go = engine == EngineName::GoTemplates;
     for (file, text) in sources {
         for (start, tag) in tags(text) {
-            for (at, function, kind) in words(tag) {
+            for (at, function, kind) in function_names(tag) {
                 // Go's `json` parses a string and reads no key. Tera filters read no keys either.
                 let filter = tag[..at].trim_end().ends_with('|');
                 if (go && function == "json") || (!go && filter) {
@@ -102,7 +102,7 @@ pub fn calls<'a>(
                     path: path.filter(|_| !named),
                 });
             }
-            for (at, path) in if go { Vec::new() } else { judged(tag) } {
+            for (at, path) in if go { Vec::new() } else { key_tests(tag) } {
                 found.push(Call {
                     file: file.to_owned(),
                     line: text[..start + at].matches('\n').count() + 1,
@@ -146,7 +146,7 @@ fn tags(text: &str) -> Vec<(usize, &str)> {
 }
 
 /// Finds the function names in a tag, skipping string literals.
-fn words(tag: &str) -> Vec<(usize, &'static str, Kind)> {
+fn function_names(tag: &str) -> Vec<(usize, &'static str, Kind)> {
     let mut found = Vec::new();
     let mut quote: Option<char> = None;
     let mut word: Option<usize> = None;
@@ -176,7 +176,7 @@ fn words(tag: &str) -> Vec<(usize, &'static str, Kind)> {
 }
 
 /// Finds Tera's `"/a" is key` and `"/a" is not key`. Returns the offset of each, with its path if it is a literal.
-fn judged(tag: &str) -> Vec<(usize, Option<String>)> {
+fn key_tests(tag: &str) -> Vec<(usize, Option<String>)> {
     let found = tag.match_indices(" key").filter_map(|(at, word)| {
         let behind = tag[at + word.len()..].chars().next();
         if behind.is_some_and(|char| char.is_alphanumeric() || matches!(char, '_' | '=')) {

@@ -18,11 +18,11 @@ use std::sync::Arc;
 use jiff::ZonedDateTime;
 
 pub use self::gotmpl::GoTemplates;
-pub use self::outside::{Nowhere, Outside, Service};
+pub use self::outside::{EmptyHost, Outside, Service};
 pub(crate) use self::quote::{shell_quote, written};
 pub use self::tera::Tera;
 use crate::render::reads::ReadSet;
-use crate::render::tree::{Reader, Seen};
+use crate::render::tree::{ReadLog, Reader};
 
 /// Lists every function, filter and test as `(kind, "language name")`, for `muster reference`.
 pub(crate) fn names() -> Vec<(&'static str, String)> {
@@ -91,7 +91,7 @@ impl Default for Globals {
             env: Arc::default(),
             hostname: String::new(),
             now: ZonedDateTime::default(),
-            outside: Arc::new(Nowhere),
+            outside: Arc::new(EmptyHost),
         }
     }
 }
@@ -109,7 +109,7 @@ pub struct Rendered {
 }
 
 impl Rendered {
-    fn new(result: Result<Vec<u8>, TemplateError>, seen: Seen) -> Self {
+    fn new(result: Result<Vec<u8>, TemplateError>, seen: ReadLog) -> Self {
         Self {
             absent: seen.absent.filter(|_| result.is_err()),
             result,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::render::engine::written;
 
 /// Substrings that mark a name as secret.
-const WORDS: &[&str] = &[
+const SECRET_WORDS: &[&str] = &[
     "password",
     "passwd",
     "passphrase",
@@ -35,7 +35,7 @@ pub struct Secrets {
 /// Whether the name of a key or setting suggests a secret.
 pub fn is_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    WORDS.iter().any(|word| name.contains(word))
+    SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
 impl Secrets {

@@ -34,7 +34,7 @@ pub struct Scope {
     /// The store ranges that cover `keys`.
     ranges: Vec<KeyRange>,
     /// Whether `keys` match as string prefixes, so that `/a` also matches `/ab`.
-    by_beginning: bool,
+    matches_prefixes: bool,
 }
 
 impl Scope {
@@ -56,7 +56,7 @@ impl Scope {
             ranges: keys.iter().map(range).collect(),
             keys: keys.iter().map(|key| clean(key)).collect(),
             prefix,
-            by_beginning: false,
+            matches_prefixes: false,
         }
     }
 
@@ -75,7 +75,7 @@ impl Scope {
         });
         Self {
             ranges: ranges.collect(),
-            by_beginning: true,
+            matches_prefixes: true,
             ..scope
         }
     }
@@ -122,7 +122,7 @@ impl Scope {
         });
         Vec::from_iter(all).into_iter().filter(|(beginning, _)| {
             let missing = KeyRange::prefix(beginning.as_bytes());
-            self.ranges.iter().any(|range| meet(range, &missing))
+            self.ranges.iter().any(|range| overlap(range, &missing))
         })
     }
 
@@ -131,7 +131,7 @@ impl Scope {
         let path = std::str::from_utf8(key)
             .ok()?
             .strip_prefix(self.prefix.as_str())?;
-        let is_meant = |key: &String| match self.by_beginning {
+        let is_meant = |key: &String| match self.matches_prefixes {
             true => path.starts_with(key.as_str()),
             false => below(key, path).is_some(),
         };
@@ -141,7 +141,7 @@ impl Scope {
 }
 
 /// Whether two ranges overlap.
-fn meet(one: &KeyRange, other: &KeyRange) -> bool {
+fn overlap(one: &KeyRange, other: &KeyRange) -> bool {
     let begins_before =
         |a: &KeyRange, b: &KeyRange| b.end.as_ref().is_none_or(|end| a.start < *end);
     begins_before(one, other) && begins_before(other, one)
@@ -236,7 +236,7 @@ pub struct Reader {
 
 /// The data that a [`Reader`] recorded during a render.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct ReadLog {
     pub reads: ReadSet,
     /// One line for each skipped item, with the reason.
     pub notes: Vec<String>,
@@ -264,8 +264,8 @@ impl Reader {
     }
 
     /// Returns the recorded reads and notes.
-    pub fn finish(self) -> Seen {
-        Seen {
+    pub fn finish(self) -> ReadLog {
+        ReadLog {
             reads: self.reads,
             notes: self.notes,
             absent: self.absent,
@@ -413,7 +413,7 @@ impl Reader {
         let pairs = self.below(&directory);
         for (rest, entry) in pairs.filter(|(rest, entry)| !is_folder_mark(rest, entry)) {
             let value = pair(rest, entry).text()?.to_owned();
-            plant(&mut root, rest, value);
+            insert_path(&mut root, rest, value);
         }
         Ok(Node::Directory(root))
     }
@@ -503,7 +503,7 @@ fn first(rest: &str) -> (&str, &str) {
     rest.split_at(rest.find('/').unwrap_or(rest.len()))
 }
 
-fn plant(directory: &mut BTreeMap<String, Node>, rest: &str, value: String) {
+fn insert_path(directory: &mut BTreeMap<String, Node>, rest: &str, value: String) {
     let (name, deeper) = first(rest);
     if deeper.is_empty() {
         // In key order, a key comes before the keys below it.
@@ -520,7 +520,7 @@ fn plant(directory: &mut BTreeMap<String, Node>, rest: &str, value: String) {
         )]));
     }
     if let Node::Directory(inner) = node {
-        plant(inner, deeper, value);
+        insert_path(inner, deeper, value);
     }
 }
 

@@ -6,7 +6,7 @@ use crate::node::{Call, Command, Operand, Pipe};
 
 impl Parser<'_> {
     pub(super) fn pipe(&mut self, context: &str, end: &Kind) -> Result<Pipe> {
-        let first = self.peek_solid();
+        let first = self.peek_non_space();
         let mut pipe = Pipe {
             offset: first.start,
             variables: Vec::new(),
@@ -15,7 +15,7 @@ impl Parser<'_> {
         };
         self.declarations(&mut pipe, context)?;
         loop {
-            let token = self.peek_solid();
+            let token = self.peek_non_space();
             if token.kind == *end {
                 self.next();
                 self.check(&pipe, context, token)?;
@@ -48,12 +48,12 @@ impl Parser<'_> {
     fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> Result<()> {
         loop {
             let start = self.at;
-            let token = self.peek_solid();
+            let token = self.peek_non_space();
             if token.kind != Kind::Variable {
                 return Ok(());
             }
             self.next();
-            let next = self.peek_solid();
+            let next = self.peek_non_space();
             let is_comma = next.kind == Kind::Mark && self.bytes(next) == b",";
             if !is_comma && !matches!(next.kind, Kind::Assign | Kind::Declare) {
                 self.at = start;
@@ -71,7 +71,7 @@ impl Parser<'_> {
                 return Err(self.fault(token, format!("too many declarations in {context}")));
             }
             if !matches!(
-                self.peek_solid().kind,
+                self.peek_non_space().kind,
                 Kind::Variable | Kind::Right | Kind::Close
             ) {
                 return Err(self.fault(token, "range can only initialize variables"));
@@ -84,7 +84,7 @@ impl Parser<'_> {
             return Err(self.fault(end, format!("missing value for {context}")));
         }
         for (at, command) in pipe.commands.iter().enumerate().skip(1) {
-            if command.words[0].kind.is_constant() {
+            if command.operands[0].kind.is_constant() {
                 let stage = at + 1;
                 let message = format!("non executable command in pipeline stage {stage}");
                 return Err(self.fault(end, message));
@@ -94,11 +94,11 @@ impl Parser<'_> {
     }
 
     fn command(&mut self) -> Result<Command> {
-        let offset = self.peek_solid().start;
-        let mut words = Vec::new();
+        let offset = self.peek_non_space().start;
+        let mut operands = Vec::new();
         loop {
             if let Some(operand) = self.operand()? {
-                words.push(operand);
+                operands.push(operand);
             }
             let token = self.next();
             match token.kind {
@@ -111,8 +111,8 @@ impl Parser<'_> {
                 _ => return Err(self.unexpected(token, "operand")),
             }
         }
-        if let Some(Operand::Identifier(function)) = words.first().map(|word| &word.kind) {
-            let argument = words.get(1).and_then(|word| match &word.kind {
+        if let Some(Operand::Identifier(function)) = operands.first().map(|word| &word.kind) {
+            let argument = operands.get(1).and_then(|word| match &word.kind {
                 Operand::Text(text, _) => String::from_utf8(text.to_vec()).ok(),
                 _ => None,
             });
@@ -121,6 +121,6 @@ impl Parser<'_> {
                 argument,
             });
         }
-        Ok(Command { offset, words })
+        Ok(Command { offset, operands })
     }
 }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
-use super::{LOOK_AGAIN, fault, hinted};
+use super::{POLL_INTERVAL, fault, hinted};
 use crate::decide::agent::Fault;
 use crate::decide::bundle;
 use crate::decide::reload::haproxy::{Move, Running, amiss, joined, moves, running};
@@ -17,15 +17,15 @@ use crate::decide::reload::master::{Verdict, judged, processes, verdict};
 use crate::decide::resource::Resource;
 
 /// Maximum response size. 16 MiB holds the states of 100,000 servers.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 /// How long to retry deleting removed servers. Idle connections close within 1 s. A server that is still busy stays in
 /// maintenance, where it gets no new requests.
-const REMOVAL: Duration = Duration::from_secs(1);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// haproxy responds within milliseconds unless it is reloading.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends one command and returns the whole response.
-pub(super) async fn say(socket: &Path, command: &str) -> Result<String, Fault> {
+pub(super) async fn send_command(socket: &Path, command: &str) -> Result<String, Fault> {
     let failed = |error: std::io::Error| {
         hinted(
             format!("haproxy at {}: {error}", socket.display()),
@@ -38,14 +38,18 @@ pub(super) async fn say(socket: &Path, command: &str) -> Result<String, Fault> {
         // Before haproxy 2.7, the master waits for more commands until the client closes its side.
         stream.shutdown().await?;
         let mut answer = Vec::new();
-        match stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await {
+        match stream
+            .take(RESPONSE_BYTES_MAX)
+            .read_to_end(&mut answer)
+            .await
+        {
             // A master that re-executes itself resets the connection.
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => Ok(0),
             other => other,
         }?;
         Ok(String::from_utf8_lossy(&answer).into_owned())
     };
-    match tokio::time::timeout(ANSWER_TIMEOUT, talk).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, talk).await {
         Ok(answer) => answer.map_err(failed),
         Err(_) => Err(failed(std::io::ErrorKind::TimedOut.into())),
     }
@@ -53,8 +57,8 @@ pub(super) async fn say(socket: &Path, command: &str) -> Result<String, Fault> {
 
 /// Reloads through the master and waits for its verdict or for new workers. The caller applies the timeout.
 pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
-    let before = processes(&say(socket, "show proc").await?);
-    let mut found = verdict(&say(socket, "reload").await?);
+    let before = processes(&send_command(socket, "show proc").await?);
+    let mut found = verdict(&send_command(socket, "reload").await?);
     loop {
         match found {
             Verdict::Taken => return Ok(()),
@@ -69,9 +73,9 @@ pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
                 ));
             }
             Verdict::Unsaid => {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 // The socket is unavailable while the master re-executes.
-                found = match say(socket, "show proc").await {
+                found = match send_command(socket, "show proc").await {
                     Ok(answer) => judged(&before, &processes(&answer)),
                     Err(_) => Verdict::Unsaid,
                 };
@@ -93,7 +97,9 @@ pub(super) async fn runtime(
     let mut leaving = Vec::new();
     for one in moves {
         for command in one.commands() {
-            let answer = say(socket, &command).await.map_err(|fault| fault.message)?;
+            let answer = send_command(socket, &command)
+                .await
+                .map_err(|fault| fault.message)?;
             // Other commands may print text on success, so their effect is verified against the server states below.
             if command.starts_with("add server") && !answer.contains("registered") {
                 return Err(format!("{command}: {}", answer.trim()));
@@ -133,10 +139,10 @@ fn texts(resource: &Resource, old: Option<&[u8]>) -> Result<(String, String), St
 
 /// Deletes servers once they have no connections left.
 async fn remove(socket: &Path, leaving: &[String]) -> Result<(), String> {
-    let end = Instant::now() + REMOVAL;
+    let end = Instant::now() + REMOVAL_TIMEOUT;
     for server in leaving {
         loop {
-            let answer = say(socket, &format!("del server {server}")).await;
+            let answer = send_command(socket, &format!("del server {server}")).await;
             let answer = answer.map_err(|fault| fault.message)?;
             if answer.contains("deleted") || answer.contains("No such server") {
                 break;
@@ -149,14 +155,14 @@ async fn remove(socket: &Path, leaving: &[String]) -> Result<(), String> {
                 );
                 break;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
 }
 
 async fn states(socket: &Path) -> Result<BTreeMap<String, Running>, Fault> {
-    let answer = say(socket, "show servers state").await?;
+    let answer = send_command(socket, "show servers state").await?;
     let states = running(&answer);
     match states.is_empty() && !answer.starts_with('1') {
         true => Err(fault(format!(

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use super::fault;
-use super::haproxy::say;
+use super::haproxy::send_command;
 use crate::decide::agent::Fault;
 use crate::decide::reload::Driver;
 use crate::decide::reload::master::processes;
@@ -24,7 +24,7 @@ pub(crate) async fn in_flight(
                 ..
             },
         ) => all_streams(socket).await?,
-        Some(Driver::HaproxyRuntime { socket, .. }) => say(socket, "show sess").await?,
+        Some(Driver::HaproxyRuntime { socket, .. }) => send_command(socket, "show sess").await?,
         _ => {
             let instances = instances.to_vec();
             let counted = tokio::task::spawn_blocking(move || of_nginx(&instances)).await;
@@ -41,10 +41,10 @@ pub(crate) async fn in_flight(
 
 /// The streams of all workers (haproxy's management guide, "show sess" and "Master CLI").
 async fn all_streams(master: &Path) -> Result<String, Fault> {
-    let all = processes(&say(master, "show proc").await?);
+    let all = processes(&send_command(master, "show proc").await?);
     let mut streams = String::new();
     for pid in all.workers.iter().chain(&all.old_workers) {
-        streams.push_str(&say(master, &format!("@!{pid} show sess")).await?);
+        streams.push_str(&send_command(master, &format!("@!{pid} show sess")).await?);
     }
     Ok(streams)
 }

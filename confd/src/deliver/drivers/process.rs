@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::Instant;
 
-use super::{LOOK_AGAIN, fault, hinted};
+use super::{POLL_INTERVAL, fault, hinted};
 use crate::decide::agent::Fault;
 use crate::decide::reload::NginxSettings;
 use crate::decide::reload::nginx::{Child, superseded, took_over};
@@ -18,7 +18,7 @@ use crate::render::engine::shell_quote;
 /// How long nginx's master lets old workers accept connections alongside the new ones.
 const OVERLAP: Duration = Duration::from_millis(100);
 /// Poll interval during [`OVERLAP`]. New workers start in about 5 ms.
-const OVERLAP_LOOK: Duration = Duration::from_millis(1);
+const OVERLAP_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Parses a signal name without the `SIG` prefix.
 pub(crate) fn signal_number(name: &str) -> Option<Signal> {
@@ -117,7 +117,12 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
             // The master checks the file itself and keeps its old configuration if it is bad, but it does not say why.
             command::run("nginx -t", &check, limit).await?;
         }
-        tokio::time::sleep(if hurries { OVERLAP_LOOK } else { LOOK_AGAIN }).await;
+        tokio::time::sleep(if hurries {
+            OVERLAP_POLL_INTERVAL
+        } else {
+            POLL_INTERVAL
+        })
+        .await;
     }
     Err(hinted(
         format!(

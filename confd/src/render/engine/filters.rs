@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
 use super::functions::{check, hinted, parsed};
-use super::quote::{self, QUOTES, Refusal};
+use super::quote::{self, InvalidValue, QUOTES};
 use super::tera::with_frame;
 use super::text;
 
@@ -356,7 +356,7 @@ fn must_match(value: &Value, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     quote::must_match(&value.to_string(), pattern).map_err(refused)
 }
 
-fn refused(refusal: Refusal) -> Error {
+fn refused(refusal: InvalidValue) -> Error {
     match refusal.hint {
         Some(hint) => hinted(refusal.message, hint),
         None => Error::message(refusal.message),

@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 
 use super::{Globals, Outside};
-use crate::render::tree::{Reader, Seen};
+use crate::render::tree::{ReadLog, Reader};
 
 /// The inputs of one render.
 pub(super) struct Frame {
@@ -37,7 +37,7 @@ impl Slot {
     }
 
     /// Ends the render and returns its reads.
-    pub(super) fn empty(self) -> Seen {
+    pub(super) fn empty(self) -> ReadLog {
         FRAME
             .take()
             .map(|frame| frame.reader.finish())

@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
 use super::outside::{Service, sorted_services, srv_name};
-use super::routes::{self, Certificate, Fixed, certificate_for};
+use super::routes::{self, Certificate, FixedRoute, certificate_for};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
 
@@ -98,7 +98,7 @@ pub(super) fn check(what: &str, kwargs: &Kwargs, known: &[&str]) -> TeraResult<(
     Ok(())
 }
 
-fn unread(error: &ReadError) -> Error {
+fn read_error(error: &ReadError) -> Error {
     match error {
         ReadError::Absent { .. } => {
             hinted(error, "use getv(key=…, default=…) if the key is optional")
@@ -120,7 +120,7 @@ fn map_of(pairs: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
 }
 
 fn pair_value(pair: &Pair) -> TeraResult<Value> {
-    let value = pair.text().map_err(|error| unread(&error))?;
+    let value = pair.text().map_err(|error| read_error(&error))?;
     Ok(map_of([
         ("key", Value::from(pair.key.as_str())),
         ("value", Value::from(value)),
@@ -131,13 +131,13 @@ fn get(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("get", &kwargs, &["key"])?;
     let key: &str = kwargs.must_get("key")?;
     with_frame(|frame| {
-        let pair = frame.reader.get(key).map_err(|error| unread(&error))?;
+        let pair = frame.reader.get(key).map_err(|error| read_error(&error))?;
         pair_value(&pair)
     })
 }
 
 /// Looks up a key. The inner result is `Err(default)` if the key is missing and a default was given.
-fn found(
+fn get_or_default(
     reader: &mut Reader,
     key: &str,
     default: Option<Value>,
@@ -146,7 +146,7 @@ fn found(
         None => reader.get(key).map(Ok),
         Some(default) => Ok(reader.find(key).ok_or(default)),
     };
-    found.map_err(|error| unread(&error))
+    found.map_err(|error| read_error(&error))
 }
 
 fn getv(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
@@ -154,11 +154,11 @@ fn getv(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let key: &str = kwargs.must_get("key")?;
     let default: Option<Value> = kwargs.get("default")?;
     with_frame(|frame| {
-        let pair = match found(&mut frame.reader, key, default)? {
+        let pair = match get_or_default(&mut frame.reader, key, default)? {
             Ok(pair) => pair,
             Err(default) => return Ok(default),
         };
-        let text = pair.text().map_err(|error| unread(&error))?;
+        let text = pair.text().map_err(|error| read_error(&error))?;
         Ok(Value::from(text))
     })
 }
@@ -166,7 +166,12 @@ fn getv(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 fn gets(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("gets", &kwargs, &["pattern"])?;
     let pattern: &str = kwargs.must_get("pattern")?;
-    let pairs = with_frame(|frame| frame.reader.gets(pattern).map_err(|error| unread(&error)))?;
+    let pairs = with_frame(|frame| {
+        frame
+            .reader
+            .gets(pattern)
+            .map_err(|error| read_error(&error))
+    })?;
     let pairs: Vec<Value> = pairs.iter().map(pair_value).collect::<TeraResult<_>>()?;
     Ok(Value::from(pairs))
 }
@@ -174,9 +179,14 @@ fn gets(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 fn getvs(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("getvs", &kwargs, &["pattern"])?;
     let pattern: &str = kwargs.must_get("pattern")?;
-    let pairs = with_frame(|frame| frame.reader.gets(pattern).map_err(|error| unread(&error)))?;
+    let pairs = with_frame(|frame| {
+        frame
+            .reader
+            .gets(pattern)
+            .map_err(|error| read_error(&error))
+    })?;
     let texts: Result<Vec<&str>, ReadError> = pairs.iter().map(Pair::text).collect();
-    let mut texts = texts.map_err(|error| unread(&error))?;
+    let mut texts = texts.map_err(|error| read_error(&error))?;
     texts.sort_unstable();
     Ok(Value::from(texts))
 }
@@ -213,7 +223,7 @@ fn tree(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
             .reader
             .tree(prefix)
             .map(node_value)
-            .map_err(|error| unread(&error))
+            .map_err(|error| read_error(&error))
     })
 }
 
@@ -235,11 +245,11 @@ fn json(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let key: &str = kwargs.must_get("key")?;
     let default: Option<Value> = kwargs.get("default")?;
     with_frame(|frame| {
-        let pair = match found(&mut frame.reader, key, default)? {
+        let pair = match get_or_default(&mut frame.reader, key, default)? {
             Ok(pair) => pair,
             Err(default) => return Ok(default),
         };
-        let text = pair.text().map_err(|error| unread(&error))?;
+        let text = pair.text().map_err(|error| read_error(&error))?;
         parsed(&format!("the value of {}", pair.key), text)
     })
 }
@@ -424,7 +434,7 @@ fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let given: Option<Value> = kwargs.get("certificates")?;
     let certificates = certificates(given.as_ref().and_then(Value::as_array).unwrap_or_default())?;
     let found = with_frame(|frame| Ok(routes::routes(&mut frame.reader, root, &fixed, per_host)))?;
-    let value = |mut route: routes::Entry| {
+    let value = |mut route: routes::TemplateRoute| {
         let host = route.fields["host"].as_str().unwrap_or_default();
         route.fields["certificate"] = certificate_for(host, &certificates).into();
         let fields = Value::try_from_serializable(&route.fields)?;
@@ -459,7 +469,7 @@ fn certificates(given: &[Value]) -> TeraResult<Vec<Certificate>> {
     all.collect()
 }
 
-fn fixed_routes(given: &[Value]) -> TeraResult<Vec<Fixed>> {
+fn fixed_routes(given: &[Value]) -> TeraResult<Vec<FixedRoute>> {
     let routes = given.iter().map(|route| {
         let route = serde_json::to_value(route).unwrap_or_default();
         let text = |name: &str| route[name].as_str().unwrap_or_default();
@@ -468,7 +478,7 @@ fn fixed_routes(given: &[Value]) -> TeraResult<Vec<Fixed>> {
                 format!("the route {route} has no service"),
                 "a route has the fields host, path and service",
             )),
-            service => Ok(Fixed::new(text("host"), text("path"), service)),
+            service => Ok(FixedRoute::new(text("host"), text("path"), service)),
         }
     });
     routes.collect()

@@ -123,7 +123,7 @@ fn callable(function: arguments::Function) -> Function {
 }
 
 /// The include state of the render on this thread.
-struct Progress {
+struct IncludeState {
     files: Arc<Files>,
     /// The include stack, with the current file last.
     open: Vec<String>,
@@ -132,7 +132,7 @@ struct Progress {
 }
 
 thread_local! {
-    static PROGRESS: RefCell<Option<Progress>> = const { RefCell::new(None) };
+    static INCLUDES: RefCell<Option<IncludeState>> = const { RefCell::new(None) };
 }
 
 fn include(values: &[Value]) -> Result<Value, Failure> {
@@ -141,7 +141,7 @@ fn include(values: &[Value]) -> Result<Value, Failure> {
     if values.len() > 2 {
         return Err(Failure::new("include takes a name and one value"));
     }
-    let files = PROGRESS.with_borrow_mut(|progress| {
+    let files = INCLUDES.with_borrow_mut(|progress| {
         let progress = progress.as_mut().ok_or_else(outside)?;
         if !progress.files.contains_key(name) {
             return Err(arguments::hinted(
@@ -161,7 +161,7 @@ fn include(values: &[Value]) -> Result<Value, Failure> {
         Ok(progress.files.clone())
     })?;
     let result = execute(&files, name, arguments.value(1).clone());
-    PROGRESS.with_borrow_mut(|progress| {
+    INCLUDES.with_borrow_mut(|progress| {
         if let Some(progress) = progress {
             progress.open.pop();
             if let Err(fault) = &result {
@@ -185,13 +185,13 @@ fn execute(files: &Files, name: &str, data: Value) -> Result<Vec<u8>, Fault> {
 impl Template for Compiled {
     fn render(&self, reader: Reader, globals: &Globals) -> Rendered {
         let slot = Slot::fill(reader, globals.clone());
-        PROGRESS.set(Some(Progress {
+        INCLUDES.set(Some(IncludeState {
             files: self.files.clone(),
             open: vec![self.name.clone()],
             failed: None,
         }));
         let result = execute(&self.files, &self.name, Value::Nil);
-        let failed = PROGRESS.take().and_then(|progress| progress.failed);
+        let failed = INCLUDES.take().and_then(|progress| progress.failed);
         let seen = slot.empty();
         let result = result.map_err(|fault| located(failed.unwrap_or(fault)));
         Rendered::new(result, seen)

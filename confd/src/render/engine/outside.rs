@@ -63,9 +63,9 @@ pub(super) fn sorted_services(mut services: Vec<Service>) -> Vec<Service> {
 
 /// A host on which no file exists and no name resolves.
 #[derive(Debug, Clone, Copy)]
-pub struct Nowhere;
+pub struct EmptyHost;
 
-impl Outside for Nowhere {
+impl Outside for EmptyHost {
     fn file_exists(&self, _: &str) -> bool {
         false
     }

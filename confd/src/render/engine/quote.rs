@@ -19,12 +19,12 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// Why a value cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct InvalidValue {
     pub(super) message: String,
     pub(super) hint: Option<&'static str>,
 }
 
-type Result<T = String> = std::result::Result<T, Refusal>;
+type Result<T = String> = std::result::Result<T, InvalidValue>;
 
 /// Quotes or validates a string.
 pub(super) type Quote = fn(&str) -> Result;
@@ -46,7 +46,7 @@ pub(super) const QUOTES: &[(&str, Quote)] = &[
 ];
 
 fn refused<T>(message: String) -> Result<T> {
-    Err(Refusal {
+    Err(InvalidValue {
         message,
         hint: None,
     })
@@ -73,7 +73,7 @@ pub(super) fn nginx(text: &str) -> Result {
         return Ok(text.to_owned());
     }
     if text.contains('$') {
-        return Err(Refusal {
+        return Err(InvalidValue {
             message: format!("{text:?} cannot be an nginx parameter: it contains $"),
             hint: Some("nginx would read a variable there and has no way to escape it"),
         });
@@ -179,9 +179,9 @@ pub(crate) fn written(text: &str) -> BTreeSet<String> {
         let quotes = [("\"", double), ("'", single)];
         found.insert(replaced(text, &[&tags[..], &quotes].concat()));
     }
-    found.insert(in_address(text));
-    found.insert(in_address(text).replace("%20", "+"));
-    found.insert(in_address(text).replace("%2F", "/"));
+    found.insert(percent_encode(text));
+    found.insert(percent_encode(text).replace("%20", "+"));
+    found.insert(percent_encode(text).replace("%2F", "/"));
     found.insert(replaced(
         text,
         &[
@@ -205,7 +205,7 @@ fn replaced(text: &str, pairs: &[(&str, &str)]) -> String {
 }
 
 /// Percent-encodes a URL component.
-fn in_address(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
@@ -223,7 +223,7 @@ pub(super) fn must_int(text: &str, min: Option<i64>, max: Option<i64>) -> Result
 
 /// Accepts a string if the pattern matches all of it.
 pub(super) fn must_match(text: &str, pattern: &str) -> Result {
-    let regex = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| Refusal {
+    let regex = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| InvalidValue {
         message: format!("invalid pattern {pattern:?}: {error}"),
         hint: None,
     })?;

@@ -11,14 +11,14 @@ use crate::render::tree::{Reader, Registration};
 
 /// A route for a template.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Entry {
+pub(super) struct TemplateRoute {
     /// All fields except `instances`.
     pub(super) fields: Map<String, Value>,
     /// The instances that serve the route, in any state.
     pub(super) instances: Vec<Registration>,
 }
 
-impl Entry {
+impl TemplateRoute {
     /// The fields and the instances as one JSON object.
     pub(super) fn to_json(&self) -> Value {
         let mut fields = self.fields.clone();
@@ -37,13 +37,13 @@ impl Entry {
 /// A route from the template's variables: a host and path that lead to all instances of a service. It takes precedence
 /// over claims.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fixed {
+pub(super) struct FixedRoute {
     pub(super) host: String,
     pub(super) path: String,
     pub(super) service: String,
 }
 
-impl Fixed {
+impl FixedRoute {
     /// An empty path matches all paths; an empty host matches all hosts.
     pub(super) fn new(host: &str, path: &str, service: &str) -> Self {
         let path = if path.is_empty() { "/" } else { path };
@@ -81,9 +81,9 @@ pub(super) fn certificate_for<'a>(host: &str, all: &'a [Certificate]) -> Option<
 pub(super) fn routes(
     reader: &mut Reader,
     root: &str,
-    fixed: &[Fixed],
+    fixed: &[FixedRoute],
     per_host: bool,
-) -> Vec<Entry> {
+) -> Vec<TemplateRoute> {
     let found = reader.services(root, None);
     reader.routed(root, &found);
     let claims = found.iter().map(|one| Claim {
@@ -102,7 +102,7 @@ pub(super) fn routes(
         let folder = folder(&route.service);
         let instances = found.iter().filter(|one| one.key.starts_with(&folder));
         let place = json!({"path": route.path, "exact": false});
-        Entry {
+        TemplateRoute {
             fields: fields(
                 &route.host,
                 &route.path,
@@ -161,7 +161,7 @@ pub(super) fn routes(
         fields["body_max"] = route.body_bytes_max.into();
         let own = served.instances.iter();
         let own = own.filter_map(|record| by_record.get(&std::ptr::from_ref(*record)));
-        Some(Entry {
+        Some(TemplateRoute {
             fields,
             instances: own.map(|one| (*one).clone()).collect(),
         })

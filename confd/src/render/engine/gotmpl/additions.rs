@@ -6,7 +6,7 @@ use confd_gotemplate::{Failure, List, Type, Value, quote, shown};
 use regex::Regex;
 
 use super::super::frame::with_frame;
-use super::super::routes::{Entry, routes};
+use super::super::routes::{TemplateRoute, routes};
 use super::super::text::{self, TEXT_BYTES_MAX};
 use super::arguments::{Arguments, Function, function, outside, string, variadic};
 use super::functions::map;
@@ -135,7 +135,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let root = root.as_deref().unwrap_or("/services");
         let found = with_frame(|frame| routes(&mut frame.reader, root, &[], false));
         let found = found.ok_or_else(outside)?;
-        Ok(json::value_of(found.iter().map(Entry::to_json).collect()))
+        Ok(json::value_of(
+            found.iter().map(TemplateRoute::to_json).collect(),
+        ))
     }),
     function("sha256sum", STRING, |args| {
         Ok(string(text::sha256(&args.text(0)?)))

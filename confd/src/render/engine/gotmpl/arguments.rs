@@ -55,7 +55,7 @@ pub(super) fn outside() -> Failure {
 }
 
 /// A key or the name of a field, and its value.
-type Entry<'a> = (Cow<'a, [u8]>, &'a Value);
+type MapEntry<'a> = (Cow<'a, [u8]>, &'a Value);
 
 /// The arguments of one call. Invariant: their number and types match the function's parameters.
 pub(super) struct Arguments<'a> {
@@ -126,7 +126,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// Keys and values of a map, or fields of a struct; nil is an empty map, as in Go.
-    pub(super) fn map(&self, at: usize) -> Result<Vec<Entry<'a>>, Failure> {
+    pub(super) fn map(&self, at: usize) -> Result<Vec<MapEntry<'a>>, Failure> {
         match self.value(at) {
             Value::Map(map) => {
                 let entries = map.entries().iter();

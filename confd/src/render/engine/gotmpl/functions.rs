@@ -74,23 +74,23 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     function("cget", STRING, |args| {
         let key = &args.text(0)?;
-        opened_pair(read(|reader| reader.get(key))?).map(pair_value)
+        decrypt_pair(read(|reader| reader.get(key))?).map(pair_value)
     }),
     function("cgets", STRING, |args| {
         let pattern = &args.text(0)?;
         let pairs = read(|reader| reader.gets(pattern))?;
-        let pairs: Result<Vec<Pair>> = pairs.into_iter().map(opened_pair).collect();
+        let pairs: Result<Vec<Pair>> = pairs.into_iter().map(decrypt_pair).collect();
         pairs.map(pairs_value)
     }),
     function("cgetv", STRING, |args| {
         let key = &args.text(0)?;
-        opened(&read(|reader| reader.get(key))?.value).map(string)
+        decrypt(&read(|reader| reader.get(key))?.value).map(string)
     }),
     function("cgetvs", STRING, |args| {
         let pattern = &args.text(0)?;
         // Sorted by the encrypted values, as in the original.
         let values = read(|reader| reader.getvs(pattern))?;
-        let values: Result<Vec<String>> = values.iter().map(|value| opened(value)).collect();
+        let values: Result<Vec<String>> = values.iter().map(|value| decrypt(value)).collect();
         values.map(texts)
     }),
     function("base", STRING, |args| {
@@ -237,11 +237,11 @@ fn single(char: char, mut mapped: impl Iterator<Item = char>) -> char {
 fn read<T>(call: impl FnOnce(&mut Reader) -> std::result::Result<T, ReadError>) -> Result<T> {
     with_frame(|frame| call(&mut frame.reader))
         .ok_or_else(outside)?
-        .map_err(|error| unread(&error))
+        .map_err(|error| read_error(&error))
 }
 
 /// Uses the original's wording, which users know and can search for.
-fn unread(error: &ReadError) -> Failure {
+fn read_error(error: &ReadError) -> Failure {
     match error {
         ReadError::Absent { key } => hinted(
             format!("key does not exist: {key}"),
@@ -279,7 +279,7 @@ fn getv(args: &Arguments<'_>) -> Result {
 }
 
 /// Decrypts a value with the PGP keyring.
-fn opened(sealed: &[u8]) -> Result<String> {
+fn decrypt(sealed: &[u8]) -> Result<String> {
     let sealed = String::from_utf8_lossy(sealed);
     let opened = with_frame(|frame| frame.outside().open(&sealed));
     opened.ok_or_else(outside)?.map_err(|why| {
@@ -290,8 +290,8 @@ fn opened(sealed: &[u8]) -> Result<String> {
     })
 }
 
-fn opened_pair(pair: Pair) -> Result<Pair> {
-    let value = opened(&pair.value)?.into();
+fn decrypt_pair(pair: Pair) -> Result<Pair> {
+    let value = decrypt(&pair.value)?.into();
     Ok(Pair { value, ..pair })
 }
 

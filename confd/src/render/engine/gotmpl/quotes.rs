@@ -3,7 +3,7 @@
 
 use confd_gotemplate::{Failure, Type, Value};
 
-use super::super::quote::{self, Quote, Refusal};
+use super::super::quote::{self, InvalidValue, Quote};
 use super::arguments::{Arguments, Function, function, string, variadic};
 
 type Result<T = Value> = std::result::Result<T, Failure>;
@@ -49,7 +49,7 @@ fn quoted(args: &Arguments<'_>, quote: Quote) -> Result {
     quote(&text).map(string).map_err(refused)
 }
 
-fn refused(refusal: Refusal) -> Failure {
+fn refused(refusal: InvalidValue) -> Failure {
     Failure {
         message: refusal.message,
         hint: refusal.hint.map(str::to_owned),
