@@ -1,6 +1,6 @@
-//! A connection that outlasts members: what a member could not do is asked of the next one, and again after a pause, until the
-//! command's time is up. The table in `store_client::retry` says what may be repeated; a write that may have been carried out
-//! is not, and [`Outcome`] says so. `login.rs` shows who calls.
+//! A connection with failover. A failed request is retried with backoff, on the next member if necessary, until the
+//! command timeout expires. `store_client::retry` decides what may be retried. A write that may have been applied is
+//! never retried; [`Outcome`] reports that case. `login.rs` adds the credentials.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,14 +27,14 @@ use crate::flags::Globals;
 use crate::login::{AUTHENTICATE, Login};
 use crate::secure;
 
-/// 50 ms, 1 s: a leader that changes or a member that restarts is back within a few; nobody waits much longer than it takes.
+/// 50 ms to 1 s: a leader change or a member restart takes a few seconds, and the backoff should add little to that.
 const RETRY_FLOOR: Duration = Duration::from_millis(50);
 const RETRY_CEILING: Duration = Duration::from_secs(1);
-/// Their requests have no end that could be waited for, or their answers come when something happens.
+/// Streaming methods: the request body never ends, or responses arrive only when something happens.
 const STREAMS: [&str; 3] = ["/Watch", "/LeaseKeepAlive", "/Observe"];
-/// A large store takes its time until the first byte of a snapshot.
+/// A large store can take a long time to send the first byte of a snapshot.
 const SNAPSHOT: &str = "/Snapshot";
-/// 1 day: as good as without a limit.
+/// 1 day: effectively no timeout.
 const UNLIMITED: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A connection to one of several members. Clones share it.
@@ -43,7 +43,7 @@ pub(crate) struct Connection(Arc<Way>);
 
 #[derive(Debug)]
 struct Way {
-    /// As the user wrote them, and where they are. Never empty.
+    /// Each endpoint as the user wrote it, and parsed. Never empty.
     members: Vec<(String, Target)>,
     tls: Option<Arc<ClientConfig>>,
     globals: Globals,
@@ -54,33 +54,32 @@ struct Way {
 #[derive(Clone, Debug)]
 struct Current {
     channel: Channel,
-    /// Index of the member it leads to.
+    /// Index into `members`.
     member: usize,
-    /// Which one it is, counted from 0: whoever finds that it is broken replaces that one, not a later one.
+    /// Generation of the connection, from 0. Lets a caller replace the connection it saw fail and not a newer one.
     number: usize,
 }
 
-/// Why there is no answer: the source of the status that a caller gets.
+/// The effect of a request that got no response. Attached as the source of the returned status.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Outcome {
-    /// Nothing was carried out, or it was only a read.
+    /// The request was not applied, or it was a read.
     #[error("{0}")]
     Nothing(String),
-    /// A write that may have been carried out or not.
+    /// A write that may or may not have been applied.
     #[error("{0}")]
     Unknown(String),
 }
 
-/// Waits between two tries.
 pub(crate) fn backoff() -> Backoff {
     Backoff::new(RETRY_FLOOR, RETRY_CEILING, rand::random())
 }
 
 impl Connection {
-    /// Connects to the first of these endpoints that can be reached before the command's time is up, and logs in.
+    /// Connects to the first endpoint that is reachable within the command timeout, and logs in.
     ///
     /// # Errors
-    /// `context deadline exceeded`, with the last reason as a hint; or what the store says about the user.
+    /// `context deadline exceeded` with the last cause as a hint, or the store's authentication error.
     pub(crate) async fn open(endpoints: &[String], globals: &Globals) -> Result<Self, Failure> {
         let mut members = Vec::new();
         for name in endpoints {
@@ -92,7 +91,7 @@ impl Connection {
             None
         };
         let deadline = Instant::now() + globals.command_timeout;
-        let mut reason = String::from("no endpoint is given");
+        let mut reason = String::from("no endpoint given");
         let mut backoff = backoff();
         let current = loop {
             if let Some(current) = reach(&members, &tls, globals, 0, deadline, &mut reason).await {
@@ -117,7 +116,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Which connection is in use, for [`Connection::replace`].
+    /// Generation of the current connection, for [`Connection::replace`].
     pub(crate) fn number(&self) -> usize {
         self.current().number
     }
@@ -130,8 +129,8 @@ impl Connection {
             .clone()
     }
 
-    /// Connects to another member than the one that connection led to, unless that has happened already. Where no other one
-    /// can be reached it stays.
+    /// Fails over to another member, unless connection `number` was already replaced. Keeps the current connection if
+    /// no other member is reachable.
     pub(crate) async fn replace(&self, number: usize) {
         let deadline = Instant::now() + self.0.globals.command_timeout;
         self.move_on(number, deadline, &mut String::new()).await;
@@ -148,7 +147,7 @@ impl Connection {
             globals,
             ..
         } = &*self.0;
-        // Safe to cancel: until the next one is there the old one stays.
+        // Safe to cancel: the old connection stays until the new one is established.
         let next = reach(members, tls, globals, current.member + 1, deadline, reason).await;
         if let Some(next) = next {
             let mut current = self
@@ -165,10 +164,7 @@ impl Connection {
         }
     }
 
-    /// Logs in again, if there is a user.
-    ///
-    /// # Errors
-    /// What the store says about the user.
+    /// Logs in again if credentials are configured.
     pub(crate) async fn log_in(&self) -> Result<(), Failure> {
         match &self.0.login {
             Some(login) => login.renew(self).await,
@@ -184,7 +180,7 @@ impl Connection {
         Ok(send(self.current().channel, request).await?)
     }
 
-    /// Sends a request, as often as it takes and may be.
+    /// Sends a request and retries it for as long as that is safe.
     async fn ask(self, request: Request<Body>) -> Result<Response<Body>, StdError> {
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
@@ -196,7 +192,7 @@ impl Connection {
             false => self.0.globals.command_timeout,
         };
         let deadline = Instant::now() + limit;
-        // What may take long to be answered is not asked for longer than anything else.
+        // Retries stop at the command timeout, even for a method whose response may take longer.
         let last_try = Instant::now() + self.0.globals.command_timeout;
         let mut backoff = backoff();
         let mut reason = String::from("the member does not answer");
@@ -205,7 +201,7 @@ impl Connection {
             let mut parts = parts.clone();
             let shown = login.and_then(|login| login.show(&mut parts.headers));
             let asked = send(current.channel, made(parts, &body));
-            // Safe to cancel: what becomes of a write then is unknown, and said to be.
+            // Safe to cancel: the outcome of a write is then reported as unknown.
             let (meaning, answer) = match timeout_at(deadline, asked).await {
                 Err(_) => return Err(late(effect, reason)),
                 Ok(Ok(answer)) => match Status::from_header_map(answer.headers()) {
@@ -249,7 +245,7 @@ impl Connection {
     }
 }
 
-/// What a caller gets who gets no answer that helps.
+/// Builds the result of a failed request that will not be retried.
 fn ended(
     meaning: Meaning,
     effect: Effect,
@@ -295,7 +291,7 @@ async fn send(
     channel.call(request).await
 }
 
-/// One try of each member, beginning with one of them; `reason` is why the last one cannot be reached.
+/// Tries each member once, starting at `first`. Stores the last connection error in `reason`.
 async fn reach(
     members: &[(String, Target)],
     tls: &Option<Arc<ClientConfig>>,
@@ -307,7 +303,7 @@ async fn reach(
     for offset in 0..members.len() {
         let member = (first + offset) % members.len();
         let (name, target) = &members[member];
-        // Safe to cancel: a connection that is not made yet is dropped.
+        // Safe to cancel: the pending connection is dropped.
         match timeout_at(deadline, target.connect(globals, tls.clone())).await {
             Ok(Ok(channel)) => {
                 return Some(Current {
@@ -317,7 +313,7 @@ async fn reach(
                 });
             }
             Ok(Err(cause)) => *reason = format!("{name}: {}", innermost(&cause)),
-            // Time is up: what was wrong with it before says more.
+            // Keep this member's earlier error: it is more useful than the timeout.
             Err(_) if reason.starts_with(name.as_str()) => {}
             Err(_) => *reason = format!("{name} does not answer"),
         }
@@ -326,7 +322,7 @@ async fn reach(
 }
 
 impl Outcome {
-    /// That of a call that failed, if it is one of these.
+    /// Extracts the outcome from the status of a failed call, if it has one.
     pub(crate) fn of(status: &Status) -> Option<&Self> {
         status.source()?.downcast_ref()
     }

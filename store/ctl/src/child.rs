@@ -1,5 +1,5 @@
-//! A command that runs only while something holds. When that is lost it is told to end (SIGTERM), and ended (SIGKILL) when
-//! it does not. Signals to this program are passed on to it.
+//! Runs a child process while a lock or lease is held. If that is lost, the child gets SIGTERM, and SIGKILL after a
+//! grace period. Signals sent to this process are forwarded to the child.
 
 use std::ffi::OsString;
 use std::process::{ExitStatus, Stdio};
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::failure::Failure;
 use crate::prompt;
 
-/// Signals that are passed on.
+/// Signals forwarded to the child.
 const PASSED_ON: [Signal; 6] = [
     Signal::HUP,
     Signal::INT,
@@ -25,10 +25,10 @@ const PASSED_ON: [Signal; 6] = [
     Signal::USR1,
     Signal::USR2,
 ];
-/// Those of them that a terminal sends to every program in the foreground itself.
+/// Signals that a terminal already sends to every foreground process.
 const OF_TERMINAL: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
-/// Waits until somebody wants this program to end (SIGINT, SIGTERM). Safe to cancel.
+/// Waits for SIGINT or SIGTERM. Safe to cancel.
 pub(crate) async fn interrupted() {
     let of = |kind| signal(kind).ok();
     let (Some(mut int), Some(mut term)) =
@@ -46,25 +46,25 @@ pub(crate) async fn interrupted() {
 /// A command to run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Job<'a> {
-    /// The program and its arguments; nothing is run without any.
+    /// The program and its arguments. If empty, nothing is run.
     pub(crate) words: &'a [OsString],
-    /// Variables beside those of this program.
+    /// Additional environment variables.
     pub(crate) variables: Vec<(&'static str, String)>,
-    /// The same, where the value may be no text.
+    /// Additional environment variables whose values need not be UTF-8.
     pub(crate) byte_variables: Vec<(&'static str, OsString)>,
-    /// What it reads; else what this program reads.
+    /// The child's stdin. `None` inherits ours.
     pub(crate) input: Option<Bytes>,
-    /// How long it may take to end after it was told to.
+    /// Time between SIGTERM and SIGKILL.
     pub(crate) grace: Duration,
-    /// Who hears each line that it prints; they are printed all the same.
+    /// Receives a copy of each line of the child's stdout.
     pub(crate) lines: Option<mpsc::UnboundedSender<String>>,
 }
 
 impl Job<'_> {
-    /// Runs it until it ends, or `lost` comes first: then it is told to end, and waited for.
+    /// Runs the command to completion. If `lost` completes first, terminates the child and waits for it.
     ///
     /// # Errors
-    /// It cannot be started, or ends badly; the exit status is its own then.
+    /// The command cannot be started, or it fails. In the second case the failure carries the child's exit status.
     pub(crate) async fn run(self, lost: impl Future<Output = ()>) -> Result<(), Failure> {
         let [program, arguments @ ..] = self.words else {
             return Ok(());
@@ -86,12 +86,13 @@ impl Job<'_> {
         if self.lines.is_some() {
             command.stdout(Stdio::piped());
         }
-        // What it starts ends with it; but whoever reads from a terminal must stay in its foreground.
+        // A process group lets us terminate the child's descendants too. A child that reads from a terminal must stay
+        // in the foreground group, though.
         let is_person = prompt::is_person();
         if !is_person {
             command.process_group(0);
         }
-        // Heard from now on, so that none falls between the start and the waiting.
+        // Install the handlers before spawning, so that no signal is missed.
         let mut passed_on = Signals::new();
         let mut child = command.spawn().map_err(|cause| match cause.kind() {
             std::io::ErrorKind::NotFound => Failure::error(format!(
@@ -100,15 +101,15 @@ impl Job<'_> {
             _ => Failure::error(format!("exec: {program:?}: {cause}")),
         })?;
         if let (Some(input), Some(mut pipe)) = (self.input, child.stdin.take()) {
-            // Not everybody reads all there is.
+            // The child may not read all of its input.
             tokio::spawn(async move { pipe.write_all(&input).await });
         }
         let copied = copy(&mut child, self.lines);
         let mut lost = std::pin::pin!(lost);
-        // When it is ended, once it was told to end; further signals do not put that off.
+        // Deadline for SIGKILL, set when SIGTERM is sent. Further signals do not extend it.
         let mut end: Option<Instant> = None;
         let status = loop {
-            // Each is safe to cancel: waiting for a child again continues, the others hold no state.
+            // Each is safe to cancel: `wait` can be resumed, and the others hold no state.
             tokio::select! {
                 status = child.wait() => break status,
                 signal = passed_on.next() => {
@@ -138,7 +139,7 @@ impl Job<'_> {
     }
 }
 
-/// Prints what it prints, and tells each line.
+/// Copies the child's stdout to ours and sends each line to `lines`.
 fn copy(
     child: &mut Child,
     lines: Option<mpsc::UnboundedSender<String>>,
@@ -153,14 +154,14 @@ fn copy(
     }))
 }
 
-/// The signals that are passed on, as they come.
+/// Stream of the signals to forward.
 struct Signals(mpsc::UnboundedReceiver<Signal>);
 
 impl Signals {
     fn new() -> Self {
         let (tell, heard) = mpsc::unbounded_channel();
         for one in PASSED_ON {
-            // One that cannot be heard ends this program, as ever.
+            // Without a handler the signal keeps its default action and terminates this process.
             let Ok(mut stream) = signal(SignalKind::from_raw(one.as_raw())) else {
                 continue;
             };
@@ -189,13 +190,13 @@ impl Signals {
     }
 }
 
-/// Signals it, and all it has started where they are a group of their own.
+/// Signals the child, or its whole process group if it has one.
 fn send(child: &Child, signal: Signal, alone: bool) {
     let id = child.id().and_then(|id| i32::try_from(id).ok());
     let Some(id) = id.and_then(Pid::from_raw) else {
         return;
     };
-    // One that has just ended needs no telling.
+    // The child may have just exited.
     let _ = if alone {
         kill_process(id, signal)
     } else {
@@ -203,7 +204,7 @@ fn send(child: &Child, signal: Signal, alone: bool) {
     };
 }
 
-/// How a failure is told, and the exit status it gives.
+/// Returns the error message and exit status for a failed child.
 fn ended(status: ExitStatus) -> Option<(String, u8)> {
     use std::os::unix::process::ExitStatusExt as _;
     match (status.code(), status.signal()) {

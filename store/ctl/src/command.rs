@@ -1,5 +1,5 @@
-//! The commands, a file for each family. Each checks its arguments first, then connects, asks, and hands the answer to
-//! the printer.
+//! The subcommands, one file per family. Each validates its arguments, connects, sends its request and passes the
+//! response to the printer.
 
 mod alarm;
 mod auth;
@@ -47,65 +47,61 @@ pub enum Command {
     Put(kv::Put),
     /// Delete a key or a range of keys
     Del(kv::Del),
-    /// Do several things in one transaction
+    /// Run several requests in one transaction
     Txn(txn::Txn),
-    /// Forget history below a revision
+    /// Discard the history before a revision
     Compaction(kv::Compaction),
-    /// Show what changes
+    /// Watch a key or a range of keys for changes
     Watch(watch::Watch),
-    /// Leases
+    /// Manage leases
     #[command(subcommand)]
     Lease(lease::Lease),
-    /// Members of the cluster
+    /// Manage cluster members
     #[command(subcommand)]
     Member(member::Member),
-    /// How each endpoint is
+    /// Query the health, status or hash of each endpoint
     #[command(subcommand)]
     Endpoint(endpoint::Endpoint),
-    /// Alarms
+    /// List or disarm alarms
     #[command(subcommand)]
     Alarm(alarm::Alarm),
-    /// Snapshots
+    /// Save, inspect or restore a snapshot
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
-    /// Give the memory of deleted keys back
+    /// Release the memory of deleted keys
     Defrag(endpoint::Defrag),
-    /// Whether users are asked for
+    /// Enable or disable authentication
     #[command(subcommand)]
     Auth(auth::Auth),
-    /// Users
+    /// Manage users
     #[command(subcommand)]
     User(user::User),
-    /// Roles
+    /// Manage roles
     #[command(subcommand)]
     Role(role::Role),
-    /// Hold a lock, while a command runs or until told to end
+    /// Hold a lock while a command runs, or until interrupted
     Lock(lock::Lock),
-    /// Take part in an election, or watch who leads
+    /// Take part in an election, or observe its leader
     Elect(elect::Elect),
-    /// What a store is used for
+    /// Coordination recipes
     #[command(flatten)]
     Recipe(recipes::Recipe),
-    /// Hand the lead to another member
+    /// Transfer leadership to another member
     MoveLeader(leader::MoveLeader),
-    /// Go back to an older version
+    /// Downgrade the cluster to an older version
     #[command(subcommand)]
     Downgrade(downgrade::Downgrade),
-    /// Keep a copy of the keys in another store
+    /// Mirror keys to another store
     MakeMirror(mirror::MakeMirror),
-    /// How fast the store is, and how large it gets
+    /// Check the store's performance or memory use
     #[command(subcommand)]
     Check(check::Check),
-    /// The flags that every command takes
+    /// Show the global flags
     Options,
-    /// Version of this client and of the API it speaks
+    /// Print the client and API versions
     Version,
 }
 
-/// Runs it.
-///
-/// # Errors
-/// Why it could not be done.
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     globals.checked()?;
     let globals = &globals.located().await?;
@@ -148,11 +144,11 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     }
 }
 
-/// The connection ends a call when the command's time is up, and knows why. This much later it is ended here: a stream may
-/// be open and silent.
+/// Added to the command timeout, so that the connection, which knows the cause, times out first. The outer timeout
+/// catches a stream that is open but silent.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// A call's answer, unless the command's time is up before.
+/// Awaits a call within the command timeout.
 pub(crate) async fn in_time<T>(
     globals: &Globals,
     call: impl Future<Output = Result<Response<T>, Status>>,
@@ -164,8 +160,8 @@ pub(crate) async fn in_time<T>(
     }
 }
 
-/// Commands that etcdctl does not have (any more): the beginning of a command never means one of these instead of one of
-/// etcdctl's.
+/// Commands that current etcdctl lacks. An abbreviation never resolves to one of these if it matches an etcdctl
+/// command.
 pub(crate) fn beyond_etcdctl() -> Vec<&'static str> {
     let recipes = [
         "service",
@@ -177,20 +173,17 @@ pub(crate) fn beyond_etcdctl() -> Vec<&'static str> {
         "progress",
         "barrier",
     ];
-    // The families of etcdctl have no `help` among their commands.
+    // etcdctl's command families have no `help` subcommand.
     let more = ["status", "restore", "help"];
     recipes.into_iter().chain(more).collect()
 }
 
-/// A key, a value or the end of a range: bytes, as they were typed.
+/// Returns the raw bytes of a key, value or range end argument.
 pub(crate) fn bytes(word: &OsStr) -> Bytes {
     Bytes::copy_from_slice(word.as_bytes())
 }
 
-/// A name or a number, which are text.
-///
-/// # Errors
-/// Bytes that are none.
+/// Returns a name or number argument as text. Fails if it is not UTF-8.
 pub(crate) fn text(word: &OsString) -> Result<&str, Failure> {
     word.to_str().ok_or_else(|| {
         let line = format!("{word:?}: string field contains invalid UTF-8");
@@ -198,12 +191,12 @@ pub(crate) fn text(word: &OsString) -> Result<&str, Failure> {
     })
 }
 
-/// What Go says about a number it cannot read.
+/// Go's error message for an invalid integer.
 fn bad_number(text: &str) -> String {
     format!("strconv.ParseInt: parsing {text:?}: invalid syntax")
 }
 
-/// A lease as people write it, in hex.
+/// Parses a hexadecimal lease ID.
 fn lease_id(text: &str, what: &str) -> Result<i64, Failure> {
     i64::from_str_radix(text, 16).map_err(|_| {
         let reason = bad_number(text);

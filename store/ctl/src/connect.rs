@@ -1,5 +1,5 @@
-//! The way to members: where each one is, how it is spoken to, and one connection to one of them. `channel.rs` keeps a
-//! connection for as long as there is a member that answers.
+//! Parses endpoints and opens a connection to a single member, with or without TLS. `channel.rs` adds retries and
+//! failover.
 
 use std::io;
 use std::sync::Arc;
@@ -16,38 +16,29 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::secure;
 
-/// What every client of etcd prints when time is up.
+/// The timeout message of etcd's clients.
 pub(crate) const LATE: &str = "context deadline exceeded";
-/// Answers larger than tonic's 4 MiB are ordinary for a range; the store's own limits are what bounds them.
+/// Range responses often exceed tonic's default of 4 MiB. The store's own limits bound them.
 pub(crate) const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Connects to the first endpoint that can be reached before the command's time is up.
-///
-/// # Errors
-/// `context deadline exceeded`, with the last reason as a hint; or what the store says about the user.
+/// Connects to the configured endpoints. See [`Connection::open`].
 pub(crate) async fn connect(globals: &Globals) -> Result<Connection, Failure> {
     to(&globals.endpoints, globals).await
 }
 
-/// The same for given endpoints.
-///
-/// # Errors
-/// As [`connect`].
+/// Like [`connect`], for the given endpoints.
 pub(crate) async fn to(endpoints: &[String], globals: &Globals) -> Result<Connection, Failure> {
     Connection::open(endpoints, globals).await
 }
 
-/// Opens a stream to one endpoint, for what is not gRPC. Whoever answers over TLS is believed if `anybody` says so.
-///
-/// # Errors
-/// Why it cannot be opened in the time that dialling may take.
+/// Opens a raw stream to one endpoint within the dial timeout. `skip_verify` accepts any server certificate.
 pub(crate) async fn stream(
     endpoint: &str,
     globals: &Globals,
-    anybody: bool,
+    skip_verify: bool,
 ) -> Result<Stream, Failure> {
     let mut globals = globals.clone();
-    globals.insecure_skip_tls_verify |= anybody;
+    globals.insecure_skip_tls_verify |= skip_verify;
     let target = Target::parse(endpoint, &globals)?;
     let opened = async {
         if target.secure {
@@ -60,26 +51,26 @@ pub(crate) async fn stream(
             Ok(Stream::Plain(socket))
         }
     };
-    // Safe to cancel: a stream that is not open yet is dropped.
+    // Safe to cancel: the pending connection is dropped.
     match tokio::time::timeout(globals.dial_timeout, opened).await {
         Ok(opened) => opened,
-        Err(_) => Err(Failure::error("it does not answer")),
+        Err(_) => Err(Failure::error("connection timed out")),
     }
 }
 
-/// Where a member is, and how it is spoken to.
+/// A parsed endpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) secure: bool,
     place: Place,
-    /// Host and port, as they stand in a URL.
+    /// Host and port in URL form.
     authority: String,
-    /// What the connection tells that it wants: host and port.
+    /// tonic's settings: the request authority and the timeouts.
     endpoint: Endpoint,
 }
 
 impl Target {
-    /// Reads `host:port`, a URL with http, https, unix or unixs. Without a scheme the flags decide.
+    /// Parses `host:port` or an http, https, unix or unixs URL. Without a scheme the flags decide whether to use TLS.
     pub(crate) fn parse(name: &str, globals: &Globals) -> Result<Self, Failure> {
         let wrong = |why: String| Failure::bad_arguments(format!("endpoint {name:?}: {why}"));
         let dial::Target {
@@ -91,7 +82,7 @@ impl Target {
             let certificates = [&globals.cacert, &globals.cert, &globals.key];
             !globals.insecure_transport || certificates.iter().any(|file| file.is_some())
         });
-        // TLS is spoken below; to the client above all is in the clear.
+        // Our connector handles TLS, so tonic always sees plain HTTP.
         let endpoint = Endpoint::from_shared(format!("http://{authority}"))
             .map_err(|cause| wrong(cause.to_string()))?
             .connect_timeout(globals.dial_timeout)
@@ -105,20 +96,18 @@ impl Target {
         })
     }
 
-    /// Where it is.
     pub(crate) const fn place(&self) -> &Place {
         &self.place
     }
 
-    /// Host and port, as they stand in a URL.
     pub(crate) fn authority(&self) -> &str {
         &self.authority
     }
 
-    /// A stream to it, for other protocols than gRPC.
+    /// Opens a raw stream, for protocols other than gRPC.
     ///
     /// # Errors
-    /// Files that do not fit, or the system's; late after the time connecting may take.
+    /// Invalid TLS files, an I/O error, or the dial timeout.
     pub(crate) async fn open(&self, globals: &Globals) -> Result<Stream, Failure> {
         let config = if self.secure {
             Some(secure::config(globals)?)
@@ -129,10 +118,7 @@ impl Target {
         opened.map_err(|cause| Failure::error(cause.to_string()))
     }
 
-    /// A connection to it.
-    ///
-    /// # Errors
-    /// Why there is none.
+    /// Opens a gRPC channel.
     pub(crate) async fn connect(
         &self,
         globals: &Globals,
@@ -163,12 +149,12 @@ async fn open(
             None => Ok(Stream::Plain(dial::plain(place, None).await?)),
         }
     };
-    // Safe to cancel: a connection that is not made yet is dropped.
+    // Safe to cancel: the pending connection is dropped.
     let opened = tokio::time::timeout(patience, opened).await;
     opened.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
-/// The cause below all others, which says most.
+/// Returns the message of the root cause, which is the most specific.
 pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
     let mut inner = error;
     while let Some(cause) = inner.source() {

@@ -1,6 +1,6 @@
-//! `muster doctor`: looks at a store from outside and at the machine it runs on, and says in plain words what is not as it
-//! should be and what to do. `finding.rs` is what is found, and each of the others looks at one thing. It changes
-//! nothing: it reads, and measures the disk with a file that has no name.
+//! `muster doctor`: checks a store and the local machine, and reports each problem with advice. `finding.rs` defines
+//! the result of a check; the other modules implement the checks. The command changes nothing: it only reads, and
+//! measures the disk with an unnamed temporary file.
 
 mod addresses;
 mod certificates;
@@ -32,29 +32,29 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::spelling;
 
-/// Something was warned of, nothing is wrong.
+/// Exit status for warnings without errors.
 const WARNED: u8 = 1;
-/// Something is wrong.
+/// Exit status if a check failed.
 const WRONG: u8 = 3;
 
-/// Where Docker listens unless told otherwise.
+/// Docker's default socket.
 const ENGINE: &str = "unix:///var/run/docker.sock";
 
-/// 1 MiB: what one answer is to hold, so that looking is no burden.
+/// 1 MiB: target size of a range response, to keep the load on the store low.
 const PAGE_BYTES: usize = 1 << 20;
-/// Pairs of the first page; the later ones go by what came.
+/// Keys in the first page. Later pages are sized from the previous one.
 const FIRST_PAGE: i64 = 256;
-/// 10,000: keys in a page however small they are.
+/// Maximum keys per page, however small they are.
 const PAGE_KEYS_MAX: i64 = 10_000;
 
 /// The command line of `muster doctor`.
 #[derive(Debug, Parser)]
 #[command(
     name = "muster doctor",
-    about = "Looks at a store (muster's or an etcd) and its machine, and says what to do about what it finds",
-    after_help = "Exit statuses:\n  0  all is fine\n  1  something is warned of\n  2  wrong usage\n  3  something is wrong\n\n\
-                  A line for each thing: `ok`, `WARN`, `WRONG`, or `-` for what could not be looked at. The global flags \
-                  and their ETCDCTL_… variables are those of `muster ctl`; what is asked about this machine has the names \
+    about = "Check a store (muster or etcd) and this machine, and suggest fixes",
+    after_help = "Exit statuses:\n  0  all checks passed\n  1  at least one warning\n  2  invalid usage\n  3  at least one check failed\n\n\
+                  Prints one line per check: `ok`, `WARN`, `WRONG`, or `-` (skipped). The global flags \
+                  and their ETCDCTL_… variables are those of `muster ctl`; the flags for this machine use the names \
                   of the store's flags and their ETCD_… variables.\n\n\
                   Examples:\n  muster doctor\n  \
                   muster doctor --endpoints https://10.0.0.5:2379 --cacert ca.pem --data-dir /var/lib/muster --json",
@@ -63,10 +63,10 @@ const PAGE_KEYS_MAX: i64 = 10_000;
 struct Args {
     #[command(flatten)]
     globals: Globals,
-    /// Data folder of the store of this machine: its disk is measured there
+    /// Data folder of the local store, used to measure its disk
     #[arg(long, env = "ETCD_DATA_DIR", value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
-    /// Where the store of this machine is to listen for clients
+    /// Client listen URLs of the local store
     #[arg(
         long,
         env = "ETCD_LISTEN_CLIENT_URLS",
@@ -74,7 +74,7 @@ struct Args {
         value_delimiter = ','
     )]
     listen_client_urls: Vec<String>,
-    /// Where the store of this machine is to listen for other members
+    /// Peer listen URLs of the local store
     #[arg(
         long,
         env = "ETCD_LISTEN_PEER_URLS",
@@ -90,38 +90,38 @@ struct Args {
         default_value = ENGINE
     )]
     docker_host: String,
-    /// Certificate the store shows to clients
+    /// The store's certificate for client connections
     #[arg(long, env = "ETCD_CERT_FILE", value_name = "FILE")]
     cert_file: Option<PathBuf>,
-    /// Authorities the store believes about clients
+    /// CA certificates that the store uses to verify clients
     #[arg(long, env = "ETCD_TRUSTED_CA_FILE", value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
-    /// Certificate the store shows to other members
+    /// The store's certificate for peer connections
     #[arg(long, env = "ETCD_PEER_CERT_FILE", value_name = "FILE")]
     peer_cert_file: Option<PathBuf>,
-    /// Authorities the store believes about other members
+    /// CA certificates that the store uses to verify peers
     #[arg(long, env = "ETCD_PEER_TRUSTED_CA_FILE", value_name = "FILE")]
     peer_trusted_ca_file: Option<PathBuf>,
-    /// Keys that are read to find the largest prefixes; 0 = leave it
+    /// Maximum number of keys to read to find the largest prefixes; 0 skips this check
     #[arg(long, value_name = "KEYS", default_value_t = 1_000_000)]
     keys_max: u64,
-    /// Print JSON: a list with what, ok, state, detail and advice
+    /// Print JSON: a list of objects with the fields what, ok, state, detail and advice
     #[arg(long)]
     json: bool,
 }
 
-/// The command line, as clap knows it.
+/// Returns the clap definition of the command.
 #[must_use]
 pub fn declared() -> clap::Command {
     Args::command()
 }
 
-/// Looks, prints and gives the exit status. `words` are those after the program's name.
+/// Runs the checks, prints the findings and returns the exit status. The arguments exclude the program name.
 pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
     let mut args = match spelling::read::<Args>(words) {
         Ok(args) => args,
         Err(error) => {
-            // Help goes to standard output and is no failure; clap knows which is which.
+            // clap reports `--help` as an error too, and picks the right stream and exit status.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(WRONG));
         }
@@ -133,7 +133,7 @@ pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
     told(&found, args.json)
 }
 
-/// Prints what was found and gives the exit status.
+/// Prints the findings and returns the exit status.
 pub(crate) fn told(found: &[Finding], as_json: bool) -> ExitCode {
     if as_json {
         let list: Vec<_> = found.iter().map(Finding::to_json).collect();
@@ -150,7 +150,7 @@ pub(crate) fn told(found: &[Finding], as_json: bool) -> ExitCode {
     }
 }
 
-/// Finds the endpoints where records are to name them.
+/// Validates the global flags and resolves the endpoints from SRV records if requested.
 pub(crate) async fn located(globals: &mut Globals) -> Result<(), Failure> {
     globals.checked()?;
     *globals = globals.located().await?;
@@ -191,16 +191,16 @@ async fn look(args: &Args) -> Vec<Finding> {
     found
 }
 
-/// What needs no store.
+/// Runs the checks that need no running store.
 async fn this_machine(args: &Args) -> Vec<Finding> {
     let mut found = Vec::new();
     let folder = args.data_dir.clone();
     let (host, named) = (args.docker_host.clone(), args.docker_host != ENGINE);
-    // One after the other: a disk under test makes processes wait.
+    // Run sequentially: the disk test stalls processes and would distort the clock check.
     let measured = tokio::task::spawn_blocking(move || {
         let disk = match &folder {
             Some(folder) => disk::look(folder),
-            None => Finding::skipped("disk", "not measured: name the store's --data-dir"),
+            None => Finding::skipped("disk", "not measured: pass the store's --data-dir"),
         };
         [disk, clock::look(), engine::look(&host, named)]
     });
@@ -212,9 +212,9 @@ async fn this_machine(args: &Args) -> Vec<Finding> {
     let files = certificates::given([
         ("of the store", args.cert_file.as_ref()),
         ("authorities of the store", args.trusted_ca_file.as_ref()),
-        ("of the store for members", args.peer_cert_file.as_ref()),
+        ("of the store for peers", args.peer_cert_file.as_ref()),
         (
-            "authorities of the store for members",
+            "authorities of the store for peers",
             args.peer_trusted_ca_file.as_ref(),
         ),
         ("of this client", globals.cert.as_ref()),
@@ -228,10 +228,7 @@ async fn this_machine(args: &Args) -> Vec<Finding> {
     found
 }
 
-/// What every member says.
-///
-/// # Errors
-/// Nobody says who they are.
+/// Queries every member. Fails if the member list is unavailable.
 pub(crate) async fn examined(globals: &Globals) -> Result<Vec<Examined>, Finding> {
     Ok(asked(reached(globals).await?, globals).await)
 }
@@ -250,13 +247,13 @@ async fn reached(globals: &Globals) -> Result<Vec<Member>, Finding> {
     listed(globals).await.map_err(|failure| {
         let detail = format!("{}: {}", globals.endpoints.join(", "), failure.whole());
         let advice = clock_hint(&detail).unwrap_or(
-            "name a member that runs with --endpoints, and what its TLS and users need (--cacert, --user)",
+            "set --endpoints to a running member, with --cacert and --user if it requires TLS or authentication",
         );
         Finding::wrong("store", detail, advice)
     })
 }
 
-/// Who is in the cluster, as one of them has it: it may have no majority.
+/// Reads the member list serializably, because the cluster may have no quorum.
 async fn listed(globals: &Globals) -> Result<Vec<Member>, Failure> {
     let mut client = ClusterClient::new(connect(globals).await?);
     let request = MemberListRequest {
@@ -265,7 +262,7 @@ async fn listed(globals: &Globals) -> Result<Vec<Member>, Failure> {
     Ok(in_time(globals, client.member_list(request)).await?.members)
 }
 
-/// What takes the most room.
+/// Reports the largest prefixes.
 async fn largest(args: &Args) -> Vec<Finding> {
     if args.keys_max == 0 {
         return Vec::new();
@@ -283,7 +280,7 @@ async fn largest(args: &Args) -> Vec<Finding> {
     let (by_bytes, by_versions) = summary.lines();
     let mut of = format!("{} keys, {}", summary.all.keys, bytes(summary.all.bytes));
     if summary.all.keys < count {
-        of = format!("{of} (the first of {count}; --keys-max reads more)");
+        of = format!("{of} (of {count} keys in total; raise --keys-max to read more)");
     }
     if by_bytes.is_empty() {
         return vec![Finding::fine("prefixes", of)];
@@ -294,7 +291,7 @@ async fn largest(args: &Args) -> Vec<Finding> {
     ]
 }
 
-/// Reads all pairs at one revision, a page at a time, from one member alone; with how many keys there are.
+/// Reads up to `--keys-max` keys at one revision, in serializable pages. Also returns the total key count.
 async fn read(args: &Args) -> Result<(Prefixes, u64), Failure> {
     let globals = &args.globals;
     let mut client = KvClient::new(connect(globals).await?)

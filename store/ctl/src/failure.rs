@@ -1,5 +1,5 @@
-//! How a command ends when it fails: a line on stderr that begins with `Error:`, perhaps a hint, and one of etcdctl's
-//! exit statuses, which scripts tell failures apart by.
+//! Command failures: an `Error:` line on stderr, an optional hint, and one of etcdctl's exit statuses, which scripts
+//! rely on.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -11,13 +11,12 @@ use tonic::Status;
 
 use crate::channel::Outcome;
 
-/// Why a command did not do what it was asked to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     line: Option<String>,
     hint: Option<String>,
     status: u8,
-    /// Whether the same may go well a little later.
+    /// Whether a retry may succeed.
     may_pass: bool,
 }
 
@@ -31,12 +30,11 @@ impl Failure {
         }
     }
 
-    /// The general failure.
     pub(crate) fn error(line: impl Into<String>) -> Self {
         Self::new(line, Exit::Error)
     }
 
-    /// It was told line by line already.
+    /// A failure whose messages have already been printed.
     pub(crate) fn told() -> Self {
         Self {
             line: None,
@@ -46,59 +44,52 @@ impl Failure {
         }
     }
 
-    /// The same, ending otherwise.
     pub(crate) const fn ending(mut self, exit: Exit) -> Self {
         self.status = exit.status();
         self
     }
 
-    /// A stream broke.
     pub(crate) fn bad_connection(line: impl Into<String>) -> Self {
         Self::new(line, Exit::BadConnection)
     }
 
-    /// What was typed in makes no sense.
+    /// Invalid input on stdin.
     pub(crate) fn invalid_input(line: impl Into<String>) -> Self {
         Self::new(line, Exit::InvalidInput)
     }
 
-    /// Not supported.
+    /// An unsupported format or flag value.
     pub(crate) fn bad_feature(line: impl Into<String>) -> Self {
         Self::new(line, Exit::BadFeature)
     }
 
-    /// The server ended it.
+    /// A watch or transfer ended early.
     pub(crate) fn interrupted(line: impl Into<String>) -> Self {
         Self::new(line, Exit::Interrupted)
     }
 
-    /// Reading or writing failed.
     pub(crate) fn io(line: impl Into<String>) -> Self {
         Self::new(line, Exit::Io)
     }
 
-    /// Wrong arguments.
     pub(crate) fn bad_arguments(line: impl Into<String>) -> Self {
         Self::new(line, Exit::BadArguments)
     }
 
-    /// Something that may go well a little later.
     pub(crate) fn passing(line: impl Into<String>) -> Self {
         Self::error(line).that_may_pass()
     }
 
-    /// The same, as something that may go well a little later.
     pub(crate) fn that_may_pass(mut self) -> Self {
         self.may_pass = true;
         self
     }
 
-    /// Whether the same may go well a little later.
     pub(crate) const fn may_pass(&self) -> bool {
         self.may_pass
     }
 
-    /// A command that was run failed: with its own exit status.
+    /// The failure of a child process, with the child's exit status.
     pub(crate) fn of_command(line: impl Into<String>, status: u8) -> Self {
         Self {
             status,
@@ -106,13 +97,13 @@ impl Failure {
         }
     }
 
-    /// Said to be why something larger failed.
+    /// Wraps the message as `what (message)`.
     pub(crate) fn because(mut self, what: &str) -> Self {
         self.line = self.line.map(|line| format!("{what} ({line})"));
         self
     }
 
-    /// With what to look at.
+    /// Sets the hint. Appends advice if the hint is a known TLS error.
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         let hint = hint.into();
         self.hint = Some(match way_out(&hint) {
@@ -122,7 +113,7 @@ impl Failure {
         self
     }
 
-    /// With its hint, in one line.
+    /// The message and hint on one line.
     pub(crate) fn whole(&self) -> String {
         match &self.hint {
             Some(hint) => format!("{self} ({hint})"),
@@ -130,7 +121,7 @@ impl Failure {
         }
     }
 
-    /// Prints it and gives the exit status.
+    /// Prints the failure and returns its exit status.
     pub(crate) fn report(&self) -> ExitCode {
         if let Some(line) = &self.line {
             eprintln!("Error: {line}");
@@ -142,12 +133,12 @@ impl Failure {
     }
 }
 
-/// What to do about a reason that has one way out.
+/// Returns advice for TLS errors with a known fix.
 fn way_out(reason: &str) -> Option<&'static str> {
     if reason.contains("UnknownIssuer") {
-        Some("name the authority that signed the store's certificate with --cacert")
+        Some("pass the CA that signed the store's certificate with --cacert")
     } else if reason.contains("CertificateRequired") {
-        Some("the store wants to see a certificate: --cert and --key")
+        Some("the store requires a client certificate: set --cert and --key")
     } else {
         clock_hint(reason)
     }
@@ -171,7 +162,7 @@ impl From<Status> for Failure {
         match Outcome::of(&status) {
             Some(Outcome::Nothing(reason)) => return failure.hint(reason),
             Some(Outcome::Unknown(reason)) => {
-                let look = "the store may have done it or not: look before you do it again";
+                let look = "the request may or may not have been applied: check before retrying";
                 return failure.hint(match reason == status.message() {
                     true => look.to_owned(),
                     false => format!("{reason}: {look}"),
@@ -179,7 +170,7 @@ impl From<Status> for Failure {
             }
             None => {}
         }
-        // What a server answers has no cause; a connection that breaks has, and its own text says little.
+        // Only transport errors have a source. Their own message is vague, so use the root cause.
         let mut last = status.source();
         while let Some(deeper) = last.and_then(Error::source) {
             last = Some(deeper);
@@ -187,10 +178,10 @@ impl From<Status> for Failure {
         match last.map(ToString::to_string) {
             Some(cause) if way_out(&cause).is_some() => failure.hint(cause),
             Some(cause) => failure.hint(format!(
-                "{cause}: look at --endpoints, and whether what listens there is a store that is spoken to so (https://)"
+                "{cause}: check that --endpoints points to a store and uses the right scheme (http:// or https://)"
             )),
             None if status.message().contains("user name is empty") => {
-                failure.hint("the store has users: say who you are with --user NAME")
+                failure.hint("authentication is enabled: log in with --user NAME")
             }
             None => failure,
         }

@@ -1,4 +1,4 @@
-//! The global flags and their `ETCDCTL_…` variables: where the store is, how long to wait, how to print.
+//! The global flags and their `ETCDCTL_…` variables: endpoints, timeouts, credentials and output format.
 
 use std::error::Error as _;
 use std::net::SocketAddr;
@@ -14,10 +14,10 @@ use crate::connect::ANSWER_BYTES_MAX;
 use crate::failure::Failure;
 use crate::{prompt, spelling};
 
-/// Flags every command takes; a variable is what its flag is when that is not given.
+/// Global flags. A flag takes precedence over its environment variable.
 #[derive(Clone, Debug, Args)]
 pub struct Globals {
-    /// Members to talk to, separated by commas; the first that can be reached is used
+    /// Comma-separated member endpoints; the first reachable one is used
     #[arg(
         long,
         global = true,
@@ -27,16 +27,16 @@ pub struct Globals {
         value_parser = trimmed
     )]
     pub(crate) endpoints: Vec<String>,
-    /// How long connecting may take; 0s = as long as the command
+    /// Timeout for connecting; 0s = limited only by the command timeout
     #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", value_parser = store_duration::limit, default_value = "2s")]
     pub(crate) dial_timeout: Duration,
-    /// How long a short command may take
+    /// Timeout for short-running commands
     #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", value_parser = duration, default_value = "5s")]
     pub(crate) command_timeout: Duration,
-    /// How often to ask a quiet connection for a sign of life; 0s = never
+    /// Interval of keepalive pings on an idle connection; 0s = never
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", value_parser = store_duration::limit, default_value = "2s")]
     pub(crate) keepalive_time: Duration,
-    /// How long to wait for that sign; 0s = without end
+    /// Timeout for keepalive pings; 0s = none
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIMEOUT", value_parser = store_duration::limit, default_value = "6s")]
     pub(crate) keepalive_timeout: Duration,
     /// Output format: simple, fields, json, protobuf or table
@@ -52,7 +52,7 @@ pub struct Globals {
     #[arg(long, global = true, env = "ETCDCTL_HEX", value_name = "BOOL", default_value = "false", num_args = 0..=1,
           require_equals = true, default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     pub(crate) hex: bool,
-    /// Largest request to send, in bytes; 0 = whatever the store takes
+    /// Maximum request size in bytes; 0 = no client-side limit
     #[arg(
         long,
         global = true,
@@ -60,7 +60,7 @@ pub struct Globals {
         default_value_t = 0
     )]
     max_request_bytes: usize,
-    /// Largest answer to take, in bytes; 0 = 2 GiB
+    /// Maximum response size in bytes; 0 = 2 GiB
     #[arg(
         long,
         global = true,
@@ -68,13 +68,13 @@ pub struct Globals {
         default_value_t = 0
     )]
     max_recv_bytes: usize,
-    /// Name of the user, with `:password` if it is not given apart
+    /// User for authentication, as `name` or `name:password`
     #[arg(long, global = true, env = "ETCDCTL_USER")]
     pub(crate) user: Option<String>,
     /// Password of the user
     #[arg(long, global = true, env = "ETCDCTL_PASSWORD")]
     pub(crate) password: Option<String>,
-    /// Token to show instead of a name and a password
+    /// JWT to authenticate with instead of a user and password
     #[arg(
         long,
         global = true,
@@ -83,33 +83,33 @@ pub struct Globals {
         hide_env_values = true
     )]
     pub(crate) auth_jwt_token: Option<String>,
-    /// Say on stderr which flags are in force
+    /// Accepted for compatibility; has no effect
     #[arg(long, global = true, env = "ETCDCTL_DEBUG", value_name = "BOOL", default_value = "false", num_args = 0..=1,
           require_equals = true, default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     debug: bool,
     /// Certificate authorities to trust (PEM) [default: the system's]
     #[arg(long, global = true, env = "ETCDCTL_CACERT", value_name = "FILE")]
     pub(crate) cacert: Option<PathBuf>,
-    /// Certificate to show (PEM)
+    /// Client certificate (PEM)
     #[arg(long, global = true, env = "ETCDCTL_CERT", value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
-    /// Its private key (PEM)
+    /// Private key for --cert (PEM)
     #[arg(long, global = true, env = "ETCDCTL_KEY", value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
-    /// Speak in the clear to endpoints without a scheme, unless there are certificates
+    /// Connect without TLS to endpoints that have no scheme, unless certificates are given
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", value_name = "BOOL", default_value = "true",
           num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool)]
     pub(crate) insecure_transport: bool,
-    /// Believe whoever answers (only for tests)
+    /// Skip verification of the server certificate (for testing only)
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY", value_name = "BOOL",
           default_value = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_parser = go_bool)]
     pub(crate) insecure_skip_tls_verify: bool,
-    /// Take endpoints in the clear from a domain's records
+    /// Accept endpoints without TLS from SRV records
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", value_name = "BOOL", default_value = "true",
           num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool)]
     insecure_discovery: bool,
-    /// Domain whose records name the endpoints
+    /// Domain to query for SRV records of the endpoints
     #[arg(
         short = 'd',
         long,
@@ -118,7 +118,7 @@ pub struct Globals {
         value_name = "DOMAIN"
     )]
     discovery_srv: Option<String>,
-    /// Name of the service in these records
+    /// Service name suffix for the SRV query
     #[arg(
         long,
         global = true,
@@ -126,7 +126,7 @@ pub struct Globals {
         value_name = "NAME"
     )]
     discovery_srv_name: Option<String>,
-    /// Name server to ask for them, as address:port [default: the system's]
+    /// DNS server for the SRV query, as address:port [default: the system's]
     #[arg(
         long,
         global = true,
@@ -137,10 +137,7 @@ pub struct Globals {
 }
 
 impl Globals {
-    /// As they are when nothing is said.
-    ///
-    /// # Errors
-    /// The environment holds something that is no value of a flag.
+    /// Builds the flags from defaults and the environment. Fails if a variable has an invalid value.
     pub(crate) fn unset() -> Result<Self, Failure> {
         #[derive(Parser)]
         struct Unset {
@@ -152,20 +149,16 @@ impl Globals {
         Ok(unset.globals)
     }
 
-    /// Refuses a request that is larger than it may be.
-    ///
-    /// # Errors
-    /// How large it is.
+    /// Rejects a request larger than `--max-request-bytes`.
     pub(crate) fn within(&self, request: &impl prost::Message) -> Result<(), Failure> {
         let (bytes, most) = (request.encoded_len(), self.max_request_bytes);
         if most == 0 || bytes <= most {
             return Ok(());
         }
         let line = format!("trying to send message larger than max ({bytes} vs. {most})");
-        Err(Failure::error(line).hint("raise --max-request-bytes, or put less at once"))
+        Err(Failure::error(line).hint("raise --max-request-bytes, or send less data per request"))
     }
 
-    /// Largest answer that is taken, in bytes.
     pub(crate) const fn answer_bytes_max(&self) -> usize {
         match self.max_recv_bytes {
             0 => ANSWER_BYTES_MAX,
@@ -173,7 +166,7 @@ impl Globals {
         }
     }
 
-    /// With endpoints from a domain's records; those in the clear only where `insecure` says so.
+    /// Configures SRV discovery. `insecure` allows endpoints without TLS.
     pub(crate) fn discovering(
         mut self,
         domain: Option<String>,
@@ -186,25 +179,19 @@ impl Globals {
         self
     }
 
-    /// Name and password of the user, if there is one.
-    ///
-    /// # Errors
-    /// A name without a password.
+    /// Returns the user name and password, if a user is set. Fails if the password is missing.
     pub(crate) fn credentials(&self) -> Result<Option<(&str, &str)>, Failure> {
         match (&self.user, &self.password) {
             (None, _) => Ok(None),
             (Some(user), Some(password)) => Ok(Some((user, password))),
             (Some(user), None) => user.split_once(':').map(Some).ok_or_else(|| {
                 Failure::bad_arguments("the password is missing")
-                    .hint("give --password, or --user name:password")
+                    .hint("pass --password, or --user name:password")
             }),
         }
     }
 
-    /// Asks a person for the password that goes with the name.
-    ///
-    /// # Errors
-    /// It cannot be read.
+    /// Prompts for a missing password if stdin is a terminal.
     pub(crate) fn ask_password(&mut self) -> Result<(), Failure> {
         if self.credentials().is_err() && prompt::is_person() {
             self.password = Some(prompt::hidden("Password: ")?);
@@ -212,10 +199,7 @@ impl Globals {
         Ok(())
     }
 
-    /// Refuses what does not fit together.
-    ///
-    /// # Errors
-    /// Wrong arguments.
+    /// Rejects inconsistent flags.
     pub(crate) fn checked(&self) -> Result<(), Failure> {
         match (&self.cert, &self.key) {
             (Some(_), None) => Err(Failure::bad_arguments("--cert is given without --key")),
@@ -224,10 +208,7 @@ impl Globals {
         }
     }
 
-    /// With the endpoints that a domain's records name, if one is given.
-    ///
-    /// # Errors
-    /// Why they are not known.
+    /// Returns a copy with the endpoints resolved from SRV records, if `--discovery-srv` is set.
     pub(crate) async fn located(&self) -> Result<Self, Failure> {
         let mut located = self.clone();
         let Some(domain) = self.discovery_srv.as_ref().filter(|name| !name.is_empty()) else {
@@ -247,7 +228,7 @@ impl Globals {
         }
         if found.is_empty() {
             let line = format!(
-                "the records of {} name endpoints in the clear only",
+                "the SRV records of {} list only endpoints without TLS",
                 domain.name
             );
             return Err(Failure::error(line).hint("allow them with --insecure-discovery"));
@@ -257,23 +238,20 @@ impl Globals {
     }
 }
 
-/// Shows them, as `etcdctl options` does.
+/// Prints the global flags, like `etcdctl options`.
 pub(crate) fn show_options() {
     let shown = Globals::augment_args(clap::Command::new("etcdctl").disable_help_flag(true))
         .help_template("The following options can be passed to any command:\n\n{options}\n");
     print!("{}", shown.clone().render_help());
 }
 
-/// `a:1, b:1` names two endpoints.
-#[allow(
-    clippy::unnecessary_wraps,
-    reason = "the form of a parser that clap takes"
-)]
+/// Allows spaces in a list such as `a:1, b:1`.
+#[allow(clippy::unnecessary_wraps, reason = "clap requires this signature")]
 fn trimmed(text: &str) -> Result<String, std::convert::Infallible> {
     Ok(text.trim().to_owned())
 }
 
-/// A length of time as Go writes it: `5s`, `1h30m`, `300ms`.
+/// Parses a duration in Go's syntax: `5s`, `1h30m`, `300ms`.
 pub(crate) fn duration(text: &str) -> Result<Duration, NotADuration> {
     store_duration::parse(text)
 }

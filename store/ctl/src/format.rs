@@ -1,5 +1,5 @@
-//! How answers are printed: one file for each format. Each turns the same [`Answer`] into bytes or says that it has no
-//! form for it; nothing here talks to a store.
+//! Output formats, one file each. A format renders an [`Answer`] to bytes or reports that it does not support it. This
+//! module never contacts a store.
 
 mod fields;
 mod json;
@@ -24,25 +24,25 @@ use store_proto::etcdserverpb::{
 use crate::failure::Failure;
 use crate::flags::Globals;
 
-/// What a command has to show.
+/// The result of a command, ready to print.
 pub(crate) enum Answer {
     Range(RangeResponse, RangeStyle),
     Put(PutResponse),
     Delete(DeleteRangeResponse),
     Txn(TxnResponse),
-    /// With the revision asked for, which the answer does not repeat.
+    /// Includes the requested revision, which the response omits.
     Compaction(CompactionResponse, i64),
     Grant(LeaseGrantResponse),
-    /// With the lease.
+    /// Includes the lease ID.
     Revoke(LeaseRevokeResponse, i64),
-    /// Whether keys were asked for.
+    /// The flag is true if the keys were requested.
     TimeToLive(LeaseTimeToLiveResponse, bool),
     KeepAlive(LeaseKeepAliveResponse),
     Leases(LeaseLeasesResponse),
     Members(MemberListResponse),
-    /// With the name the new member is to have, and its peer URLs as they were typed in.
+    /// Includes the new member's name and its peer URLs as typed.
     MemberAdd(MemberAddResponse, String, String),
-    /// With the member.
+    /// Includes the member ID.
     MemberRemove(MemberRemoveResponse, u64),
     MemberUpdate(MemberUpdateResponse, u64),
     MemberPromote(MemberPromoteResponse, u64),
@@ -52,20 +52,19 @@ pub(crate) enum Answer {
     Status(Vec<(String, StatusResponse)>),
     Hash(Vec<(String, HashKvResponse)>),
     AuthStatus(AuthStatusResponse),
-    /// With the role.
+    /// Includes the role name.
     Role(String, AuthRoleGetResponse),
     Roles(AuthRoleListResponse),
-    /// With the user.
+    /// Includes the user name.
     User(String, AuthUserGetResponse),
     Users(AuthUserListResponse),
-    /// It is done: the store says nothing more, people read a line.
+    /// A response with only a header. The simple format prints a confirmation line.
     Done(Done),
 }
 
-/// What was done.
 pub(crate) struct Done {
     pub(crate) header: Option<ResponseHeader>,
-    /// Names in it may be bytes.
+    /// Bytes, because the line may contain keys.
     pub(crate) line: Vec<u8>,
 }
 
@@ -82,15 +81,13 @@ pub(crate) struct RangeStyle {
     pub(crate) values_only: bool,
 }
 
-/// How one endpoint is.
 pub(crate) struct Health {
     pub(crate) endpoint: String,
     pub(crate) took: String,
-    /// Why it is not well.
+    /// `None` if the endpoint is healthy.
     pub(crate) error: Option<String>,
 }
 
-/// One of the five.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Simple,
@@ -100,15 +97,13 @@ pub(crate) enum Format {
     Table,
 }
 
-/// Prints answers in the format that was asked for.
+/// Prints results in the format selected by `--write-out`.
 pub(crate) struct Printer {
     pub(crate) format: Format,
     hex: bool,
 }
 
 impl Printer {
-    /// # Errors
-    /// A format that does not exist.
     pub(crate) fn new(globals: &Globals) -> Result<Self, Failure> {
         let format = match globals.write_out.as_str() {
             "simple" => Format::Simple,
@@ -124,8 +119,7 @@ impl Printer {
         })
     }
 
-    /// # Errors
-    /// The format has no form for it, or stdout is gone.
+    /// Fails if the format does not support this result or stdout cannot be written.
     pub(crate) fn print(&self, answer: &Answer) -> Result<(), Failure> {
         let unsupported =
             |name| Failure::bad_feature(format!("{name} not supported as output format"));

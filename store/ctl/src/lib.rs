@@ -1,8 +1,8 @@
-//! What etcdctl does: a person or a script reads, writes and looks after a store from the command line. Flags,
-//! environment, output and exit statuses are etcdctl's 3.7. `flags.rs` holds the global flags, `connect.rs` the way to a
-//! member, `command/` a file for each family of commands, `format/` one for each form of output, `doctor/` one for each thing
-//! that `muster doctor` looks at and `upgrade.rs` judges anew, `overview/` what `muster services`, `agents` and `status` show, `ui/` the page in a browser. It knows the wire and
-//! nothing of any server; what etcdctl does with files is `store-utl`'s.
+//! The command line client. Flags, environment, output and exit statuses match etcdctl 3.7. `flags.rs` holds the global
+//! flags, `connect.rs` opens connections, `command/` has one file per command family and `format/` one per output
+//! format. `doctor/` and `upgrade.rs` check a cluster, `overview/` implements `muster services`, `routes`, `agents` and
+//! `status`, and `ui/` serves the web page. The crate uses only the wire protocol, never server internals; commands
+//! that work on files are in `store-utl`.
 
 mod channel;
 mod child;
@@ -49,7 +49,7 @@ pub struct Cli {
     command: Command,
 }
 
-/// Runs the command that `words` spell out (without the program's name) and gives its exit status.
+/// Runs a command line (without the program name) and returns its exit status.
 pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
     if std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2") {
         return v2::run(words).await;

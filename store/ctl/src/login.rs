@@ -1,5 +1,5 @@
-//! Who calls: a name and a password for which the store gives a token, or a token from elsewhere. The token is renewed when
-//! the store does not know it any more: after a change to users or roles, or when it has expired.
+//! Authentication, with a user and password or with an externally issued token. With a password, the token is renewed
+//! when the store rejects it: after a change to users or roles, or when it has expired.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -12,14 +12,14 @@ use crate::connect::LATE;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
-/// The method that gives a token, and needs none.
+/// The login method, which is called without a token.
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
-/// Answered to a login while authentication is off; etcd's clients go on without a token then.
+/// The login error while authentication is disabled. etcd's clients then continue without a token.
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
-/// A user.
+/// Credentials and the current token.
 pub(crate) struct Login {
-    /// `None` for a token from elsewhere, which cannot be renewed.
+    /// Name and password. `None` for an externally issued token, which cannot be renewed.
     user: Option<(String, String)>,
     /// `None` while authentication is off.
     token: Mutex<Option<HeaderValue>>,
@@ -37,14 +37,11 @@ impl std::fmt::Debug for Login {
 }
 
 impl Login {
-    /// The user that the flags name, if they name one.
-    ///
-    /// # Errors
-    /// A name without a password, or a token that no header can hold.
+    /// Reads the credentials from the flags. Fails if the password is missing or the token is not a valid header value.
     pub(crate) fn of(globals: &Globals) -> Result<Option<Self>, Failure> {
         if let Some(token) = &globals.auth_jwt_token {
             let token = HeaderValue::try_from(token).map_err(|_| {
-                Failure::bad_arguments("the token holds bytes that no token can hold")
+                Failure::bad_arguments("--auth-jwt-token contains invalid characters")
             })?;
             return Ok(Some(Self {
                 user: None,
@@ -58,19 +55,18 @@ impl Login {
         }))
     }
 
-    /// Whether another token can be had.
     pub(crate) const fn may_renew(&self) -> bool {
         self.user.is_some()
     }
 
-    /// Adds the token to the headers of a request, and gives it.
+    /// Adds the token to the request headers and returns it.
     pub(crate) fn show(&self, headers: &mut HeaderMap) -> Option<HeaderValue> {
         let token = self.token().clone()?;
         headers.insert("token", token.clone());
         Some(token)
     }
 
-    /// Whether `token` is still the one in use; else it has been renewed meanwhile.
+    /// Returns false if the token has been renewed since `token` was sent.
     pub(crate) fn is(&self, token: &Option<HeaderValue>) -> bool {
         *self.token() == *token
     }
@@ -79,10 +75,7 @@ impl Login {
         self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Logs in.
-    ///
-    /// # Errors
-    /// What the store says about name and password.
+    /// Logs in and stores the new token.
     pub(crate) async fn renew(&self, connection: &Connection) -> Result<(), Failure> {
         let Some((name, password)) = self.user.clone() else {
             return Ok(());
@@ -95,13 +88,16 @@ impl Login {
             Ok(answer) => Some(answer.into_inner().token),
             Err(status) if status.message() == NOT_ENABLED => None,
             Err(status) if status.message() == LATE => {
-                return Err(Failure::bad_connection(LATE).hint("no member answers a login"));
+                return Err(
+                    Failure::bad_connection(LATE).hint("no member responded to the login request")
+                );
             }
             Err(status) => return Err(Failure::bad_connection(status.message())),
         };
         let token = token.map(HeaderValue::try_from).transpose();
-        let token =
-            token.map_err(|cause| Failure::error(format!("token of the store: {cause}")))?;
+        let token = token.map_err(|cause| {
+            Failure::error(format!("the store returned an invalid token: {cause}"))
+        })?;
         *self.token() = token;
         Ok(())
     }

@@ -1,6 +1,6 @@
-//! `muster services`, `muster routes`, `muster agents` and `muster status`: what a person wants to know first. `services.rs`,
-//! `routes.rs`, `agents.rs` and `status.rs` are pure: rows from records, with `now` passed in. `follow.rs` and `survey.rs` ask the store, `screen.rs`
-//! prints. All of it is read from outside, and works with an etcd as well.
+//! The overview commands `muster services`, `routes`, `agents` and `status`. The files of those names are pure: they
+//! build rows from records, with `now` passed in. `follow.rs` and `survey.rs` query the store, and `screen.rs` prints.
+//! They use only the client API, so they also work with etcd.
 
 mod agents;
 mod follow;
@@ -28,16 +28,16 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::spelling;
 
-/// 2 s: members, alarms and leases are no keys that could be watched, so they are asked for.
+/// Members, alarms and leases cannot be watched, so they are polled.
 const ASKED_EVERY: Duration = Duration::from_secs(2);
 
-/// How it is shown.
+/// Output flags.
 #[derive(Clone, Debug, Args)]
 struct Shown {
     /// Print JSON: a list, or with --watch an object for each change
     #[arg(long)]
     json: bool,
-    /// Go on showing what changes: drawn anew on a terminal, a line for each change in a pipe
+    /// Keep showing changes: redraws on a terminal, prints one line per change to a pipe
     #[arg(long)]
     watch: bool,
     #[command(flatten)]
@@ -48,8 +48,8 @@ struct Shown {
 #[derive(Debug, Parser)]
 #[command(
     name = "muster services",
-    about = "Services and their instances, with health and age, as a store (muster's or an etcd) has them",
-    after_help = "Exit statuses:\n  0  shown\n  1  the store refused or cannot be reached\n  2  a stream broke\n\n\
+    about = "List the services in a store (muster or etcd) with their instances, health and age",
+    after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached\n  2  the connection failed\n\n\
                   The global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
                   Examples:\n  muster services\n  muster services web --watch\n  \
                   muster services --json | jq -r '.[] | select(.state == \"up\") | .address'",
@@ -59,10 +59,10 @@ pub struct ServicesCli {
     /// Only these services
     #[arg(value_name = "SERVICE")]
     names: Vec<String>,
-    /// Where keys of native and registrator begin
+    /// Key prefix of the native and registrator layouts
     #[arg(long, value_name = "PATH", default_value = "/services")]
     prefix: String,
-    /// Forms of keys and values, as the registrator's flag of that name: native, registrator, skydns=<domain>, grpc, traefik
+    /// Layouts to read, as in the registrator's --layout: native, registrator, skydns=<domain>, grpc, traefik
     #[arg(long, value_name = "LAYOUTS", value_delimiter = ',', default_values = ["native", "registrator"])]
     layout: Vec<String>,
     #[command(flatten)]
@@ -73,18 +73,18 @@ pub struct ServicesCli {
 #[derive(Debug, Parser)]
 #[command(
     name = "muster routes",
-    about = "Host names and paths under which people reach services, as containers claim them, and claims that do not count",
-    after_help = "Exit statuses:\n  0  shown\n  1  the store refused or cannot be reached\n  2  a stream broke\n\n\
+    about = "List the host names and paths that containers claim for their services, including rejected claims",
+    after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached\n  2  the connection failed\n\n\
                   The global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
                   Examples:\n  muster routes\n  muster routes shop.example.com --watch\n  \
                   muster routes --json | jq -r '.[] | select(.counts) | .host'",
     max_term_width = 100
 )]
 pub struct RoutesCli {
-    /// Only routes whose host, path or service holds this text
+    /// Only routes whose host, path or service contains this text
     #[arg(value_name = "TEXT")]
     texts: Vec<String>,
-    /// Where native records begin
+    /// Key prefix of the native records
     #[arg(long, value_name = "PATH", default_value = "/services")]
     prefix: String,
     #[command(flatten)]
@@ -95,9 +95,9 @@ pub struct RoutesCli {
 #[derive(Debug, Parser)]
 #[command(
     name = "muster agents",
-    about = "Which registrators and confds live, which version each runs, how far it is, and which files fail",
-    after_help = "Exit statuses:\n  0  shown\n  1  the store refused or cannot be reached\n  2  a stream broke\n\n\
-                  The agents say so themselves, below /muster/status/ and under leases: what is shown lives. The global \
+    about = "List the running registrator and confd agents with their versions, revisions and failing files",
+    after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached\n  2  the connection failed\n\n\
+                  Agents publish their status under /muster/status/ with a lease, so only live ones appear. The global \
                   flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
                   Examples:\n  muster agents\n  muster agents host-7 --watch\n  muster agents --json",
     max_term_width = 100
@@ -114,11 +114,11 @@ pub struct AgentsCli {
 #[derive(Debug, Parser)]
 #[command(
     name = "muster status",
-    about = "The store at a glance: members, leader, room, history, alarms, and leases near their end",
-    after_help = "Exit statuses:\n  0  there is a leader, every member answers, no alarm is on\n  \
-                  1  not so, or the store cannot be reached\n\n\
+    about = "Show the store's members, leader, size, history, alarms and expiring leases",
+    after_help = "Exit statuses:\n  0  there is a leader, every member responds, no alarm is active\n  \
+                  1  the cluster is unhealthy, or the store cannot be reached\n\n\
                   The global flags and their ETCDCTL_… variables are those of `muster ctl`. A lease is near its end when \
-                  less than half of its time is left: whoever keeps one renews it when a third is over.\n\n\
+                  less than half of its TTL is left; a live client renews it after one third.\n\n\
                   Examples:\n  muster status\n  muster status --watch\n  muster status --json",
     max_term_width = 100
 )]
@@ -127,7 +127,7 @@ pub struct StatusCli {
     shown: Shown,
 }
 
-/// Runs `muster services` with the words after the program's name.
+/// Runs `muster services`. The arguments exclude the program name.
 pub async fn services(words: Vec<std::ffi::OsString>) -> ExitCode {
     let cli = match parsed::<ServicesCli>(words) {
         Ok(cli) => cli,
@@ -149,7 +149,7 @@ pub async fn services(words: Vec<std::ffi::OsString>) -> ExitCode {
     ended(shown)
 }
 
-/// Runs `muster routes` with the words after the program's name.
+/// Runs `muster routes`.
 pub async fn routes(words: Vec<std::ffi::OsString>) -> ExitCode {
     match parsed::<RoutesCli>(words) {
         Ok(cli) => {
@@ -163,7 +163,7 @@ pub async fn routes(words: Vec<std::ffi::OsString>) -> ExitCode {
     }
 }
 
-/// Runs `muster agents` with the words after the program's name.
+/// Runs `muster agents`.
 pub async fn agents(words: Vec<std::ffi::OsString>) -> ExitCode {
     match parsed::<AgentsCli>(words) {
         Ok(cli) => ended(keys(&Agents { nodes: cli.nodes }, cli.shown).await),
@@ -171,7 +171,7 @@ pub async fn agents(words: Vec<std::ffi::OsString>) -> ExitCode {
     }
 }
 
-/// Runs `muster status` with the words after the program's name.
+/// Runs `muster status`.
 pub async fn status(words: Vec<std::ffi::OsString>) -> ExitCode {
     match parsed::<StatusCli>(words) {
         Ok(cli) => match store(cli.shown).await {
@@ -185,7 +185,7 @@ pub async fn status(words: Vec<std::ffi::OsString>) -> ExitCode {
 
 fn parsed<P: Parser>(words: Vec<std::ffi::OsString>) -> Result<P, ExitCode> {
     spelling::read::<P>(words).map_err(|error| {
-        // Help goes to standard output and is no failure; clap knows which is which.
+        // clap reports `--help` as an error too, and picks the right stream and exit status.
         let _ = error.print();
         ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1))
     })
@@ -218,7 +218,7 @@ async fn keys<V: View>(view: &V, shown: Shown) -> Result<(), Failure> {
     }
 }
 
-/// Shows the store; whether it is well.
+/// Prints the cluster status and returns whether the cluster is healthy.
 async fn store(shown: Shown) -> Result<bool, Failure> {
     let (globals, screen, watch) = shown.ready().await?;
     let picture = survey::picture(&globals).await?;

@@ -1,4 +1,4 @@
-//! Asking a person at the terminal: lines, and words that are not shown while they are typed.
+//! Terminal prompts: reads lines, and passwords without echo.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
@@ -6,15 +6,11 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::failure::Failure;
 
-/// Whether somebody is there to be asked.
 pub(crate) fn is_person() -> bool {
     std::io::stdin().is_terminal()
 }
 
-/// A line from stdin, without its end.
-///
-/// # Errors
-/// It cannot be read.
+/// Reads a line from stdin, without the line ending.
 pub(crate) fn line() -> Result<String, Failure> {
     let mut line = String::new();
     std::io::stdin()
@@ -24,20 +20,17 @@ pub(crate) fn line() -> Result<String, Failure> {
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// A line that the terminal does not show.
-///
-/// # Errors
-/// It cannot be read.
+/// Prints a prompt and reads a line with echo disabled.
 pub(crate) fn hidden(question: &str) -> Result<String, Failure> {
     print!("{question}");
-    // A question nobody sees is still answered.
+    // Read the input even if the prompt cannot be shown.
     let _ = std::io::stdout().flush();
     let stdin = std::io::stdin();
     let before = tcgetattr(&stdin).ok();
     if let Some(before) = &before {
         let mut silent = before.clone();
         silent.local_modes.remove(LocalModes::ECHO);
-        // A terminal that cannot be silenced shows what is typed, as it always does.
+        // If this fails, the input is echoed.
         let _ = tcsetattr(&stdin, OptionalActions::Flush, &silent);
     }
     let typed = line();
@@ -48,10 +41,7 @@ pub(crate) fn hidden(question: &str) -> Result<String, Failure> {
     typed
 }
 
-/// A new password for `user`, typed twice.
-///
-/// # Errors
-/// It cannot be read, or the two differ.
+/// Prompts twice for a new password. Fails if the two differ.
 pub(crate) fn new_password(user: &str) -> Result<String, Failure> {
     let first = hidden(&format!("Password of {user}: "))?;
     let second = hidden(&format!("Type password of {user} again for confirmation: "))?;

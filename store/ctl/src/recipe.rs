@@ -1,6 +1,6 @@
-//! What the recipes stand on: the way to a store that may change its leader or restart meanwhile (`link.rs`), requests
-//! (`ask.rs`), what is under a prefix as it changes (`follow.rs`), and a place in line (`line.rs`). What they decide is
-//! `store-recipes`'.
+//! Building blocks of the recipes: retries across leader changes and restarts (`link.rs`), request builders (`ask.rs`),
+//! watching a range (`follow.rs`), and the wait queue of locks and elections (`line.rs`). The decision logic is in
+//! `store-recipes`.
 
 pub(crate) mod ask;
 pub(crate) mod follow;
@@ -11,28 +11,22 @@ pub(crate) mod link;
 use crate::failure::Failure;
 use crate::format::{Format, Printer};
 
-/// The variable in which a command finds its fencing token: the create revision of the key that it holds.
+/// Passes the fencing token, the create revision of the held key, to a child command.
 pub(crate) const TOKEN: &str = "MUSTER_FENCING_TOKEN";
 
-/// Whether a recipe is to print JSON.
-///
-/// # Errors
-/// Recipes have no form in the other formats.
+/// Returns whether to print JSON. Fails for formats other than `simple` and `json`.
 pub(crate) fn as_json(printer: &Printer) -> Result<bool, Failure> {
     match printer.format {
         Format::Simple => Ok(false),
         Format::Json => Ok(true),
         _ => Err(
             Failure::bad_feature("this command prints text and JSON only")
-                .hint("leave -w out, or give -w json"),
+                .hint("omit -w, or use -w json"),
         ),
     }
 }
 
-/// Writes a line to stdout.
-///
-/// # Errors
-/// Stdout is gone.
+/// Writes a line to stdout and flushes.
 pub(crate) fn say(line: impl std::fmt::Display) -> Result<(), Failure> {
     use std::io::Write as _;
     let mut out = std::io::stdout().lock();
@@ -47,18 +41,14 @@ pub(crate) fn host() -> String {
     name.nodename().to_string_lossy().into_owned()
 }
 
-/// Who this is, for those that look: the machine and the process.
+/// Identifies this process as `host:pid`.
 pub(crate) fn myself() -> String {
     format!("{}:{}", host(), std::process::id())
 }
 
-/// Refuses a time to live that no store grants.
-///
-/// # Errors
-/// Wrong arguments.
 pub(crate) fn checked_ttl(ttl_seconds: i64) -> Result<(), Failure> {
     if ttl_seconds < 1 {
-        let line = format!("--ttl {ttl_seconds} is not a number of seconds above 0");
+        let line = format!("invalid --ttl {ttl_seconds}: expected a number of seconds above 0");
         return Err(Failure::bad_arguments(line));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Certificates of the command line, made into what the library needs.
+//! Builds the TLS client configuration from the certificate flags.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -9,10 +9,7 @@ use store_transport::tls::{CertificateFiles, Material, Settings};
 use crate::failure::Failure;
 use crate::flags::Globals;
 
-/// How TLS is spoken to the endpoints.
-///
-/// # Errors
-/// When a file is not what it should be.
+/// Fails if a certificate or key file is unreadable or invalid.
 pub(crate) fn config(globals: &Globals) -> Result<Arc<ClientConfig>, Failure> {
     let files = globals.cert.clone().zip(globals.key.clone());
     let settings = Settings {
@@ -28,5 +25,5 @@ pub(crate) fn config(globals: &Globals) -> Result<Arc<ClientConfig>, Failure> {
     })?;
     material
         .client
-        .ok_or_else(|| Failure::error("there is nothing to speak TLS with"))
+        .ok_or_else(|| Failure::error("no TLS client configuration is available"))
 }

@@ -1,5 +1,5 @@
-//! A lease that is kept for as long as the program runs: what locks, elections and registrations hang on. It goes on over
-//! whichever member answers, and says when it is lost.
+//! A session: the lease behind a lock, election or registration. A background task renews it through any available
+//! member and signals when it is lost.
 
 use std::time::Duration;
 
@@ -13,21 +13,17 @@ use crate::connect::Connection;
 use crate::failure::Failure;
 use crate::recipe::link::{Link, Patience, backoff};
 
-/// A lease and what keeps it.
 #[derive(Debug)]
 pub(crate) struct Session {
     link: Link,
     lease: i64,
-    /// Ends when the lease is lost, and only then.
+    /// The renewal task. It finishes only when the lease is lost.
     keeper: JoinHandle<()>,
 }
 
 impl Session {
-    /// A lease of so many seconds. It is given up for lost `grace` (half the time to live at most) before it may be over, so
-    /// that there is time to act.
-    ///
-    /// # Errors
-    /// What the store says.
+    /// Grants a lease and starts renewing it. The lease counts as lost `grace` (at most half the TTL) before it can
+    /// expire, which leaves the caller time to react.
     pub(crate) async fn open(
         link: &Link,
         ttl_seconds: i64,
@@ -38,7 +34,7 @@ impl Session {
             ttl: ttl_seconds,
             id: 0,
         };
-        // One that was granted without our hearing of it ends by itself.
+        // Safe to retry: a lease whose response was lost simply expires.
         let granting = link.ask(Patience::Short, |connection| async move {
             LeaseClient::new(connection).lease_grant(request).await
         });
@@ -51,49 +47,48 @@ impl Session {
         })
     }
 
-    /// The lease.
     pub(crate) const fn lease(&self) -> i64 {
         self.lease
     }
 
-    /// Waits until the lease is lost, or must be believed to be soon. Safe to cancel.
+    /// Waits until the lease is lost or about to expire. Safe to cancel.
     pub(crate) async fn lost(&mut self) {
-        // Asked again after it has ended it has nothing more to say.
+        // A finished task must not be awaited again.
         if !self.keeper.is_finished() {
-            // A keeper that broke keeps nothing either.
+            // A panic of the task also means that the lease is lost.
             let _ = (&mut self.keeper).await;
         }
     }
 
-    /// Ends the lease, and with it all keys it holds, unless it was lost before.
+    /// Revokes the lease, which deletes its keys. Does nothing if the lease was lost.
     pub(crate) async fn close(self) {
         if self.keeper.is_finished() {
-            // It was lost: it is over, or will be before a store that is away can be told.
+            // The lease has expired, or will before the store is reachable again.
             return;
         }
         self.keeper.abort();
         let (connection, _) = self.link.connection();
         let request = LeaseRevokeRequest { id: self.lease };
-        // A store that does not hear it ends the lease when its time is up.
+        // If this fails, the lease expires after its TTL.
         let limit = self.link.globals().command_timeout;
         let _ = timeout(limit, LeaseClient::new(connection).lease_revoke(request)).await;
     }
 }
 
-/// Renews at a third of the time to live; comes back when the store says it is gone, or must believe so.
+/// Renews the lease every third of its TTL. Returns when the lease is gone or must be assumed lost.
 ///
-/// The store counts from when it hears of a renewal, which is later than when that was asked for: so this end of it comes
-/// first, as far as both clocks go at one rate.
+/// We count the TTL from sending a renewal and the store counts it from receiving it. Our deadline is therefore the
+/// earlier one, provided that both clocks run at the same rate.
 async fn keep(link: Link, id: i64, granted: Instant, ttl: Duration, grace: Duration) {
     let mut renewed = granted;
     let mut backoff = backoff();
     loop {
-        // With a long grace the renewals come earlier, so that one may fail.
+        // With a long grace period, renew earlier to leave time for a retry.
         sleep(((ttl - grace) / 2).min(ttl / 3)).await;
         loop {
             let (connection, number) = link.connection();
             let (asked, end) = (Instant::now(), renewed + ttl - grace);
-            // A member without a leader may never answer: another one gets its chance.
+            // A member without a leader may never respond, so leave time to try another.
             let limit = end.min(asked + ttl / 3);
             // Safe to cancel: a renewal that was sent does no harm.
             match timeout_at(limit, renew(connection, id)).await {
@@ -117,7 +112,7 @@ async fn keep(link: Link, id: i64, granted: Instant, ttl: Duration, grace: Durat
     }
 }
 
-/// One renewal: the seconds it has from now on, 0 when there is no such lease.
+/// Renews once. Returns the new TTL in seconds, or 0 if the lease does not exist.
 async fn renew(connection: Connection, id: i64) -> Result<i64, Status> {
     let request = tokio_stream::once(LeaseKeepAliveRequest { id });
     let mut client = LeaseClient::new(connection);
@@ -125,5 +120,5 @@ async fn renew(connection: Connection, id: i64) -> Result<i64, Status> {
     let answer = answers.message().await?;
     answer
         .map(|answer| answer.ttl)
-        .ok_or_else(|| Status::unavailable("the stream ended without an answer"))
+        .ok_or_else(|| Status::unavailable("the stream ended without a response"))
 }

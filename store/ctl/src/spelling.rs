@@ -1,4 +1,4 @@
-//! How command lines of `ctl` are read: as etcdctl reads them (`store-flags`), with the variables that stand for flags.
+//! Parses command lines with etcdctl's rules (`store-flags`), including the environment variables of the flags.
 
 use std::ffi::{OsStr, OsString};
 
@@ -7,7 +7,7 @@ use clap::{Command, Parser};
 
 use crate::command;
 
-/// A program to which a variable without a value is none: Compose files have them from `${X:-}`.
+/// Treats empty environment variables as unset. Compose files produce them with `${X:-}`.
 #[must_use]
 pub fn without_empty_variables(program: Command) -> Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
@@ -17,10 +17,7 @@ pub fn without_empty_variables(program: Command) -> Command {
     })
 }
 
-/// Reads the words after the program's name, with its variables.
-///
-/// # Errors
-/// The line is wrong, or asks for help.
+/// Parses the arguments after the program name. A request for help is also returned as an error.
 pub(crate) fn read<P: Parser>(words: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
     let program = without_empty_variables(P::command());
     store_flags::read(words, program, &command::beyond_etcdctl())

@@ -1,5 +1,5 @@
-//! `muster ui`: the web page of a store (`store-ui`), served on this machine alone, for any cluster. `gate.rs` says who is let
-//! in, `forward.rs` brings what the page asks to the members. Neither can do more than `muster ctl` with the same flags.
+//! `muster ui`: serves the web page (`store-ui`) on a loopback address, for any cluster. `gate.rs` controls access and
+//! `forward.rs` forwards the page's requests. The page can do no more than `muster ctl` with the same flags.
 
 mod forward;
 mod gate;
@@ -28,37 +28,37 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::spelling;
 
-/// 100 ms before the next accept when there are no files left: connections that end meanwhile make room.
+/// Pause after a failed accept, so that closing connections can free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The command line of `muster ui`.
 #[derive(Debug, Parser)]
 #[command(
     name = "muster ui",
-    about = "Serves a web page on this machine that shows services, agents, members and keys of a store (muster's or an etcd)",
-    after_help = "Exit statuses:\n  1  the store refused or cannot be reached, or the port is taken\n  2  nobody answers a login, or \
-                  wrong usage\n\nIt prints the address to open, with a key that lets that browser in and nobody else on this \
-                  machine, and serves until it is stopped. With --user the page acts for that user. The global flags and \
-                  their ETCDCTL_… variables are those of `muster ctl`. A store of muster serves the same page itself, at \
-                  /ui/ of its port for clients.\n\n\
-                  Examples:\n  muster ui\n  muster ui --endpoints https://10.0.0.5:2379 --cacert ca.pem --user me",
+    about = "Serve a local web page that shows the services, agents, members and keys of a store (muster or etcd)",
+    after_help = "Exit statuses:\n  1  the store refused or cannot be reached, or the port is in use\n  2  login \
+                  failed, or invalid usage\n\nPrints the address to open and serves until it is stopped. The address \
+                  contains an access key that keeps out other users of this machine. With --user the page acts as \
+                  that user. The global flags and their ETCDCTL_… variables are those of `muster ctl`. A muster \
+                  store also serves this page itself, at /ui/ on its client port.\n\nExamples:\n  muster ui\n  \
+                  muster ui --endpoints https://10.0.0.5:2379 --cacert ca.pem --user me",
     max_term_width = 100
 )]
 struct Args {
-    /// Where to listen, on this machine only; port 0 = any that is free
+    /// Loopback address to listen on; port 0 picks a free port
     #[arg(long, value_name = "ADDRESS", default_value_t = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0))]
     listen: SocketAddr,
     #[command(flatten)]
     globals: Globals,
 }
 
-/// The command line, as clap knows it.
+/// Returns the clap definition of the command.
 #[must_use]
 pub fn declared() -> clap::Command {
     Args::command()
 }
 
-/// Serves until the process is told to end. `words` are those after the program's name.
+/// Serves until the process is stopped. The arguments exclude the program name.
 pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
     let args = match spelling::read::<Args>(words) {
         Ok(args) => args,
@@ -79,11 +79,11 @@ async fn serve(args: Args) -> Result<Infallible, Failure> {
     let address = listener
         .local_addr()
         .map_err(|cause| Failure::error(format!("listen on {}: {cause}", args.listen)))?;
-    // Now, and not in the browser, is the time to hear of a wrong endpoint or password.
+    // Report a wrong endpoint or password now instead of in the browser.
     connect(&globals).await?;
     let gate = Gate::new(address.port());
     println!("http://{address}{}?key={}", store_ui::PLACE, gate.key());
-    eprintln!("Open this address in a browser. Ctrl-C ends it.");
+    eprintln!("Open this address in a browser. Press Ctrl-C to stop.");
     let page = Arc::new((gate, Members::new(globals)));
     loop {
         let Ok((socket, _)) = listener.accept().await else {
@@ -95,7 +95,7 @@ async fn serve(args: Args) -> Result<Infallible, Failure> {
             let answer = service_fn(|request| async {
                 Ok::<_, Infallible>(answer(&page.0, &page.1, request).await)
             });
-            // A browser that breaks off is its own business.
+            // A dropped browser connection is not an error.
             let _ = hyper::server::conn::http1::Builder::new()
                 .timer(TokioTimer::new())
                 .serve_connection(TokioIo::new(socket), answer)
@@ -106,17 +106,17 @@ async fn serve(args: Args) -> Result<Infallible, Failure> {
 
 async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
     if !address.ip().is_loopback() {
-        let line = format!("--listen {address}: the page is served on this machine alone");
+        let line = format!("--listen {address}: only loopback addresses are allowed");
         return Err(Failure::bad_arguments(line).hint(
-            "from elsewhere go through SSH: ssh -t -L 8230:127.0.0.1:8230 HOST muster ui --listen 127.0.0.1:8230",
+            "for remote access use an SSH tunnel: ssh -t -L 8230:127.0.0.1:8230 HOST muster ui --listen 127.0.0.1:8230",
         ));
     }
     TcpListener::bind(address).await.map_err(|cause| {
         let failure = Failure::error(format!("--listen {address}: {cause}"));
         match occupant::of_port(address.port()) {
-            Some(occupant) => {
-                failure.hint(format!("{occupant} has the port; 0 takes any that is free"))
-            }
+            Some(occupant) => failure.hint(format!(
+                "{occupant} is using the port; port 0 picks a free one"
+            )),
             None => failure,
         }
     })

@@ -1,5 +1,5 @@
-//! `muster upgrade --check`: whether the members of a store can be brought to another version one after the other. It asks
-//! the cluster alone and changes nothing. What members say of themselves is gathered as `doctor` does; here it is judged.
+//! `muster upgrade --check`: checks whether a rolling upgrade to another version is possible. It collects the same
+//! member data as `doctor`, contacts only the cluster and changes nothing.
 
 use std::process::ExitCode;
 
@@ -11,42 +11,43 @@ use crate::doctor::{self, page};
 use crate::flags::Globals;
 use crate::spelling;
 
-/// The version of this program, and so of the members once they run it.
+/// This program's version, the default target.
 const OWN: &str = env!("CARGO_PKG_VERSION");
 
 /// The command line of `muster upgrade`.
 #[derive(Debug, Parser)]
 #[command(
     name = "muster upgrade",
-    about = "Says whether the members of a store can be brought to this program's version one after the other",
-    after_help = "Exit statuses:\n  0  they can\n  1  they can, but something is warned of\n  2  wrong usage\n  3  they cannot, or not now\n\n\
-                  Versions may be one minor number apart, up or down, and members of both serve together meanwhile. Replace \
-                  the program of one member, start it, wait until it is healthy, go on with the next; the leader last, \
-                  after `muster ctl move-leader`. The global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
-                  Examples:\n  muster upgrade --check\n  muster upgrade --check --to 0.2.0 --endpoints http://10.0.0.5:2379",
+    about = "Check whether a rolling upgrade of a store to this program's version is possible",
+    after_help = "Exit statuses:\n  0  possible\n  1  possible, with warnings\n  2  invalid usage\n  3  not \
+                  possible at present\n\nMembers that are one minor version apart, up or down, can run together. \
+                  Replace the program of one member, start it, wait until it is healthy, then continue with the \
+                  next. Upgrade the leader last, after `muster ctl move-leader`. The global flags and their \
+                  ETCDCTL_… variables are those of `muster ctl`.\n\nExamples:\n  muster upgrade --check\n  muster \
+                  upgrade --check --to 0.2.0 --endpoints http://10.0.0.5:2379",
     max_term_width = 100
 )]
 struct Args {
     #[command(flatten)]
     globals: Globals,
-    /// Look and judge, which is all it does
+    /// Only check; this is the command's only mode
     #[arg(long, required = true)]
     check: bool,
-    /// Version that the members are to have
+    /// Target version
     #[arg(long, value_name = "VERSION", default_value = OWN, value_parser = version)]
     to: Version,
-    /// Print JSON: a list with what, ok, state, detail and advice
+    /// Print JSON: a list of objects with the fields what, ok, state, detail and advice
     #[arg(long)]
     json: bool,
 }
 
-/// The command line, as clap knows it.
+/// Returns the clap definition of the command.
 #[must_use]
 pub fn declared() -> clap::Command {
     Args::command()
 }
 
-/// Looks, prints and gives the exit status. `words` are those after the program's name.
+/// Runs the checks, prints the findings and returns the exit status. The arguments exclude the program name.
 pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
     let mut args = match spelling::read::<Args>(words) {
         Ok(args) => args,
@@ -68,7 +69,7 @@ pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
 struct Version(u64, u64, u64);
 
 impl Version {
-    /// Whether members of both may serve together.
+    /// Whether members with these two versions can run in one cluster.
     fn is_near(self, other: Self) -> bool {
         self.0 == other.0 && self.1.abs_diff(other.1) <= 1
     }
@@ -80,17 +81,17 @@ impl std::fmt::Display for Version {
     }
 }
 
-/// What follows the numbers (`-rc.1`) makes no difference to what fits together.
+/// Ignores a suffix such as `-rc.1`, which does not affect compatibility.
 fn version(text: &str) -> Result<Version, String> {
     let numbers = text.split(['-', '+']).next().unwrap_or_default();
     let numbers: Vec<Option<u64>> = numbers.split('.').map(|part| part.parse().ok()).collect();
     match numbers[..] {
         [Some(major), Some(minor), Some(patch)] => Ok(Version(major, minor, patch)),
-        _ => Err("a version is major.minor.patch, such as 0.2.0".to_owned()),
+        _ => Err("expected major.minor.patch, such as 0.2.0".to_owned()),
     }
 }
 
-/// The product's own version, as a member's metrics have it.
+/// Reads a member's muster version from its metrics.
 fn of_member(one: &Examined) -> Option<Version> {
     version(page::label(
         &one.metrics.as_ref()?.text,
@@ -126,7 +127,7 @@ fn judge(all: &[Examined], to: Version) -> Vec<Finding> {
     found
 }
 
-/// Whether the cluster serves while one member is away to be replaced.
+/// Checks that the cluster keeps its quorum while one member is down.
 fn room(all: &[Examined]) -> Finding {
     const WHAT: &str = "majority";
     let voters: Vec<&Examined> = all.iter().filter(|one| !one.learner).collect();
@@ -137,13 +138,14 @@ fn room(all: &[Examined]) -> Finding {
         voters.len()
     );
     if well > needed {
-        Finding::fine(WHAT, format!("{detail}: one may be away"))
+        Finding::fine(WHAT, format!("{detail}: one can be stopped"))
     } else if voters.len() < 3 {
-        let advice = "with fewer than three voters nothing is served while one is replaced: plan for the seconds, or add members";
+        let advice = "with fewer than three voters the cluster is unavailable while one restarts: plan for a few \
+                      seconds of downtime, or add members";
         Finding::warning(WHAT, detail, advice)
     } else {
-        let advice = "bring back the member that is missing first";
-        Finding::wrong(WHAT, format!("{detail}: none may be away"), advice)
+        let advice = "restore the missing member first";
+        Finding::wrong(WHAT, format!("{detail}: none can be stopped"), advice)
     }
 }
 
@@ -151,7 +153,7 @@ fn judge_one(one: &Examined, to: Version) -> Finding {
     const WHAT: &str = "version";
     let Some(has) = of_member(one) else {
         let detail = format!(
-            "{} at {} does not say which muster it is",
+            "{} at {} does not report a muster version",
             one.name, one.endpoint
         );
         let advice = match one.metrics {
@@ -159,17 +161,19 @@ fn judge_one(one: &Examined, to: Version) -> Finding {
                 "its /metrics has to be readable from here (--listen-metrics-urls may have moved it)"
             }
             Some(_) => {
-                "an etcd: members of both cannot serve together; move by a snapshot or `muster ctl make-mirror`"
+                "this member is an etcd, which cannot share a cluster with muster; migrate with a snapshot or \
+                 `muster ctl make-mirror`"
             }
         };
         return Finding::wrong(WHAT, detail, advice);
     };
     let detail = format!("{} at {}: {has} to {to}", one.name, one.endpoint);
     if !has.is_near(to) {
-        let advice = "go there by the versions between, one minor number at a time";
+        let advice = "go through the intermediate versions, one minor version at a time";
         Finding::wrong(WHAT, detail, advice)
     } else if (has.0, has.1) > (to.0, to.1) {
-        let advice = "a downgrade: take a snapshot first; what only the newer version knows must not be in use";
+        let advice = "this is a downgrade: take a snapshot first, and make sure that no feature of the newer \
+                      version is in use";
         Finding::warning(WHAT, detail, advice)
     } else {
         Finding::fine(WHAT, detail)

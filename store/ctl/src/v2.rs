@@ -1,6 +1,6 @@
-//! What etcdctl does with `ETCDCTL_API=2`: commands, output and exit statuses are those of its release 3.4. `client.rs`
-//! sends requests, `keys.rs` is what is done with keys, `watching.rs` waits for changes, `cluster.rs` looks after
-//! members, `people.rs` after users and roles, `output.rs` prints.
+//! The commands for `ETCDCTL_API=2`, with the output and exit statuses of etcdctl 3.4. `client.rs` sends requests and
+//! `output.rs` prints. `keys.rs`, `watching.rs`, `cluster.rs` and `people.rs` implement the commands for keys, watches,
+//! members, and users and roles.
 
 mod client;
 mod cluster;
@@ -25,14 +25,14 @@ use crate::failure::Failure;
 use crate::flags::{duration, go_bool};
 use crate::{child, prompt, spelling};
 
-/// Where members are unless somebody says: the ports of today and of etcd 0.4.
+/// The current client port and that of etcd 0.4.
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
-/// Commands of version 2.
+/// The v2 command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "etcdctl",
-    about = "A command line client for the keys of version 2 (ETCDCTL_API=2)",
+    about = "A command line client for the v2 API (ETCDCTL_API=2)",
     arg_required_else_help = true
 )]
 struct Cli {
@@ -45,16 +45,16 @@ struct Cli {
 /// Flags every command takes.
 #[derive(Clone, Debug, Args)]
 struct Flags {
-    /// Say on stderr what is asked
+    /// Print each request to stderr
     #[arg(long, global = true)]
     debug: bool,
-    /// Do not ask for all members first: only the exit status is another when nobody answers
+    /// Do not fetch the member list first; only affects the exit status when no member responds
     #[arg(long, global = true)]
     no_sync: bool,
-    /// simple, extended or json
+    /// Output format: simple, extended or json
     #[arg(short, long, global = true, default_value = "simple")]
     output: String,
-    /// Members to talk to, separated by commas [default: http://127.0.0.1:2379,http://127.0.0.1:4001]
+    /// Comma-separated member endpoints [default: http://127.0.0.1:2379,http://127.0.0.1:4001]
     #[arg(
         long,
         global = true,
@@ -65,90 +65,90 @@ struct Flags {
         value_delimiter = ','
     )]
     endpoints: Option<Vec<String>>,
-    /// Domain whose records name the members
+    /// Domain to query for SRV records of the endpoints
     #[arg(short = 'D', long, global = true, env = "ETCDCTL_DISCOVERY_SRV")]
     discovery_srv: Option<String>,
-    /// Name of the service in these records
+    /// Service name suffix for the SRV query
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV_NAME")]
     discovery_srv_name: Option<String>,
-    /// Take members in the clear from them as well
+    /// Accept endpoints without TLS from SRV records
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", default_value = "false", num_args = 0..=1,
           require_equals = true, default_missing_value = "true", value_parser = go_bool)]
     insecure_discovery: bool,
-    /// Certificate to show (PEM)
+    /// Client certificate (PEM)
     #[arg(long, global = true, env = "ETCDCTL_CERT_FILE")]
     cert_file: Option<PathBuf>,
-    /// Its private key (PEM)
+    /// Private key for --cert-file (PEM)
     #[arg(long, global = true, env = "ETCDCTL_KEY_FILE")]
     key_file: Option<PathBuf>,
     /// Certificate authorities to trust (PEM)
     #[arg(long, global = true, env = "ETCDCTL_CA_FILE")]
     ca_file: Option<PathBuf>,
-    /// Name of the user, with `:password` if it is not to be asked for
+    /// User for authentication, as `name` (prompts for the password) or `name:password`
     #[arg(short, long, global = true, env = "ETCDCTL_USERNAME")]
     username: Option<String>,
-    /// How long connecting may take
+    /// Timeout for connecting
     #[arg(long, global = true, value_parser = duration, default_value = "2s")]
     timeout: Duration,
-    /// How long a command may take that does not watch
+    /// Timeout for commands other than watches
     #[arg(long, global = true, value_parser = duration, default_value = "5s")]
     total_timeout: Duration,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make a new key
+    /// Create a new key
     Mk(keys::Write),
-    /// Make a new directory
+    /// Create a new directory
     Mkdir(keys::Write),
     /// Set a key
     Set(keys::Write),
-    /// Make a directory, or give one another time to live
+    /// Create a directory, or update its TTL
     Setdir(keys::Write),
-    /// Change a key that is there
+    /// Update an existing key
     Update(keys::Write),
-    /// Change a directory that is there
+    /// Update an existing directory
     Updatedir(keys::Write),
     /// Remove a key or a directory
     Rm(keys::Remove),
-    /// Remove a directory that is empty
+    /// Remove an empty directory
     Rmdir(keys::Remove),
-    /// Show a key
+    /// Get the value of a key
     Get(keys::Read),
-    /// Show a directory
+    /// List a directory
     Ls(keys::Read),
     /// Wait for a change
     Watch(watching::Watch),
     /// Run a command for each change
     ExecWatch(watching::Watch),
-    /// How the members are
+    /// Check the health of the cluster
     ClusterHealth(cluster::Health),
-    /// Members
+    /// Manage cluster members
     #[command(subcommand)]
     Member(cluster::Member),
-    /// Copy the data folder of a member that is stopped
+    /// Back up the data folder of a stopped member
     Backup(store_utl::Backup),
-    /// Users
+    /// Manage users
     #[command(subcommand)]
     User(people::User),
-    /// Roles
+    /// Manage roles
     #[command(subcommand)]
     Role(people::Role),
-    /// Whether users are asked who they are
+    /// Enable or disable authentication
     #[command(subcommand)]
     Auth(people::Auth),
 }
 
-/// The command line, as clap knows it.
+/// Returns the clap definition of the v2 command line.
 #[must_use]
 pub fn declared() -> clap::Command {
     Cli::command()
 }
 
-/// Runs the command that `words` spell out and gives its exit status.
+/// Runs a command line and returns its exit status.
 pub(crate) async fn run(words: Vec<OsString>) -> ExitCode {
     let words = std::iter::once("etcdctl".into()).chain(words);
-    // Of a flag that is given several times the last counts.
+    // If a flag is repeated, the last value wins.
     let program = Cli::command().args_override_self(true);
     let mut program = spelling::without_empty_variables(program);
     let read = program.try_get_matches_from_mut(words);
@@ -164,7 +164,7 @@ pub(crate) async fn run(words: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Words that are no command, as etcdctl answers them: a family of commands alone shows its own.
+/// Reports a parse error as etcdctl does. A command family without a subcommand prints its help.
 fn misread(error: &clap::Error) -> Failure {
     match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
         (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, _) => {
@@ -206,13 +206,13 @@ async fn perform(cli: Cli) -> Result<(), Failure> {
     }
 }
 
-/// What was typed makes no sense, or the store says no; where etcdctl says so without `Error:` before it.
+/// Prints an error for which etcdctl omits the `Error:` prefix.
 fn refused(line: impl std::fmt::Display) -> Failure {
     eprintln!("{line}");
     Failure::told()
 }
 
-/// Goes on until it is told to end.
+/// Runs `work` until it finishes or the process is interrupted.
 async fn watched(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     // Safe to cancel: it only reads.
     tokio::select! {
@@ -222,7 +222,7 @@ async fn watched(work: impl Future<Output = Result<(), Failure>>) -> Result<(), 
 }
 
 impl Flags {
-    /// Where members are, by the names this had in older releases too.
+    /// Returns the endpoints, falling back to the variables of older releases.
     fn endpoints(&self) -> Vec<String> {
         let older = || {
             let of = |name| std::env::var(name).ok().filter(|list| !list.is_empty());
@@ -233,7 +233,7 @@ impl Flags {
         self.endpoints.clone().unwrap_or_else(older)
     }
 
-    /// Name and password, asked for if need be.
+    /// Returns `name:password`, prompting for the password if necessary.
     fn credentials(&self) -> Result<Option<String>, Failure> {
         match &self.username {
             None => Ok(None),

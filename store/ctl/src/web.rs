@@ -1,4 +1,4 @@
-//! Plain HTTP at a member's client port: one request on one connection.
+//! HTTP/1 requests to a member's client port, with one connection per request.
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -11,10 +11,7 @@ use crate::connect::Target;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
-/// Sends a request, whose URI is a path, to an endpoint; the body is still to be read.
-///
-/// # Errors
-/// The endpoint is none, or cannot be reached, or does not speak HTTP.
+/// Sends a request whose URI is only a path. Returns before the response body is read.
 pub(crate) async fn ask(
     endpoint: &str,
     mut request: Request<Full<Bytes>>,
@@ -30,7 +27,7 @@ pub(crate) async fn ask(
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|cause| failed(&cause))?;
-    // Ends with the answer's body, or when nobody reads it any more.
+    // The task ends when the response body is fully read or dropped.
     tokio::spawn(connection);
     sender
         .send_request(request)

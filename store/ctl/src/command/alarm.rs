@@ -11,12 +11,12 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::{Answer, Printer};
 
-/// What to do with alarms.
+/// Alarm subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Alarm {
-    /// All alarms
+    /// List all alarms
     List { words: Vec<String> },
-    /// Take all alarms away
+    /// Disarm all alarms
     Disarm { words: Vec<String> },
 }
 

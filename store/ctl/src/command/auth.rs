@@ -1,4 +1,4 @@
-//! Whether users are asked for: `auth enable`, `disable` and `status`.
+//! Authentication: `auth enable`, `disable` and `status`.
 
 use clap::Subcommand;
 use store_proto::etcdserverpb::auth_client::AuthClient;
@@ -13,21 +13,20 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::{Answer, Printer};
 
-/// Answered while the user root has no role of that name.
+/// The error returned while the user root lacks the role root.
 const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
 
-/// What to do about users being asked for.
+/// Authentication subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Auth {
-    /// Ask for users from now on
+    /// Enable authentication
     Enable { words: Vec<String> },
-    /// Ask for nobody
+    /// Disable authentication
     Disable { words: Vec<String> },
-    /// Whether users are asked for
+    /// Show whether authentication is enabled
     Status { words: Vec<String> },
 }
 
-/// The way to what is about users and roles.
 pub(super) async fn client(globals: &Globals) -> Result<AuthClient<Connection>, Failure> {
     Ok(AuthClient::new(connect(globals).await?))
 }
@@ -49,7 +48,7 @@ impl Auth {
             Self::Enable { .. } => {
                 let enabled = in_time(globals, client.auth_enable(AuthEnableRequest {})).await;
                 match enabled {
-                    // A user called root is to be root: it gets the role, as etcdctl gives it.
+                    // Like etcdctl, create the root role and grant it to the root user.
                     Err(failure) if failure.to_string() == NO_ROOT_ROLE => {
                         let (name, user) = ("root".to_owned(), "root".to_owned());
                         let role = AuthRoleAddRequest { name };

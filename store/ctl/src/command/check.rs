@@ -1,5 +1,5 @@
-//! `check perf`: does the store take so many writes a second? `check datascale`: what memory do so many keys take?
-//! Loads and limits are etcdctl's.
+//! `check perf` tests whether the store sustains a write rate. `check datascale` measures the memory used by a number
+//! of keys. Workloads and thresholds are etcdctl's.
 
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
@@ -25,57 +25,57 @@ use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::web;
 
-/// A store that is fast enough does this share of what it is asked for.
+/// Fraction of the target rate that the store must reach.
 const SHARE_MIN: f64 = 0.9;
-/// No write may take longer.
+/// Limit on the latency of the slowest write.
 const SLOWEST_SECONDS_MAX: f64 = 0.5;
-/// And they may not differ by more than this.
+/// Limit on the standard deviation of the latencies.
 const DEVIATION_SECONDS_MAX: f64 = 0.1;
 const VALUE_BYTES: usize = 1024;
-/// Connections are shared beyond this many: what is checked is the store, not this machine's sockets.
+/// Further clients share connections, so that the check measures the store and not this machine's sockets.
 const CONNECTIONS_MAX: usize = 100;
 
-/// What to check.
+/// Check subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Check {
-    /// Writes a second, for a minute
+    /// Check write throughput and latency, by default for one minute
     Perf {
         words: Vec<String>,
         #[command(flatten)]
         load: Load,
-        /// What the keys that are written begin with
+        /// Prefix of the test keys
         #[arg(long, default_value = "/etcdctl-check-perf/")]
         prefix: OsString,
-        /// For how long
+        /// Duration of the check
         #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s")]
         duration: Duration,
     },
-    /// Memory for many keys
+    /// Measure the memory used by a large number of keys
     Datascale {
         words: Vec<String>,
         #[command(flatten)]
         load: Load,
-        /// What the keys that are written begin with
+        /// Prefix of the test keys
         #[arg(long, default_value = "/etcdctl-check-datascale/")]
         prefix: OsString,
     },
 }
 
-/// How much, and what to do afterwards.
+/// Workload size and cleanup flags.
 #[derive(Debug, Args)]
 pub struct Load {
-    /// s(mall), m(edium), l(arge) or xl
+    /// Workload size: s(mall), m(edium), l(arge) or xl
     #[arg(long, default_value = "s")]
     load: String,
-    /// Forget the history that was made
+    /// Compact the history after the check
     #[arg(long)]
     auto_compact: bool,
-    /// And give its memory back
+    /// Defragment after the check
     #[arg(long)]
     auto_defrag: bool,
 }
 
-/// A load by name: clients, writes a second, keys for `datascale`.
+/// Workloads: names, clients, writes per second, keys for `datascale`.
 const LOADS: [(&[&str], usize, u32, u64); 4] = [
     (&["s", "small"], 50, 150, 10_000),
     (&["m", "medium"], 200, 1_000, 100_000),
@@ -108,13 +108,12 @@ impl Check {
     }
 }
 
-/// What came out.
 struct Verdict {
     lines: Vec<String>,
     all: bool,
 }
 
-/// Where keys are written.
+/// The prefix and connections used for the test writes.
 struct Site {
     prefix: Bytes,
     connections: Vec<Connection>,
@@ -122,8 +121,7 @@ struct Site {
 }
 
 impl Site {
-    /// # Errors
-    /// There are keys already, which would be deleted afterwards.
+    /// Fails if the prefix already has keys, because the cleanup would delete them.
     async fn open(prefix: &OsStr, clients: usize, globals: &Globals) -> Result<Self, Failure> {
         let mut connections = Vec::new();
         for number in 0..clients.min(CONNECTIONS_MAX) {
@@ -156,8 +154,8 @@ impl Site {
         KvClient::new(self.connections[number % self.connections.len()].clone())
     }
 
-    /// Writes values: `count` in all, or as many as come before `until`; `every` so often, or as fast as may be.
-    /// Gives how long each took, and how many failed.
+    /// Writes keys until `goal` is reached. Returns the latencies of the successful writes and the errors of the
+    /// others.
     async fn write(&self, goal: Goal, mut each: impl FnMut(u64)) -> (Vec<Duration>, Vec<String>) {
         let (sender, mut told) = mpsc::unbounded_channel();
         let began = Instant::now();
@@ -199,7 +197,7 @@ impl Site {
         (took, failed)
     }
 
-    /// Leaves nothing behind.
+    /// Deletes the test keys, then compacts and defragments if requested.
     async fn clear(&mut self, load: &Load) -> Result<(), Failure> {
         let mut client = self.client(0);
         let request = DeleteRangeRequest {
@@ -224,23 +222,22 @@ impl Site {
     }
 }
 
-/// How much is written.
 #[derive(Clone, Copy)]
 enum Goal {
-    /// So many a second, for so long.
+    /// Writes per second, for a duration.
     Rate(u32, Duration),
-    /// So many, at once.
+    /// A number of writes, as fast as possible.
     Count(u64),
 }
 
 impl Goal {
-    /// When the write of that number is due, if it is.
+    /// Returns when write `number` is due, or `None` once the goal is reached.
     fn due(self, began: Instant, number: u64) -> Option<Instant> {
         match self {
             Self::Count(count) => (number < count).then_some(began),
             Self::Rate(rate, time) => {
                 let after = Duration::from_secs_f64(number as f64 / f64::from(rate));
-                // A store that cannot keep up is not asked for longer.
+                // Stop on time even if the store has fallen behind.
                 (after < time && began.elapsed() < time).then(|| began + after)
             }
         }
@@ -335,10 +332,14 @@ fn too_many(mut failed: Vec<String>) -> Verdict {
     Verdict { lines, all: false }
 }
 
-/// Bytes of memory the first endpoint's member uses.
+/// Resident memory of the first endpoint's member, in bytes.
 async fn resident(globals: &Globals) -> Result<f64, Failure> {
     let endpoint = globals.endpoints.first().map_or("", String::as_str);
-    let unknown = || Failure::error(format!("{endpoint}/metrics does not tell its memory"));
+    let unknown = || {
+        Failure::error(format!(
+            "cannot read the memory use from {endpoint}/metrics"
+        ))
+    };
     let request = Request::get("/metrics").body(Full::default());
     let request = request.map_err(|_| unknown())?;
     let answer = web::ask(endpoint, request, globals).await?;

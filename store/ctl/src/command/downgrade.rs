@@ -11,14 +11,14 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::{Answer, Printer};
 
-/// What to do about going back to an older version.
+/// Downgrade subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Downgrade {
-    /// Whether it would be possible
+    /// Check whether the cluster can be downgraded to a version
     Validate { words: Vec<String> },
-    /// Begin
+    /// Start a downgrade
     Enable { words: Vec<String> },
-    /// Call it off
+    /// Cancel the downgrade in progress
     Cancel { words: Vec<String> },
 }
 

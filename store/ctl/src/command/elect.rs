@@ -1,5 +1,5 @@
-//! `elect`: takes part in an election with a proposal, and leads until told to end or while a command runs; watches who
-//! leads; or makes the leader resign. Elections are a line, as etcd's own are.
+//! `elect`: campaigns with a proposal and leads until interrupted or while a command runs. It can also observe the
+//! leader or force it to resign. Candidates queue up as in etcd's own elections.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
@@ -31,19 +31,20 @@ use crate::session::Session;
 #[derive(Debug, Args)]
 pub struct Elect {
     words: Vec<OsString>,
-    /// Command that runs only while this one leads
+    /// Command to run while this candidate is the leader
     #[arg(last = true)]
     command: Vec<OsString>,
-    /// Only watch who leads
+    /// Only observe the leader
     #[arg(short, long)]
     listen: bool,
-    /// Make whoever leads resign: the next in line leads, and the command of the former is told to end
+    /// Force the current leader to resign: its command is terminated and the next candidate takes over
     #[arg(long, conflicts_with = "listen")]
     resign: bool,
-    /// Seconds after which a leader that is gone leads no more
+    /// Seconds after which an unresponsive leader loses the leadership
     #[arg(long, default_value_t = 60, value_parser = integer)]
     ttl: i64,
-    /// How long the command may take to end when the lead is lost; it is ended before another can lead [default: a third of the ttl]
+    /// Time the command gets to exit when leadership is lost; it is killed before another candidate can lead [default:
+    /// a third of the ttl]
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     grace: Option<Duration>,
 }
@@ -83,7 +84,7 @@ impl Elect {
                     printer,
                 )
                 .await;
-                // With the lease its place ends: that is how it resigns.
+                // Revoking the lease deletes the candidate's key, which resigns.
                 session.close().await;
                 led
             }
@@ -109,7 +110,7 @@ async fn lead(
             revision,
         })
     };
-    // Each is safe to cancel: the place in line is the lease's, which ends right after.
+    // Each is safe to cancel: the candidate's key is attached to the lease, which is revoked next.
     let held = tokio::select! {
         held = campaign => held?,
         () = session.lost() => return Err(expired()),
@@ -137,16 +138,16 @@ async fn lead(
     under(session, link, &held, job).await
 }
 
-/// Takes the first place out of the line.
+/// Deletes the current leader's key.
 async fn resign(name: &[u8], globals: &Globals) -> Result<(), Failure> {
     let link = Link::open(globals).await?;
     let range = KeyRange::prefix(&[name, b"/"].concat());
     let line = link.range(Patience::Short, ask::read(&range)).await?;
     let Some(leader) = line.kvs.iter().min_by_key(|kv| kv.create_revision) else {
         let name = String::from_utf8_lossy(name);
-        return Err(Failure::error(format!("nobody leads {name}")));
+        return Err(Failure::error(format!("election {name} has no leader")));
     };
-    // That one, not the next: asked twice, the second changes nothing.
+    // The comparison makes a retry harmless: it cannot remove the next leader.
     let request = ask::txn(
         [ask::created(&leader.key, leader.create_revision)],
         [ask::delete(&leader.key)],
@@ -156,7 +157,7 @@ async fn resign(name: &[u8], globals: &Globals) -> Result<(), Failure> {
     say(String::from_utf8_lossy(&leader.value))
 }
 
-/// Why a stream of leaders is given up.
+/// Why an observe stream ended.
 enum Stopped {
     Broken(Status),
     Failed(Failure),
@@ -187,7 +188,7 @@ async fn listen(name: &[u8], connection: Connection, printer: &Printer) -> Resul
             let ended = async {
                 let mut leaders = client.observe(request.clone()).await?.into_inner();
                 while let Some(leader) = leaders.message().await? {
-                    // A stream that is opened again begins with the leader there is.
+                    // A reopened stream starts by repeating the current leader.
                     if leader.kv == shown {
                         continue;
                     }

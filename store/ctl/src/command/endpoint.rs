@@ -1,4 +1,4 @@
-//! Each endpoint for itself: `endpoint health`, `status`, `hashkv`, and `defrag`.
+//! Per-endpoint commands: `endpoint health`, `status`, `hashkv`, and `defrag`.
 
 use std::time::Instant;
 
@@ -17,28 +17,28 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::{Answer, Health, Printer};
 
-/// What to ask each endpoint.
+/// Endpoint subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Endpoint {
-    /// Does it take part?
+    /// Check the health of each endpoint
     Health(Whom),
-    /// Version, size, leader, raft
+    /// Show each endpoint's version, size, leader and raft state
     Status(Whom),
-    /// Hash of all keys and their history
+    /// Print each endpoint's hash of all keys and their history
     Hashkv {
         #[command(flatten)]
         whom: Whom,
-        /// Up to a revision
+        /// Hash up to this revision
         #[arg(long, default_value_t = 0, value_parser = store_flags::integer)]
         rev: i64,
     },
 }
 
-/// Which endpoints.
+/// Endpoint selection.
 #[derive(Debug, Args)]
 pub struct Whom {
     words: Vec<String>,
-    /// Those of all members, not those given
+    /// Use the endpoints of all cluster members instead of --endpoints
     #[arg(long)]
     cluster: bool,
 }
@@ -165,7 +165,7 @@ async fn maintenance(
 }
 
 async fn health(endpoints: &[String], globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-    // Side by side: each one that does not answer takes all the time there is.
+    // Check concurrently: each unresponsive endpoint takes the full timeout.
     let all = futures::future::join_all(endpoints.iter().map(async |endpoint| {
         let began = Instant::now();
         let error = well(endpoint, globals).await.err();
@@ -185,24 +185,24 @@ async fn health(endpoints: &[String], globals: &Globals, printer: &Printer) -> R
     }
 }
 
-/// What to do about endpoints that are not well; nothing if all are.
+/// Returns a hint for unhealthy endpoints, or `None` if all are healthy.
 fn advice<'e>(errors: impl Iterator<Item = &'e str>) -> Option<&'static str> {
     let mut advice = None;
     for error in errors {
         advice = Some(if error.starts_with(ALARMS) {
-            "`alarm list` says whose alarm it is: NOSPACE wants room (compaction, a larger quota) and then `alarm disarm`, \
-             CORRUPT the member's data made anew"
+            "`alarm list` shows the affected member. For NOSPACE, compact or raise the quota, then run `alarm \
+             disarm`; for CORRUPT, rebuild the member's data"
         } else {
-            "`muster doctor` looks at every member and says what to do; writes go on while a majority of them is well"
+            "run `muster doctor` to check every member; writes continue while a majority is healthy"
         });
     }
     advice
 }
 
-/// How an endpoint's error begins that has alarms on.
+/// Prefix of the error of an endpoint with active alarms.
 const ALARMS: &str = "Active Alarm(s)";
 
-/// A linearizable read goes through, and no alarm is on.
+/// An endpoint is healthy if a linearizable read succeeds and no alarm is active.
 async fn well(endpoint: &str, globals: &Globals) -> Result<(), Failure> {
     let connection = to(&[endpoint.to_owned()], globals).await?;
     let request = RangeRequest {
@@ -210,7 +210,7 @@ async fn well(endpoint: &str, globals: &Globals) -> Result<(), Failure> {
         ..RangeRequest::default()
     };
     let read = in_time(globals, KvClient::new(connection.clone()).range(request)).await;
-    // Whoever is told so was told by a store that works.
+    // "Permission denied" also proves that the store works.
     if let Err(failure) = read
         && failure.to_string() != "etcdserver: permission denied"
     {

@@ -33,31 +33,31 @@ pub struct Get {
     /// Linearizable (l) or serializable (s)
     #[arg(long, default_value = "l")]
     consistency: String,
-    /// ASCEND or DESCEND
+    /// Sort order: ASCEND or DESCEND
     #[arg(long, default_value = "")]
     order: String,
-    /// CREATE, KEY, MODIFY, VALUE or VERSION
+    /// Sort target: CREATE, KEY, MODIFY, VALUE or VERSION
     #[arg(long, default_value = "")]
     sort_by: String,
-    /// Most keys to get
+    /// Maximum number of keys
     #[arg(long, default_value_t = 0, value_parser = integer)]
     limit: i64,
-    /// Keys that begin with KEY
+    /// Get all keys with the prefix KEY
     #[arg(long)]
     prefix: bool,
-    /// Keys from KEY on
+    /// Get all keys greater than or equal to KEY
     #[arg(long)]
     from_key: bool,
-    /// As they were at a revision
+    /// Read at this revision
     #[arg(long, default_value_t = 0, value_parser = integer)]
     rev: i64,
-    /// Without values
+    /// Get only the keys
     #[arg(long)]
     keys_only: bool,
-    /// Only how many
+    /// Get only the count
     #[arg(long)]
     count_only: bool,
-    /// Without keys
+    /// Print only the values
     #[arg(long)]
     print_value_only: bool,
     /// Only keys that were created at this revision or later
@@ -72,13 +72,12 @@ pub struct Get {
     /// Only keys that were last changed at this revision or earlier
     #[arg(long, value_name = "REVISION", default_value_t = 0, value_parser = integer)]
     max_mod_rev: i64,
-    /// Take the answer in pieces (etcd from 3.7 on); the simple format prints each as it comes
+    /// Stream the response in chunks (etcd 3.7 and later); the simple format prints each chunk as it arrives
     #[arg(long)]
     stream: bool,
 }
 
 impl Get {
-    /// What the words ask for.
     pub(super) fn request(&self) -> Result<RangeRequest, Failure> {
         if self.words.is_empty() {
             return Err(Failure::bad_arguments(
@@ -151,7 +150,7 @@ impl Get {
         })
     }
 
-    /// Prints the pieces as they come where their form allows it, else all of them as one answer.
+    /// Prints each chunk as it arrives if the format allows it. Otherwise merges the chunks into one response.
     async fn streamed(
         &self,
         request: RangeRequest,
@@ -164,7 +163,7 @@ impl Get {
         let mut client = client(globals).await?;
         let mut pieces = match client.range_stream(request.clone()).await {
             Ok(pieces) => pieces.into_inner(),
-            // A store without streams of ranges, or without those that are sorted or filtered.
+            // The store does not support range streams, or not with sorting or filters.
             Err(status) if status.code() == Code::Unimplemented => {
                 let whole = in_time(globals, client.range(request)).await?;
                 return printer.print(&Answer::Range(whole, style));
@@ -181,7 +180,7 @@ impl Get {
                 continue;
             }
             whole.kvs.append(&mut piece.kvs);
-            // All pieces are as of the revision of the first.
+            // All chunks are read at the revision of the first.
             whole.header = whole.header.or(piece.header);
             whole.more |= piece.more;
             whole.count = whole.count.max(piece.count);
@@ -219,22 +218,22 @@ impl Get {
 #[derive(Debug, Args)]
 pub struct Put {
     words: Vec<OsString>,
-    /// Lease (in hex) that takes the key along when it ends
+    /// Lease ID (in hex) to attach the key to
     #[arg(long, default_value = "0")]
     lease: String,
-    /// Show what was there before
+    /// Print the previous key and value
     #[arg(long)]
     prev_kv: bool,
-    /// Keep the value
+    /// Keep the key's current value
     #[arg(long)]
     ignore_value: bool,
-    /// Keep the lease
+    /// Keep the key's current lease
     #[arg(long)]
     ignore_lease: bool,
 }
 
 impl Put {
-    /// What the words ask for; `typed` gives a value that is not among them.
+    /// Builds the request. `typed` supplies the value if it is not an argument.
     pub(super) fn request(
         &self,
         typed: impl FnOnce() -> Result<Vec<u8>, Failure>,
@@ -285,29 +284,28 @@ fn no_value() -> Failure {
     Failure::bad_arguments("put command needs 1 argument and input from stdin or 2 arguments")
 }
 
-/// 2 s, as with etcdctl: who sees what a range of keys is may still stop.
+/// 2 s, as in etcdctl: time for the user to interrupt a range delete after the warning.
 const RECONSIDER: Duration = Duration::from_secs(2);
 
 /// `del KEY [END]`
 #[derive(Debug, Args)]
 pub struct Del {
     words: Vec<OsString>,
-    /// Keys that begin with KEY
+    /// Delete all keys with the prefix KEY
     #[arg(long)]
     prefix: bool,
-    /// Show what was deleted
+    /// Print the deleted keys and values
     #[arg(long)]
     prev_kv: bool,
-    /// Keys from KEY on
+    /// Delete all keys greater than or equal to KEY
     #[arg(long)]
     from_key: bool,
-    /// Keys from KEY up to END, at once: a person who leaves this out is warned, and has 2 s to stop it
+    /// Delete from KEY up to END without the warning and 2 s delay that apply on a terminal
     #[arg(long)]
     range: bool,
 }
 
 impl Del {
-    /// What the words ask for.
     pub(super) fn request(&self) -> Result<DeleteRangeRequest, Failure> {
         if !(1..=2).contains(&self.words.len()) {
             return Err(Failure::bad_arguments(
@@ -345,7 +343,7 @@ impl Del {
 #[derive(Debug, Args)]
 pub struct Compaction {
     words: Vec<String>,
-    /// Wait until the memory is given back
+    /// Wait until the memory is released
     #[arg(long)]
     physical: bool,
 }
@@ -369,7 +367,7 @@ impl Compaction {
     }
 }
 
-/// The first key and the end of what is asked for. A single zero byte as end means "all that follow".
+/// Returns the key and range end for the arguments. A range end of one zero byte means "all following keys".
 pub(super) fn range(
     words: &[OsString],
     prefix: bool,
@@ -399,7 +397,7 @@ pub(super) fn range(
     })
 }
 
-/// The first key that does not begin with `prefix`: its last byte that can be is one higher, and what follows is cut.
+/// Returns the range end for `prefix`: increments the last byte below 0xff and drops the bytes after it.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Bytes {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(at) => {

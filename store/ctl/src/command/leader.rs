@@ -1,4 +1,4 @@
-//! `move-leader`: hands the lead to another member.
+//! `move-leader`: transfers leadership to another member.
 
 use clap::Args;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -28,7 +28,7 @@ impl MoveLeader {
                 "strconv.ParseUint: parsing {member:?}: invalid syntax"
             ))
         })?;
-        // Only the leader can hand it over.
+        // The request must go to the leader.
         for endpoint in &globals.endpoints {
             let connection = to(std::slice::from_ref(endpoint), globals).await?;
             let mut client = MaintenanceClient::new(connection);

@@ -20,26 +20,26 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::{Answer, Format, Printer};
 
-/// What to do with leases; ids are in hex.
+/// Lease subcommands; IDs are in hex.
 #[derive(Debug, Subcommand)]
 pub enum Lease {
-    /// Make a lease of so many seconds
+    /// Create a lease with a TTL in seconds
     Grant { words: Vec<String> },
-    /// End a lease, and its keys with it
+    /// Revoke a lease and delete its keys
     Revoke { words: Vec<String> },
-    /// How long a lease has left
+    /// Show the remaining TTL of a lease
     Timetolive {
         words: Vec<String>,
-        /// And which keys it holds
+        /// Also list the attached keys
         #[arg(long)]
         keys: bool,
     },
-    /// All leases
+    /// List all leases
     List { words: Vec<String> },
-    /// Renew a lease again and again
+    /// Keep renewing a lease
     KeepAlive {
         words: Vec<String>,
-        /// Only once
+        /// Renew once and exit
         #[arg(long)]
         once: bool,
     },
@@ -99,7 +99,7 @@ async fn client(globals: &Globals) -> Result<LeaseClient<Connection>, Failure> {
     Ok(LeaseClient::new(connect(globals).await?))
 }
 
-/// Renews at a third of the time to live, as etcd's clients do, until the lease is gone; over whichever member answers.
+/// Renews the lease every third of its TTL, as etcd's clients do, until it is gone. Fails over between members.
 async fn keep_alive(
     id: i64,
     once: bool,
@@ -108,7 +108,7 @@ async fn keep_alive(
 ) -> Result<(), Failure> {
     let connection = connect(globals).await?;
     let mut backoff = backoff();
-    // When it must be believed to be over; a renewal is asked for until then.
+    // Failed renewals are retried until this time, when the lease must be assumed expired.
     let mut end = Instant::now() + globals.command_timeout;
     loop {
         let number = connection.number();
@@ -148,7 +148,7 @@ async fn keep_alive(
     }
 }
 
-/// One renewal, on a stream of its own.
+/// Renews the lease once, on a new stream.
 async fn renewed(
     connection: &Connection,
     id: i64,
@@ -159,7 +159,7 @@ async fn renewed(
         let mut client = LeaseClient::new(connection.clone());
         let mut answers = client.lease_keep_alive(request).await?.into_inner();
         let answer = answers.message().await?;
-        answer.ok_or_else(|| Status::unavailable("the stream ended without an answer"))
+        answer.ok_or_else(|| Status::unavailable("the stream ended without a response"))
     };
     // Safe to cancel: a renewal that was sent does no harm.
     let asked = timeout(limit, asked).await;

@@ -1,7 +1,7 @@
-//! `lock`: holds a named lock until told to end, or while a command runs. In line like etcd's own `lock`, or (with
-//! `--exclusive`) the key itself, which whoever comes first creates. A lock is a key under a lease: whoever stalls for
-//! longer than the lease lives loses it without knowing. What must not be written by two carries the fencing token (the
-//! key's create revision) and refuses a lower one than the highest it has seen.
+//! `lock`: holds a named lock until interrupted, or while a command runs. By default clients queue up as with etcd's
+//! `lock`; with `--exclusive` the first client to create the key holds it. A lock is a key with a lease, so a holder
+//! that stalls for longer than the TTL loses it without noticing. A protected resource should therefore check the
+//! fencing token (the key's create revision) and reject any token lower than the highest it has seen.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
@@ -26,16 +26,17 @@ use crate::session::Session;
 #[derive(Debug, Args)]
 pub struct Lock {
     words: Vec<OsString>,
-    /// Seconds after which the lock of somebody who is gone is free
+    /// Seconds after which the lock of an unresponsive holder is released
     #[arg(long, default_value_t = 10, value_parser = integer)]
     ttl: i64,
-    /// Take the key NAME itself if nobody has it, instead of a place in line behind NAME/
+    /// Lock by creating the key NAME itself instead of queueing under NAME/
     #[arg(long)]
     exclusive: bool,
-    /// Fail at once when somebody else holds it
+    /// Fail immediately if the lock is held
     #[arg(long = "try")]
     at_once: bool,
-    /// How long the command may take to end when the lock is lost; it is ended before another can hold it [default: a third of the ttl]
+    /// Time the command gets to exit when the lock is lost; it is killed before another client can acquire it [default:
+    /// a third of the ttl]
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     grace: Option<Duration>,
 }
@@ -79,7 +80,7 @@ impl Lock {
                 take_place(link, name, lease, self.at_once).await
             }
         };
-        // Each is safe to cancel: what was taken is the lease's, which ends right after.
+        // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held = tokio::select! {
             held = taking => held?,
             () = session.lost() => return Err(expired()),
@@ -115,18 +116,17 @@ impl Lock {
     }
 }
 
-/// What is held.
+/// An acquired key: a lock, a leadership or a claim.
 #[derive(Debug)]
 pub(super) struct Held {
     pub(super) key: Bytes,
     /// Create revision of the key.
     pub(super) token: i64,
-    /// Revision of the store when it was known to be held.
+    /// Store revision at which the key was known to be held.
     pub(super) revision: i64,
 }
 
-/// Does `work` under a lease of so many seconds that ends with it. The work is told how long a command gets: as
-/// `given`, or a third of the time to live.
+/// Runs `work` with a new lease and revokes the lease afterwards. `work` also receives the grace period.
 pub(super) async fn under_lease(
     ttl_seconds: i64,
     given: Option<Duration>,
@@ -141,14 +141,14 @@ pub(super) async fn under_lease(
     done
 }
 
-/// How long a command gets: a third of the time to live if nobody says otherwise.
+/// Returns the child's grace period, by default a third of the TTL.
 pub(super) fn grace(given: Option<Duration>, ttl_seconds: i64) -> Duration {
     given.unwrap_or_else(|| Duration::from_secs(ttl_seconds.unsigned_abs()) / 3)
 }
 
-/// Waits until what is held is lost.
+/// Waits until the lease is lost or the key is deleted.
 pub(super) async fn lost(session: &mut Session, link: &Link, held: &Held) {
-    // A store that refuses to tell leaves the lease to say it.
+    // If the store rejects the watch, rely on the lease alone.
     let gone = async {
         if follow::ended(link, &held.key, held.token).await.is_err() {
             std::future::pending::<()>().await;
@@ -161,7 +161,7 @@ pub(super) async fn lost(session: &mut Session, link: &Link, held: &Held) {
     }
 }
 
-/// Runs a command while it is held.
+/// Runs a command while the key is held.
 pub(super) async fn under(
     session: &mut Session,
     link: &Link,
@@ -177,7 +177,7 @@ pub(super) async fn under(
     if is_lost { Err(expired()) } else { done }
 }
 
-/// A place in line that has come to the head.
+/// Joins the wait queue and returns once this client is first.
 async fn take_place(link: &Link, name: &[u8], lease: i64, at_once: bool) -> Result<Held, Failure> {
     let place = Place::take(link, name, Bytes::new(), lease).await?;
     let revision = if at_once {
@@ -195,7 +195,7 @@ async fn take_place(link: &Link, name: &[u8], lease: i64, at_once: bool) -> Resu
     })
 }
 
-/// The key itself, created by whoever finds it absent first.
+/// Acquires `key` by creating it if it does not exist.
 pub(super) async fn take_key(
     link: &Link,
     key: impl AsRef<[u8]>,
@@ -213,7 +213,7 @@ pub(super) async fn take_key(
         let Some(found) = ask::key_of(&answer, 1) else {
             return Err(expired());
         };
-        // Asked twice, the second finds what the first has put.
+        // Compare leases: a retried transaction finds the key that its first attempt created.
         if found.lease == lease {
             return Ok(Held {
                 key: Bytes::copy_from_slice(key),
@@ -229,7 +229,7 @@ pub(super) async fn take_key(
 }
 
 fn taken(by: &str) -> Failure {
-    Failure::error(format!("somebody else holds it: {by}")).hint("leave --try out to wait for it")
+    Failure::error(format!("already held by {by}")).hint("omit --try to wait for it")
 }
 
 /// Prints a key as `get` does.

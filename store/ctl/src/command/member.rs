@@ -1,4 +1,4 @@
-//! Members: `member list`, `add`, `remove`, `update` and `promote`; `add --safe` goes on in `safely.rs`.
+//! Members: `member list`, `add`, `remove`, `update` and `promote`. `add --safe` continues in `safely.rs`.
 
 mod safely;
 mod shortfall;
@@ -19,43 +19,43 @@ use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::{Answer, Printer};
 
-/// What to do with members; ids are in hex.
+/// Member subcommands; IDs are in hex.
 #[derive(Debug, Subcommand)]
 pub enum Member {
-    /// All members
+    /// List all members
     List {
         words: Vec<String>,
-        /// l: as the cluster agrees on it; s: as the member that is asked knows it
+        /// Linearizable (l) or serializable (s: the contacted member's local view)
         #[arg(long, default_value = "l")]
         consistency: String,
     },
-    /// Add a member, which is to be started afterwards, on an empty folder
+    /// Add a member; start it afterwards with an empty data folder
     Add {
         words: Vec<String>,
-        /// Where the others reach it, separated by commas
+        /// Comma-separated peer URLs of the new member
         #[arg(long, value_name = "URLS", default_value = "")]
         peer_urls: String,
-        /// It is to have the data only, and no vote
+        /// Add it as a learner (a non-voting member)
         #[arg(long)]
         learner: bool,
-        /// Add it as a learner, give it a vote when it has the data, and take it out again when nothing is
-        /// heard of it: a member that never comes cannot cost the cluster its majority
+        /// Add it as a learner, promote it once it has caught up, and remove it if it does not respond, so that a
+        /// member that never starts cannot break the quorum
         #[arg(long)]
         safe: bool,
-        /// With --safe: how long nothing may be heard of it
+        /// With --safe: remove the member after this long without a response
         #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5m")]
         undo_after: Duration,
     },
-    /// Take a member out for good
+    /// Remove a member permanently
     Remove { words: Vec<String> },
-    /// Change where the others reach a member
+    /// Update a member's peer URLs
     Update {
         words: Vec<String>,
-        /// Where, separated by commas
+        /// Comma-separated new peer URLs
         #[arg(long, value_name = "URLS", default_value = "")]
         peer_urls: String,
     },
-    /// Give a learner that has the data a vote
+    /// Promote a learner that has caught up to a voting member
     Promote { words: Vec<String> },
 }
 

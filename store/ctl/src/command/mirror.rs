@@ -1,5 +1,5 @@
-//! `make-mirror`: keeps a copy of a range of keys in another store. First all that is there, then every change, each
-//! revision in one transaction as far as it fits. A broken stream goes on where it stopped.
+//! `make-mirror`: mirrors a key range to another store. Copies the existing keys, then every change, with one
+//! transaction per revision where it fits. A broken watch resumes where it stopped.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -29,49 +29,48 @@ use crate::flags::{Globals, go_bool};
 
 /// How often the number of keys that were copied is printed.
 const TOLD_EVERY: Duration = Duration::from_secs(30);
-/// Keys asked for at once: a page of the largest values etcd takes is still no burden.
+/// Keys per range request: manageable even with the largest values that etcd accepts.
 const PAGE_KEYS: i64 = 1000;
-/// Bytes of one transaction: etcd takes 1.5 MiB, and names and lengths need room too.
+/// Payload of one transaction: etcd accepts 1.5 MiB, including the encoding overhead.
 const TXN_BYTES_MAX: usize = 1 << 20;
-/// Between attempts to go on.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// `make-mirror DESTINATION`
 #[derive(Debug, Args)]
 pub struct MakeMirror {
     words: Vec<String>,
-    /// Only keys that begin with this
+    /// Mirror only keys with this prefix
     #[arg(long, default_value = "")]
     prefix: OsString,
-    /// Only changes from this revision on, instead of all that is there
+    /// Skip the initial copy and mirror changes starting at this revision
     #[arg(long, default_value_t = 0, value_parser = integer)]
     rev: i64,
-    /// Most writes in one transaction
+    /// Maximum number of operations per transaction
     #[arg(long, default_value_t = 128)]
     max_txn_ops: usize,
-    /// What keys begin with in the destination instead of the prefix
+    /// Replace --prefix with this prefix in the destination
     #[arg(long, default_value = "")]
     dest_prefix: OsString,
-    /// Cut the prefix off in the destination
+    /// Strip the prefix in the destination
     #[arg(long)]
     no_dest_prefix: bool,
     /// Certificate authorities to trust at the destination (PEM)
     #[arg(long, value_name = "FILE")]
     dest_cacert: Option<PathBuf>,
-    /// Certificate to show the destination (PEM)
+    /// Client certificate for the destination (PEM)
     #[arg(long, value_name = "FILE")]
     dest_cert: Option<PathBuf>,
-    /// Its private key (PEM)
+    /// Private key for --dest-cert (PEM)
     #[arg(long, value_name = "FILE")]
     dest_key: Option<PathBuf>,
-    /// Speak in the clear to a destination without a scheme
+    /// Connect without TLS if the destination has no scheme
     #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     dest_insecure_transport: bool,
-    /// Name of the user at the destination, with `:password` if it is not given apart
+    /// User at the destination, as `name` or `name:password`
     #[arg(long)]
     dest_user: Option<String>,
-    /// Password of that user
+    /// Password for --dest-user
     #[arg(long)]
     dest_password: Option<String>,
 }
@@ -112,7 +111,7 @@ impl MakeMirror {
         }
     }
 
-    /// The first key and the end of what is copied.
+    /// The key and range end of the mirrored range.
     fn range(&self) -> (Bytes, Bytes) {
         if self.prefix.is_empty() {
             (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))
@@ -123,7 +122,7 @@ impl MakeMirror {
         }
     }
 
-    /// What a key is called in the destination.
+    /// Maps a source key to its destination key.
     fn renamed(&self, key: &Bytes) -> Bytes {
         let prefix = self.prefix.as_bytes();
         if !self.no_dest_prefix && (self.dest_prefix.is_empty() || !key.starts_with(prefix)) {
@@ -149,7 +148,7 @@ struct Copying<'a> {
 
 impl Copying<'_> {
     async fn run(&mut self) -> Result<(), Failure> {
-        // The change at the revision that was asked for is the first to be copied.
+        // `--rev` is inclusive.
         let mut seen = self.mirror.rev.saturating_sub(1).max(0);
         while seen == 0 {
             match self.all().await {
@@ -169,7 +168,7 @@ impl Copying<'_> {
         }
     }
 
-    /// Copies what is there, all of it as it is at one revision, and says which.
+    /// Copies all existing keys as of one revision, and returns that revision.
     async fn all(&mut self) -> Result<i64, Failure> {
         let (key, range_end) = self.mirror.range();
         let mut request = RangeRequest {
@@ -196,7 +195,7 @@ impl Copying<'_> {
         }
     }
 
-    /// Copies changes after `seen` until the stream breaks, and says why.
+    /// Copies the changes after `seen` until an error occurs, and returns the error.
     async fn changes(&mut self, seen: &mut i64, told: &mut tokio::time::Interval) -> Failure {
         let mut answers = match self.watch(*seen + 1).await {
             Ok(answers) => answers,
@@ -245,10 +244,10 @@ impl Copying<'_> {
             .into_inner())
     }
 
-    /// Writes the events of an answer, revision by revision.
+    /// Writes the events of a watch response, one revision at a time.
     async fn take(&mut self, answer: WatchResponse, seen: &mut i64) -> Result<(), Failure> {
         let mut writes = Vec::new();
-        // What was not written is seen again.
+        // `seen` advances only after a write, so a new watch redelivers unwritten events.
         let mut taken = *seen;
         for event in answer.events {
             let deleted = event.r#type() == EventType::Delete;
@@ -280,7 +279,7 @@ impl Copying<'_> {
         })
     }
 
-    /// Writes in as few transactions as they fit into.
+    /// Sends the writes in as few transactions as possible.
     async fn write(&mut self, writes: Vec<Request>) -> Result<(), Failure> {
         let mut left = VecDeque::from(writes);
         while !left.is_empty() {
@@ -292,7 +291,7 @@ impl Copying<'_> {
                     bytes += size(write);
                     bytes <= TXN_BYTES_MAX
                 });
-            // One that is too large alone is for the destination to refuse.
+            // An oversized write is sent alone; the destination decides whether to reject it.
             let count = fits.count().max(1);
             let success = left.drain(..count).map(|request| RequestOp {
                 request: Some(request),

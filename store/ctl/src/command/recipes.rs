@@ -1,4 +1,4 @@
-//! The recipes that are no commands of etcdctl: each a command of its own, on the layout that `docs/recipes.md` tells.
+//! The recipe commands, which etcdctl does not have. `docs/recipes.md` describes their key layout.
 
 mod balance;
 mod barrier;
@@ -14,29 +14,29 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
 
-/// What a store is used for.
+/// Coordination recipes.
 #[derive(Debug, Subcommand)]
 pub enum Recipe {
     /// Services and their instances: register, list, watch, resolve
     #[command(subcommand)]
     Service(service::Service),
-    /// Choose among the instances of a service, in turn or by weight
+    /// Choose among the instances of a service, round-robin or by weight
     #[command(subcommand)]
     Balance(balance::Balance),
-    /// Items in order, each worked on by one consumer: push, pop, work, list
+    /// Work queues, with one consumer per item: push, pop, work, list
     #[command(subcommand)]
     Queue(Box<queue::Queue>),
-    /// Put a value for all to see
+    /// Publish a value to its subscribers
     Publish(publish::Publish),
-    /// Read a value and follow it, with a command for each change
+    /// Read and watch a value, optionally running a command on each change
     Subscribe(publish::Subscribe),
-    /// Who is alive in a group: join, list, watch
+    /// Track the live members of a group: join, list, watch
     #[command(subcommand)]
     Monitor(monitor::Monitor),
-    /// How tasks stand: run, report, show, watch
+    /// Track the progress of tasks: run, report, show, watch
     #[command(subcommand)]
     Progress(Box<progress::Progress>),
-    /// Wait for one another: hold, set, release, wait, enter
+    /// Synchronize processes: hold, set, release, wait, enter
     #[command(subcommand)]
     Barrier(barrier::Barrier),
 }

@@ -17,27 +17,27 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::{Answer, Printer};
 
-/// The end that means all keys that follow.
+/// The range end that means "all following keys".
 const OPEN_END: Bytes = Bytes::from_static(b"\0");
 
-/// What to do with roles.
+/// Role subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Role {
     /// Add a role
     Add { words: Vec<String> },
-    /// Take a role away
+    /// Delete a role
     Delete { words: Vec<String> },
-    /// What a role may do
+    /// Show a role's permissions
     Get { words: Vec<String> },
-    /// All roles
+    /// List all roles
     List { words: Vec<String> },
-    /// Let a role read, write or both (readwrite): ROLE TYPE KEY [END]
+    /// Grant a role read, write or readwrite permission: ROLE TYPE KEY [END]
     GrantPermission {
         words: Vec<OsString>,
         #[command(flatten)]
         reach: Reach,
     },
-    /// Take a permission from a role: ROLE KEY [END]
+    /// Revoke a permission from a role: ROLE KEY [END]
     RevokePermission {
         words: Vec<OsString>,
         #[command(flatten)]
@@ -45,13 +45,13 @@ pub enum Role {
     },
 }
 
-/// How far a permission goes.
+/// Key range of a permission.
 #[derive(Debug, Args)]
 pub struct Reach {
-    /// Keys that begin with KEY
+    /// Apply to all keys with the prefix KEY
     #[arg(long)]
     prefix: bool,
-    /// Keys from KEY on
+    /// Apply to all keys greater than or equal to KEY
     #[arg(long)]
     from_key: bool,
 }
@@ -70,14 +70,14 @@ impl Reach {
             (_, true, Some(_)) => Err(Failure::bad_arguments(
                 "unexpected endkey argument with --from-key flag",
             )),
-            // The empty prefix is all keys, of which the first is a zero byte.
+            // The empty prefix covers all keys. The smallest key is one zero byte.
             (true, false, None) | (false, true, None) if key.is_empty() => Ok((OPEN_END, OPEN_END)),
             (true, false, None) => {
                 let end = after_prefix(&key);
                 Ok((key, end))
             }
             (false, true, None) => Ok((key, OPEN_END)),
-            // No key is empty, the first one there may be is a zero byte.
+            // Keys cannot be empty, so use the smallest key.
             (false, false, end) if key.is_empty() => Ok((OPEN_END, end.unwrap_or_default())),
             (false, false, end) => Ok((key, end.unwrap_or_default())),
         }
@@ -133,7 +133,7 @@ impl Role {
                 }
                 let role = text(role)?;
                 let (key, range_end) = reach.of(place)?;
-                // As it was typed: an empty key is sent as a zero byte.
+                // Print the key as typed, although an empty key is sent as a zero byte.
                 let what = revoked(place[0].as_encoded_bytes(), &range_end);
                 let line = [
                     &b"Permission of "[..],

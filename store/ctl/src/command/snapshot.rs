@@ -1,4 +1,4 @@
-//! Snapshots: `snapshot save`, and what etcdctl 3.5 still does of etcdutl's work.
+//! Snapshots: `snapshot save`, and the etcdutl commands that etcdctl 3.5 still offers.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -17,20 +17,21 @@ use crate::connect::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
-/// Bytes of the checksum behind a snapshot.
+/// Size of the checksum appended to a snapshot.
 const DIGEST_BYTES: usize = 32;
 
-/// A snapshot is whole pages, all of them multiples of this.
+/// A snapshot consists of whole pages, and every page size is a multiple of this.
 const SECTOR_BYTES: u64 = 512;
 
-/// What to do with snapshots.
+/// Snapshot subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Snapshot {
-    /// Save all there is to a file, over one of that name
+    /// Save a snapshot to a file, replacing an existing file
     Save { files: Vec<PathBuf> },
-    /// [deprecated: use `etcdutl snapshot status`] What is in a snapshot
+    /// [deprecated: use `etcdutl snapshot status`] Show the status of a snapshot file
     Status(store_utl::Status),
-    /// [deprecated: use `etcdutl snapshot restore`] Make the data folder of a member of a new cluster of it
+    /// [deprecated: use `etcdutl snapshot restore`] Restore a snapshot into the data folder of a member of a new
+    /// cluster
     Restore(store_utl::Restore),
 }
 
@@ -71,7 +72,8 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
     let stopped = |cause| Failure::error(format!("listen for signals: {cause}"));
     let mut interrupt = signal(SignalKind::interrupt()).map_err(stopped)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(stopped)?;
-    // Under another name until it is whole and durable; dropped, it is gone. Signals are listened for by now.
+    // The file has a temporary name until it is complete and synced, and is deleted on drop. The signal handlers must
+    // be installed before it is created.
     let part = tempfile::Builder::new()
         .prefix(".snapshot-")
         .suffix(".part")
@@ -87,7 +89,7 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
     };
     let received = tokio::select! {
         received = saving.receive(globals) => received,
-        // Safe to cancel, both: what was received so far is removed.
+        // Both are safe to cancel: the partial file is removed.
         _ = interrupt.recv() => Err(interrupted()),
         _ = terminate.recv() => Err(interrupted()),
     };
@@ -110,15 +112,15 @@ fn interrupted() -> Failure {
     Failure::interrupted("interrupted: nothing was saved")
 }
 
-/// A snapshot on its way into a file.
+/// A snapshot download in progress.
 struct Saving {
     part: NamedTempFile,
-    /// Of all but the tail.
+    /// Hash of all received bytes except `tail`.
     digest: Sha256,
-    /// The last bytes that came: at the end, the checksum.
+    /// The last bytes received. At the end of the stream they are the checksum.
     tail: Vec<u8>,
     bytes: u64,
-    /// That of the store; empty when it does not say.
+    /// Server version; empty if the server does not report it.
     version: String,
     progress: Progress,
 }
@@ -148,13 +150,13 @@ impl Saving {
             return Err(Failure::interrupted(format!(
                 "sha256 checksum not found [bytes: {bytes}]"
             ))
-            .hint("the transfer broke off: save again"));
+            .hint("the transfer was cut short: save again"));
         }
         if self.digest.finalize_reset()[..] != self.tail[..] {
-            return Err(Failure::interrupted(
-                "the checksum behind the snapshot is not that of what came before it",
-            )
-            .hint("save again; if it comes to the same, through another member"));
+            return Err(
+                Failure::interrupted("the snapshot does not match its checksum")
+                    .hint("save again; if the error persists, use another member"),
+            );
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
 //! `txn`: reads comparisons and two lists of operations from stdin, each ended by an empty line, and sends them as one
-//! transaction. What a line means is read by the same flags as the commands `get`, `put` and `del`.
+//! transaction. Operations are parsed with the flags of `get`, `put` and `del`.
 
 use std::io::BufRead;
 
@@ -19,7 +19,7 @@ use crate::spelling;
 #[derive(Debug, Args)]
 pub struct Txn {
     words: Vec<String>,
-    /// Say what is to be typed in
+    /// Prompt for each part of the transaction
     #[arg(short, long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     interactive: bool,
@@ -58,7 +58,7 @@ impl Txn {
     }
 }
 
-/// Everything up to an empty line.
+/// Parses lines up to the next empty line.
 fn paragraph<T>(
     input: &mut impl BufRead,
     parse: impl Fn(&[u8]) -> Result<T, Failure>,
@@ -69,7 +69,7 @@ fn paragraph<T>(
         let read = input
             .read_until(b'\n', &mut line)
             .map_err(|cause| Failure::invalid_input(cause.to_string()))?;
-        // A paragraph must end with its empty line: half a transaction is never sent.
+        // Require the empty line, so that a truncated transaction is never sent.
         if read == 0 || !line.ends_with(b"\n") {
             return Err(Failure::invalid_input("EOF"));
         }
@@ -152,7 +152,7 @@ fn operation(line: &[u8]) -> Result<RequestOp, Failure> {
     let line = spelling::read::<Line>(words).map_err(|_| invalid())?;
     let request = match line.operation {
         Operation::Get(get) => Request::RequestRange(get.request()?),
-        // A transaction is read from stdin, so a value cannot be.
+        // Stdin carries the transaction, so it cannot also supply a value.
         Operation::Put(put) => Request::RequestPut(put.request(|| Err(invalid()))?),
         Operation::Del(del) => Request::RequestDeleteRange(del.request()?),
     };

@@ -14,45 +14,45 @@ use crate::flags::{Globals, go_bool};
 use crate::format::{Answer, Printer};
 use crate::prompt;
 
-/// What to do with users.
+/// User subcommands.
 #[derive(Debug, Subcommand)]
 pub enum User {
     /// Add a user, NAME or NAME:PASSWORD
     Add {
         words: Vec<String>,
-        /// Ask for the password; if false, take it from stdin
+        /// Prompt for the password; if false, read it from stdin
         #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
         interactive: bool,
-        /// The password; NAME is then a name with all its colons
+        /// Password of the new user; NAME may then contain colons
         #[arg(long, value_name = "PASSWORD", default_value = "")]
         new_user_password: String,
-        /// Known by a certificate only
+        /// Create a user without a password, for certificate authentication only
         #[arg(long)]
         no_password: bool,
     },
-    /// Take a user away
+    /// Delete a user
     Delete { words: Vec<String> },
-    /// Roles of a user
+    /// Show a user's roles
     Get {
         words: Vec<String>,
-        /// And what each of them may do
+        /// Also show the permissions of each role
         #[arg(long)]
         detail: bool,
     },
-    /// All users
+    /// List all users
     List { words: Vec<String> },
-    /// Give a user another password
+    /// Change a user's password
     Passwd {
         words: Vec<String>,
-        /// Ask for the password; if false, take it from stdin
+        /// Prompt for the password; if false, read it from stdin
         #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
         interactive: bool,
     },
-    /// Give a user a role
+    /// Grant a role to a user
     GrantRole { words: Vec<String> },
-    /// Take a role from a user
+    /// Revoke a role from a user
     RevokeRole { words: Vec<String> },
 }
 
@@ -159,7 +159,7 @@ async fn get(
     Ok(())
 }
 
-/// A name and a password, both in the word or the latter asked for.
+/// Splits `NAME:PASSWORD`, or reads the password if there is no colon.
 fn split(word: &str, interactive: bool) -> Result<(&str, String), Failure> {
     match word.split_once(':') {
         Some(("", _)) => Err(Failure::bad_arguments("empty user name is not allowed")),

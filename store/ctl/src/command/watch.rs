@@ -1,4 +1,5 @@
-//! `watch`: shows what changes, from now or from a revision on, and runs a command for each event when one is given; `watch/interactive.rs` is `-i`.
+//! `watch`: prints changes from now or from a given revision, and optionally runs a command for each event.
+//! `watch/interactive.rs` implements `-i`.
 
 mod interactive;
 
@@ -31,23 +32,23 @@ use crate::format::{Answer, Format, Printer, quoted};
 #[derive(Clone, Debug, Args)]
 pub struct Watch {
     words: Vec<OsString>,
-    /// Read what to watch from stdin, a line for each: watch KEY [END] [-- COMMAND], or progress
+    /// Read requests from stdin, one per line: watch KEY [END] [-- COMMAND], or progress
     #[arg(short, long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     interactive: bool,
-    /// Command for each event, which finds it in `ETCD_WATCH_…` variables
+    /// Command to run for each event, with the details in `ETCD_WATCH_…` variables
     #[arg(last = true)]
     exec: Vec<OsString>,
-    /// Keys that begin with KEY
+    /// Watch all keys with the prefix KEY
     #[arg(long)]
     prefix: bool,
-    /// From a revision on
+    /// Start at this revision
     #[arg(long, default_value_t = 0, value_parser = integer)]
     rev: i64,
-    /// Show what was there before
+    /// Print the previous key and value
     #[arg(long)]
     prev_kv: bool,
-    /// Ask the server to say now and then how far it is
+    /// Request periodic progress notifications
     #[arg(long)]
     progress_notify: bool,
     #[arg(env = "ETCDCTL_WATCH_KEY", long, hide = true)]
@@ -57,7 +58,6 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// What the words ask for.
     fn request(&self) -> Result<WatchCreateRequest, Failure> {
         let mut words = self.words.clone();
         if words.is_empty() {
@@ -100,13 +100,13 @@ impl Watch {
             return interactive::run(self, source, printer).await;
         }
         let request = self.request()?;
-        // Nobody asks how far it is.
+        // Only interactive mode sends progress requests.
         let (_questions, asked) = mpsc::unbounded_channel();
         self.follow(source, request, asked, &printer).await?;
         Err(Failure::interrupted("watch is canceled by the server"))
     }
 
-    /// Shows what comes until the store cancels the watch. A stream that breaks is opened again, at the next revision.
+    /// Prints events until the store cancels the watch. Reopens a broken stream at the next revision.
     async fn follow(
         &self,
         source: Source,
@@ -132,12 +132,12 @@ impl Watch {
             }
             sleep(backoff.delay()).await;
             source.connection.replace(number).await;
-            // The token may have ended with what broke the stream.
+            // The failure that broke the stream may also have invalidated the token.
             source.connection.log_in().await?;
         }
     }
 
-    /// Shows what one stream brings; `request` moves on with it.
+    /// Prints the events of one stream and advances the start revision in `request`.
     async fn stream(
         &self,
         source: &Source,
@@ -154,7 +154,7 @@ impl Watch {
                 // Both are safe to cancel: a half-read message stays in the stream.
                 answer = answers.message() => answer,
                 Some(Progress) = asked.recv() => {
-                    // A stream that has ended says so itself.
+                    // A closed stream is detected by the other branch.
                     let _ = requests.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
                     continue;
                 }
@@ -239,15 +239,15 @@ impl Watch {
     }
 }
 
-/// Somebody wants to know how far a watch is.
+/// A progress request from the user.
 #[derive(Debug)]
 struct Progress;
 
-/// Why a stream is over.
+/// Why a watch stream ended.
 enum Ended {
-    /// The store has cancelled the watch, and said why.
+    /// The store cancelled the watch. The reason has been printed.
     Cancelled,
-    /// What came could not be shown.
+    /// Printing a response or running the command failed.
     Failed(Failure),
     Broken(Meaning, Failure),
 }
@@ -258,18 +258,18 @@ impl From<Status> for Ended {
     }
 }
 
-/// Where streams come from.
+/// Opens watch streams.
 #[derive(Clone, Debug)]
 struct Source {
     connection: Connection,
     answer_bytes_max: usize,
 }
 
-/// What is asked on a stream. It ends with this.
+/// The request side of a stream. Dropping it closes the stream.
 type Requests = mpsc::UnboundedSender<RequestUnion>;
 
 impl Source {
-    /// A watch on a stream of its own.
+    /// Opens a new stream with one watch.
     async fn open(
         &self,
         create: WatchCreateRequest,
@@ -280,7 +280,7 @@ impl Source {
             request_union: Some(union),
         });
         let mut request = Request::new(asked);
-        // A member that is cut off from the others has nothing to tell, and is to say so.
+        // Require a leader, so that a partitioned member fails the watch instead of staying silent.
         let yes = MetadataValue::from_static("true");
         request.metadata_mut().insert("hasleader", yes);
         let client = WatchClient::new(self.connection.clone());

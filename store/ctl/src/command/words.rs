@@ -1,9 +1,9 @@
-//! Lines typed into `txn` and `watch -i`, as bytes: words with quotes around blanks, and strings with Go's escapes.
+//! Splits the input lines of `txn` and `watch -i` into arguments. Works on bytes and supports quotes and Go's escapes.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-/// Words between blanks; quotes, single or double, keep blanks inside. `None` when a quote is not closed.
+/// Splits at whitespace outside single or double quotes. Returns `None` for an unclosed quote.
 pub(super) fn words(line: &[u8]) -> Option<Vec<OsString>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
@@ -26,7 +26,8 @@ pub(super) fn words(line: &[u8]) -> Option<Vec<OsString>> {
     Some(words)
 }
 
-/// A string in double quotes with the escapes of Go's `%q`, or in backquotes as it is; and what follows it.
+/// Parses a double-quoted string with the escapes of Go's `%q`, or a raw string in backquotes. Also returns the
+/// remaining input.
 pub(super) fn string(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     if let [b'`', raw @ ..] = text {
         let end = raw.iter().position(|byte| *byte == b'`')?;

@@ -1,4 +1,4 @@
-//! Addresses: what members tell others to use, and whether this machine could listen where it is to.
+//! Address checks: whether the advertised URLs are usable, and whether this machine can bind its listen URLs.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs as _};
@@ -12,17 +12,17 @@ use crate::flags::Globals;
 
 const WHAT: &str = "address";
 
-/// What processes of stores are called.
+/// Process names that count as a store.
 const STORES: [&str; 2] = ["muster (", "etcd ("];
 
-/// What kind of place a URL names.
+/// From where a URL's host is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
-    /// Every address of a machine: somewhere to listen, nowhere to go.
+    /// A wildcard address: valid for listening, but not for connecting.
     Nowhere,
-    /// The machine itself.
+    /// Loopback or a Unix socket.
     Here,
-    /// The network, or a name.
+    /// Any other address or host name.
     There,
 }
 
@@ -45,7 +45,7 @@ fn reach(url: &str) -> Reach {
     }
 }
 
-/// What the members' own words about themselves lead to.
+/// Checks the URLs that the members advertise.
 pub(super) fn advertised(members: &[Member]) -> Vec<Finding> {
     let urls = |member: &Member| -> Vec<String> {
         let all = member.client_ur_ls.iter().chain(&member.peer_ur_ls);
@@ -56,8 +56,8 @@ pub(super) fn advertised(members: &[Member]) -> Vec<Finding> {
     for url in every.iter().filter(|url| reach(url) == Reach::Nowhere) {
         found.push(Finding::wrong(
             WHAT,
-            format!("{url} is advertised, which is every address of a machine and none to go to"),
-            "name the machine in --advertise-client-urls and --initial-advertise-peer-urls",
+            format!("{url} is advertised, but clients cannot connect to a wildcard address"),
+            "use the machine's address in --advertise-client-urls and --initial-advertise-peer-urls",
         ));
     }
     let here = every.iter().filter(|url| reach(url) == Reach::Here);
@@ -65,7 +65,10 @@ pub(super) fn advertised(members: &[Member]) -> Vec<Finding> {
     if members.len() > 1 && !here.is_empty() && here.len() < every.len() {
         found.push(Finding::wrong(
             WHAT,
-            format!("{} leads only to the machine that advertises it", here[0]),
+            format!(
+                "{} is reachable only from the machine that advertises it",
+                here[0]
+            ),
             "advertise an address the other machines can reach",
         ));
     }
@@ -73,8 +76,8 @@ pub(super) fn advertised(members: &[Member]) -> Vec<Finding> {
     if let Some(url) = every.iter().find(clear) {
         found.push(Finding::warning(
             WHAT,
-            format!("{url} is spoken to in the clear"),
-            "who can listen on the network reads keys and passwords: use TLS there",
+            format!("{url} is not encrypted"),
+            "use TLS: keys and passwords can be read from the network traffic",
         ));
     }
     if found.is_empty() {
@@ -88,18 +91,18 @@ pub(super) fn advertised(members: &[Member]) -> Vec<Finding> {
 pub(super) async fn peers(members: &[Member], globals: &Globals) -> Vec<Finding> {
     let mut found = Vec::new();
     if members.len() == 1 {
-        // A member alone may have no port for others.
+        // A single member may not listen for peers.
         return found;
     }
     for url in members.iter().flat_map(|member| &member.peer_ur_ls) {
-        // A port without TLS is as good to learn that somebody listens there.
+        // A plain connection is enough to see whether the port is open.
         let plain = url.replacen("https://", "http://", 1);
         let plain = plain.replacen("unixs://", "unix://", 1);
         if let Err(failure) = connect::stream(&plain, globals, true).await {
             found.push(Finding::warning(
                 WHAT,
-                format!("{url} (of a peer) cannot be reached from here: {failure}"),
-                "if this machine runs a member: open the way for it; else this may be meant so",
+                format!("peer URL {url} cannot be reached from here: {failure}"),
+                "if this machine runs a member, check the firewall and routing; otherwise this may be intended",
             ));
         }
     }
@@ -126,22 +129,22 @@ pub(super) fn listenable(url: &str) -> Finding {
         Err(cause) if cause.kind() == ErrorKind::AddrInUse => taken(url, occupant::of_port(port)),
         Err(cause) if host(url).contains(':') => Finding::wrong(
             WHAT,
-            format!("{url} cannot be listened on: {cause}"),
+            format!("cannot listen on {url}: {cause}"),
             "this machine may have no IPv6: listen on 127.0.0.1, an address it has, or 0.0.0.0",
         ),
         Err(cause) => Finding::wrong(
             WHAT,
-            format!("{url} cannot be listened on: {cause}"),
+            format!("cannot listen on {url}: {cause}"),
             "listen on an address that this machine has, and a port the user may use",
         ),
     }
 }
 
-/// Somebody listens there: a store, as it should be, or another program.
+/// A port in use is fine if a store holds it, and an error otherwise.
 fn taken(url: &str, by: Option<String>) -> Finding {
-    let detail = format!("{url} is listened on already");
+    let detail = format!("{url} is in use already");
     match by {
-        // As another user's, whose processes are not to be seen.
+        // The process is not visible, for example because another user owns it.
         None => Finding::fine(WHAT, format!("{detail} (by the store, if it runs)")),
         Some(by) if STORES.iter().any(|name| by.starts_with(name)) => {
             Finding::fine(WHAT, format!("{detail} by {by}"))

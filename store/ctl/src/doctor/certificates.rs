@@ -1,4 +1,4 @@
-//! When certificates end: those in files, and those that members really show.
+//! Checks the expiry of certificates, both in files and as presented by the members.
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -14,12 +14,12 @@ const WHAT: &str = "certificate";
 
 /// Seconds.
 const DAY: i64 = 24 * 60 * 60;
-/// 30 days: what the store itself warns from on; time to make a new one.
+/// 30 days: the store's own warning threshold, and enough time to renew.
 const SOON_DAYS: i64 = 30;
 /// 3 days: a weekend.
 const NOW_DAYS: i64 = 3;
 
-/// All certificates of a file, the first to end.
+/// Checks the certificates in a file and reports the earliest expiry.
 pub(super) fn of_file(kind: &str, path: &Path) -> Finding {
     let name = format!("{kind} {}", path.display());
     match Certificate::of_file(path) {
@@ -33,13 +33,15 @@ pub(super) fn of_file(kind: &str, path: &Path) -> Finding {
     }
 }
 
-/// What a member shows at a URL that is spoken to over TLS.
+/// Checks the certificate chain presented at a TLS URL.
 pub(super) async fn shown_at(url: &str, globals: &Globals) -> Finding {
-    let name = format!("shown at {url}");
+    let name = format!("presented at {url}");
     let stream = match connect::stream(url, globals, true).await {
         Ok(Stream::Tls(stream)) => stream,
-        Ok(Stream::Plain(_)) => return Finding::skipped(WHAT, format!("{name}: none, no TLS")),
-        // Members ask each other for certificates; a doctor may have none to show.
+        Ok(Stream::Plain(_)) => {
+            return Finding::skipped(WHAT, format!("{name}: none (TLS is off)"));
+        }
+        // Peer ports require a client certificate, which this command may not have.
         Err(failure) => return Finding::skipped(WHAT, format!("{name}: {failure}")),
     };
     let (_, session) = stream.get_ref();
@@ -48,7 +50,11 @@ pub(super) async fn shown_at(url: &str, globals: &Globals) -> Finding {
         chain.iter().map(|der| Certificate::parse(der)).collect();
     match all {
         Ok(all) => judge_first(&name, &all),
-        Err(why) => Finding::wrong(WHAT, format!("{name}: {why}"), "give that member another"),
+        Err(why) => Finding::wrong(
+            WHAT,
+            format!("{name}: {why}"),
+            "replace that member's certificate",
+        ),
     }
 }
 
@@ -61,8 +67,8 @@ fn judge_first(name: &str, all: &[Certificate]) -> Finding {
         (Some(begins), Some(ends)) => judge(name, begins - now, ends - now),
         _ => Finding::wrong(
             WHAT,
-            format!("{name}: there is none"),
-            "give it a certificate",
+            format!("{name}: no certificate found"),
+            "configure a certificate",
         ),
     }
 }
@@ -70,26 +76,26 @@ fn judge_first(name: &str, all: &[Certificate]) -> Finding {
 /// `begins` and `ends` in seconds from now.
 fn judge(name: &str, begins: i64, ends: i64) -> Finding {
     let days = ends.div_euclid(DAY);
-    const RENEW: &str = "replace the file: the store takes the new one without a restart";
+    const RENEW: &str = "replace the file: the store reloads it without a restart";
     if begins > 0 {
         return Finding::wrong(
             WHAT,
-            format!("{name} counts only from {} days from now on", begins / DAY),
-            "look at the clocks of this machine and of the one that made it",
+            format!("{name} is not valid for another {} days", begins / DAY),
+            "check the clocks of this machine and of the issuer",
         );
     }
     if ends <= 0 {
-        Finding::wrong(WHAT, format!("{name} ended {} days ago", -days), RENEW)
+        Finding::wrong(WHAT, format!("{name} expired {} days ago", -days), RENEW)
     } else if days < NOW_DAYS {
-        Finding::wrong(WHAT, format!("{name} ends in {days} days"), RENEW)
+        Finding::wrong(WHAT, format!("{name} expires in {days} days"), RENEW)
     } else if days < SOON_DAYS {
-        Finding::warning(WHAT, format!("{name} ends in {days} days"), RENEW)
+        Finding::warning(WHAT, format!("{name} expires in {days} days"), RENEW)
     } else {
-        Finding::fine(WHAT, format!("{name} is good for {days} days"))
+        Finding::fine(WHAT, format!("{name} is valid for {days} days"))
     }
 }
 
-/// Whether a file that is named is there at all is the file's own finding; a folder is none.
+/// Keeps the paths that are set and not empty. A missing file is reported later, by [`of_file`].
 pub(super) fn given<'p>(
     named: impl IntoIterator<Item = (&'static str, Option<&'p PathBuf>)>,
 ) -> Vec<(&'static str, &'p PathBuf)> {

@@ -1,5 +1,5 @@
-//! Clocks: how far the machine's own is from those of the members, and whether time here runs evenly. Members tell their
-//! time in the `Date` of their HTTP answers, in whole seconds.
+//! Clock checks: the skew between this machine and the members, and local pauses and clock jumps. A member's time comes
+//! from the `Date` header of its HTTP response, in whole seconds.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -7,29 +7,28 @@ use super::finding::Finding;
 
 const WHAT: &str = "clock";
 
-/// Half a second: how long evenness is looked at.
+/// How long the local clocks are sampled.
 const LOOKED: Duration = Duration::from_millis(500);
-/// 1 ms: a pause that matters is many times as long.
+/// 1 ms: much shorter than any pause that matters.
 const TICK: Duration = Duration::from_millis(1);
-/// The heartbeat interval: whoever stands still as long has missed one.
+/// The heartbeat interval: a process paused for this long misses a heartbeat.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// 20 ms: what a clock that is being corrected slowly never does within half a second (500 ppm are 0.25 ms).
+/// 20 ms: far more than slewing moves a clock in half a second (0.25 ms at 500 ppm).
 const JUMP_MAX: Duration = Duration::from_millis(20);
-/// 2 s: one more than whole seconds can hide. Leases do not depend on it; certificates, tokens and logs do.
+/// 2 s: one second above the rounding error. Skew affects certificates, tokens and logs, but not leases.
 const SKEW_MAX: f64 = 2.0;
 /// 60 s: signed tokens and fresh certificates begin to be refused.
 const SKEW_WRONG: f64 = 60.0;
 
-/// What was seen of this machine's time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Run {
-    /// Longest time between two looks that were to be a tick apart.
+    /// Longest gap between two consecutive samples.
     pause: Duration,
     /// Largest change of the wall clock against the monotonic one.
     jump: Duration,
 }
 
-/// Watches both clocks for a while, blocking.
+/// Samples the wall clock and the monotonic clock. Blocks.
 pub(super) fn look() -> Finding {
     let mut run = Run::default();
     let (began, began_wall) = (Instant::now(), SystemTime::now());
@@ -63,21 +62,21 @@ fn judge(run: Run) -> Finding {
         return Finding::warning(
             WHAT,
             detail,
-            "processes stand still here for longer than a heartbeat: look for overload, swapping, or CPU limits",
+            "processes pause for longer than a heartbeat: check for overload, swapping or CPU limits",
         );
     }
     Finding::fine(WHAT, detail)
 }
 
-/// How far a member's clock is ahead of ours: its answer's `Date` (whole seconds, cut off) came between `asked` and
-/// `answered`. None if the difference may be nothing but rounding and the way there and back; else the least it can be,
-/// in seconds, negative when it is behind.
+/// Returns the minimum number of seconds by which a member's clock is ahead of ours (negative if behind). `date` is
+/// truncated to whole seconds and was taken between `asked` and `answered`. Returns `None` if truncation and the round
+/// trip can explain the difference.
 pub(super) fn ahead(date: SystemTime, asked: SystemTime, answered: SystemTime) -> Option<f64> {
     let seconds = |later: SystemTime, earlier: SystemTime| match later.duration_since(earlier) {
         Ok(ahead) => ahead.as_secs_f64(),
         Err(behind) => -behind.duration().as_secs_f64(),
     };
-    // It was read between both, and was up to a second more than it says.
+    // The member's real time was up to one second later than `date`.
     let (least, most) = (seconds(date, answered), seconds(date, asked) + 1.0);
     if least > 0.0 {
         Some(least)
@@ -88,14 +87,14 @@ pub(super) fn ahead(date: SystemTime, asked: SystemTime, answered: SystemTime) -
     }
 }
 
-/// What the difference to one member means.
 pub(super) fn judge_skew(endpoint: &str, ahead: Option<f64>) -> Finding {
     let Some(ahead) = ahead else {
         return Finding::fine(WHAT, format!("{endpoint} has the same time"));
     };
     let (by, way) = (ahead.abs(), if ahead > 0.0 { "ahead" } else { "behind" });
     let detail = format!("{endpoint} is {by:.1} s {way}");
-    const ADVICE: &str = "correct the clocks (chrony, systemd-timesyncd): certificates and tokens are judged by them";
+    const ADVICE: &str = "synchronize the clocks (chrony, systemd-timesyncd): the validity of certificates and \
+                          tokens depends on them";
     if by >= SKEW_WRONG {
         Finding::wrong(WHAT, detail, ADVICE)
     } else if by >= SKEW_MAX {

@@ -1,5 +1,5 @@
-//! How long the disk takes to make a write durable: measured in the data folder's own file system, with a file that has no
-//! name and so is gone with the process, whatever ends it.
+//! Measures the sync latency of the data folder's file system. The test file is unnamed, so it disappears however the
+//! process exits.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -14,20 +14,19 @@ const WHAT: &str = "disk";
 
 /// 2 KiB: a batch of a few small puts, which is what a store syncs most of the time.
 const WRITE_BYTES: usize = 2 * 1024;
-/// 200: enough for two to stand above the 99th percentile.
+/// 200: leaves two samples above the 99th percentile.
 const SYNCS_MAX: usize = 200;
-/// 2 s: on a disk that is slow enough to reach it a few syncs tell everything.
+/// 2 s: on a disk slow enough to reach this limit, a few samples are enough.
 const TIME_MAX: Duration = Duration::from_secs(2);
 /// etcd's own advice (hardware, "disks"): 99 % of syncs below this.
 const SLOW: Duration = Duration::from_millis(10);
-/// The heartbeat interval: a leader whose disk takes as long holds up every heartbeat's worth of writes.
+/// The heartbeat interval: a leader with such a disk delays every write by at least that long.
 const TOO_SLOW: Duration = Duration::from_millis(100);
 /// 1 GiB: some log segments and a snapshot of a small store.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 /// `TMPFS_MAGIC` and `RAMFS_MAGIC` of the kernel's `magic.h`.
 const IN_MEMORY: [i64; 2] = [0x0102_1994, 0x8584_58f6];
 
-/// What was measured.
 #[derive(Clone, Debug)]
 struct Measured {
     /// Sorted.
@@ -36,7 +35,7 @@ struct Measured {
     in_memory: bool,
 }
 
-/// Measures, blocking, in the folder of that name; where it is still to be made, in the one it will be made in.
+/// Measures in `folder`, or in its nearest existing ancestor. Blocks.
 pub(super) fn look(folder: &Path) -> Finding {
     let absolute = std::path::absolute(folder).unwrap_or_default();
     let there = absolute.ancestors().find(|folder| folder.exists());
@@ -55,7 +54,7 @@ pub(super) fn look(folder: &Path) -> Finding {
     }
 }
 
-/// Who may write there, where this user may not.
+/// Describes the folder's owner after a permission error.
 fn owner(folder: &Path, cause: &io::Error) -> String {
     use std::os::unix::fs::MetadataExt as _;
     let user = rustix::process::geteuid().as_raw();
@@ -73,16 +72,16 @@ fn owner(folder: &Path, cause: &io::Error) -> String {
 fn advice(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::PermissionDenied => {
-            "run this as the user the store runs as; if that is the one: chown -R the folder, or the volume, to it"
+            "run this command as the store's user; if you already do, chown -R the folder or volume to that user"
         }
-        io::ErrorKind::ReadOnlyFilesystem => "mount it for writing, or a volume there",
-        _ => "name the store's --data-dir, which is there and is a folder",
+        io::ErrorKind::ReadOnlyFilesystem => "mount it read-write, or mount a volume there",
+        _ => "set --data-dir to the store's existing data folder",
     }
 }
 
 fn measure(folder: &Path) -> io::Result<Measured> {
     let mut file = tempfile::tempfile_in(folder)?;
-    // Blocks that exist are what the store's own log syncs: it fills its segments ahead of need.
+    // Sync preallocated blocks, as the store's log does with its zero-filled segments.
     file.write_all(&vec![0; WRITE_BYTES * SYNCS_MAX])?;
     file.sync_all()?;
     let took = sync_again_and_again(&file)?;
@@ -130,31 +129,31 @@ fn judge(folder: &Path, measured: &Measured) -> Finding {
         return Finding::warning(
             WHAT,
             detail,
-            "this file system is in memory: nothing of it survives a restart of the machine",
+            "this file system is in memory: all data is lost when the machine restarts",
         );
     }
     if slowest >= TOO_SLOW {
         return Finding::wrong(
             WHAT,
             detail,
-            "every write waits for a sync: use a local SSD, and nothing else that syncs on it",
+            "every write waits for a sync: use a dedicated local SSD",
         );
     }
     if measured.free_bytes < FREE_BYTES_MIN {
-        let advice = "make room: a store whose log finds none refuses writes";
+        let advice = "free up disk space: the store refuses writes when the disk is full";
         return Finding::warning(WHAT, detail, advice);
     }
     if slowest >= SLOW {
         return Finding::warning(
             WHAT,
             detail,
-            "99 of 100 syncs should take less than 10 ms; look for what else uses this disk, or take a faster one",
+            "99% of syncs should take less than 10 ms; check what else uses this disk, or use a faster one",
         );
     }
     Finding::fine(WHAT, detail)
 }
 
-/// Of a sorted list; zero of an empty one.
+/// Returns zero for an empty list.
 fn percentile(sorted: &[Duration], percent: usize) -> Duration {
     let at = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(at).copied().unwrap_or_default()

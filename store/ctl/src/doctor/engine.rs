@@ -1,5 +1,5 @@
-//! The container engine of this machine: whether this user may use its socket, and whether it is new enough for a
-//! registrator. `muster registrator doctor` looks closer, with a registrator's own settings.
+//! Checks that this user can access the local container engine, and that it is recent enough for the registrator.
+//! `muster registrator doctor` checks more, using the registrator's settings.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -15,20 +15,23 @@ const WHAT: &str = "engine";
 
 /// 1.41: Docker 20.10, the oldest engine that is tested.
 const API_MIN: (u32, u32) = (1, 41);
-/// 3 s: an engine answers this within milliseconds.
+/// 3 s: an engine normally responds within milliseconds.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// 64 KiB: many times what it says.
+/// 64 KiB: many times the size of a version response.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
-/// Looks, blocking. Where nobody named an engine, none is no fault.
+/// Checks the engine. Blocks. A missing socket is an error only if the user named it.
 pub(super) fn look(host: &str, named: bool) -> Finding {
     let Some(path) = host.strip_prefix("unix://").map(Path::new) else {
-        return Finding::skipped(WHAT, format!("{host}: ask `muster registrator doctor`"));
+        return Finding::skipped(
+            WHAT,
+            format!("{host}: not checked; run `muster registrator doctor`"),
+        );
     };
     let stream = match UnixStream::connect(path) {
         Ok(stream) => stream,
         Err(cause) if cause.kind() == ErrorKind::NotFound && !named => {
-            return Finding::skipped(WHAT, format!("none at {}", path.display()));
+            return Finding::skipped(WHAT, format!("not found at {}", path.display()));
         }
         Err(cause) => return refused(path, &cause),
     };
@@ -37,7 +40,7 @@ pub(super) fn look(host: &str, named: bool) -> Finding {
         Err(cause) => Finding::wrong(
             WHAT,
             format!("{} does not answer: {cause}", path.display()),
-            "restart the engine, or name another one with --docker-host",
+            "restart the engine, or select another one with --docker-host",
         ),
     }
 }
@@ -49,17 +52,16 @@ fn refused(path: &Path, cause: &std::io::Error) -> Finding {
             let group = std::fs::metadata(path).map(|file| file.gid());
             let group = group.map_or_else(|_| "GROUP".to_owned(), |group| group.to_string());
             format!(
-                "the socket is for its group {group}: add this user to it (usermod -aG, SupplementaryGroups=, \
+                "the socket belongs to group {group}: add this user to it (usermod -aG, SupplementaryGroups=, \
                  docker run --group-add {group})"
             )
         }
-        _ => "start the engine, mount its socket there, or say where it is with --docker-host"
-            .to_owned(),
+        _ => "start the engine, mount its socket there, or set --docker-host".to_owned(),
     };
     Finding::wrong(WHAT, detail, advice)
 }
 
-/// HTTP/1.0: the engine closes behind its answer.
+/// Uses HTTP/1.0, so that the engine closes the connection after the response.
 fn asked(mut stream: UnixStream) -> std::io::Result<String> {
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(PATIENCE))?;
@@ -75,13 +77,13 @@ fn judge(path: &Path, answer: &str) -> Finding {
     let api = said["ApiVersion"].as_str().unwrap_or_default();
     let Some(version) = numbers(api) else {
         let status = head.lines().next().unwrap_or_default();
-        let detail = format!("{} does not tell its version: {status}", path.display());
+        let detail = format!("{} did not report its version: {status}", path.display());
         return Finding::skipped(WHAT, detail);
     };
     let release = said["Version"].as_str().unwrap_or_default();
     let detail = format!("version {release}, API {api} at {}", path.display());
     if version < API_MIN {
-        let advice = "older than Docker 20.10, the oldest that is tested: upgrade it";
+        let advice = "upgrade the engine: Docker 20.10 is the oldest tested version";
         Finding::warning(WHAT, detail, advice)
     } else {
         Finding::fine(WHAT, detail)

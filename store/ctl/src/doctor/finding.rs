@@ -1,30 +1,27 @@
-//! What was found about one thing, and how it is shown: a line each, as `registrator doctor` shows its own.
+//! The result of one check, printed in the same line format as `registrator doctor`.
 
 use serde_json::{Value, json};
 
-/// How it is.
+/// Ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum State {
-    /// As it should be.
     Fine,
-    /// Not looked at, because something needed for it was not given.
+    /// The check did not run because a required input is missing.
     Skipped,
-    /// It works, and will not for ever or not well.
+    /// Works, but is degraded or will fail eventually.
     Warning,
-    /// It does not work, or is about to stop.
+    /// Does not work, or is about to fail.
     Wrong,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// What was looked at, one word.
+    /// Name of the check, one word.
     pub(crate) what: &'static str,
-    /// How it is.
     pub(crate) state: State,
-    /// What was seen.
     pub(crate) detail: String,
-    /// What to do; empty where there is nothing.
+    /// Suggested fix; may be empty.
     pub(crate) advice: String,
 }
 
@@ -38,17 +35,15 @@ impl Finding {
         }
     }
 
-    /// It is as it should be.
     pub(crate) fn fine(what: &'static str, detail: impl Into<String>) -> Self {
         Self::new(what, State::Fine, detail)
     }
 
-    /// It was not looked at; `detail` says why.
+    /// `detail` gives the reason for skipping the check.
     pub(crate) fn skipped(what: &'static str, detail: impl Into<String>) -> Self {
         Self::new(what, State::Skipped, detail)
     }
 
-    /// It is not as it should be; `advice` is what to do.
     pub(crate) fn warning(
         what: &'static str,
         detail: impl Into<String>,
@@ -57,7 +52,6 @@ impl Finding {
         Self::new(what, State::Warning, detail).advise(advice)
     }
 
-    /// It does not work; `advice` is what to do.
     pub(crate) fn wrong(
         what: &'static str,
         detail: impl Into<String>,
@@ -71,7 +65,6 @@ impl Finding {
         self
     }
 
-    /// For programs.
     pub(crate) fn to_json(&self) -> Value {
         let state = match self.state {
             State::Fine => "ok",
@@ -105,7 +98,7 @@ impl std::fmt::Display for Finding {
     }
 }
 
-/// A number of bytes as people read it.
+/// Formats a byte count with a binary unit.
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [(&str, u64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     match UNITS.iter().find(|(_, size)| count >= *size) {

@@ -1,4 +1,4 @@
-//! The members: who answers, who leads, who lags, which versions, how full, how many files.
+//! Member checks: reachability, leadership, lag, versions, quota use and open files.
 
 use std::time::{Duration, Instant};
 
@@ -15,38 +15,35 @@ use crate::flags::Globals;
 
 const WHAT: &str = "member";
 
-/// 1000 entries: what a busy follower never lags by for long.
+/// 1000 entries: even a busy follower does not lag this far for long.
 const LAG_MAX: u64 = 1000;
-/// Half the shortest usual election timeout: a read that takes as long says that something is wrong.
+/// Half the shortest usual election timeout. A slower read indicates a problem.
 const READ_SLOW: Duration = Duration::from_millis(500);
-/// Percent of the quota from which on it is said; the store itself warns from there on, too.
+/// Warning threshold in percent of the quota. The store uses the same one.
 const QUOTA_WARNING: u64 = 80;
-/// From here on a burst ends in an alarm.
+/// Above this percentage a burst of writes raises the NOSPACE alarm.
 const QUOTA_WRONG: u64 = 95;
-/// Percent of the open files there may be.
+/// Warning threshold in percent of the open file limit.
 const FILES_WARNING: f64 = 80.0;
-/// 4096: less is a shell's default, not meant for a server; each client takes one.
+/// 4096: a lower limit is a shell default and too low for a server, which needs one descriptor per client.
 const FILES_MIN: f64 = 4096.0;
 
-/// What one member says of itself.
+/// The data collected from one member.
 #[derive(Clone, Debug)]
 pub(crate) struct Examined {
     /// Its name, or its id if it has none.
     pub(crate) name: String,
-    /// Where it was asked.
     pub(crate) endpoint: String,
-    /// Its id as the list has it.
+    /// ID from the member list.
     pub(crate) id: u64,
     pub(crate) learner: bool,
-    /// What it says, or why it says nothing.
     pub(crate) status: Result<StatusResponse, String>,
-    /// How long a read took that needs a quorum, or why there was none.
+    /// Latency of a linearizable read.
     pub(crate) read: Result<Duration, String>,
-    /// Its metrics, if they are to be had there.
+    /// `None` if the endpoint does not serve `/metrics`.
     pub(crate) metrics: Option<Page>,
 }
 
-/// Asks one member.
 pub(crate) async fn examine(member: Member, globals: Globals) -> Examined {
     let name = match member.name.is_empty() {
         true => format!("{:x}", member.id),
@@ -75,11 +72,12 @@ pub(crate) async fn examine(member: Member, globals: Globals) -> Examined {
     examined
 }
 
-/// Where a member answers, and what it says of itself. What it advertises may be for others alone, as the names of
-/// containers are, or lead to somebody else from here: so it is looked for behind the endpoints that were given first.
+/// Finds a working endpoint for member `id` and returns it with the member's status. Tries the configured endpoints
+/// first, because advertised URLs (container names, for example) may be unreachable or lead to another member from
+/// here.
 ///
 /// # Errors
-/// It has never started, and so has none; or why the last of its own endpoints does not answer.
+/// The member has never started and has no URLs, or the error of its last advertised URL.
 pub(crate) async fn reach(
     advertised: &[String],
     id: u64,
@@ -123,14 +121,14 @@ async fn read(endpoint: &str, globals: &Globals) -> Result<Duration, Failure> {
     };
     let began = Instant::now();
     match in_time(globals, KvClient::new(connection).range(request)).await {
-        // What it holds was looked up before the user's rights were.
+        // The store confirms the read with a quorum before it checks permissions.
         Err(failure) if failure.to_string().contains("permission denied") => Ok(began.elapsed()),
         Err(failure) => Err(failure),
         Ok(_) => Ok(began.elapsed()),
     }
 }
 
-/// All there is to say of them.
+/// Runs all member checks.
 pub(crate) fn judge(all: &[Examined]) -> Vec<Finding> {
     let mut found = well(all);
     found.push(quorum(all));
@@ -140,7 +138,7 @@ pub(crate) fn judge(all: &[Examined]) -> Vec<Finding> {
     found
 }
 
-/// Who answers and keeps up.
+/// Checks that each member responds and keeps up.
 pub(crate) fn well(all: &[Examined]) -> Vec<Finding> {
     let front = all.iter().flat_map(|one| &one.status);
     let front = front.map(|status| status.raft_index).max().unwrap_or(0);
@@ -154,7 +152,7 @@ fn judge_one(one: &Examined, front: u64) -> Finding {
             return Finding::wrong(
                 WHAT,
                 format!("{} at {}: {why}", one.name, one.endpoint),
-                "start it or look at its log; a member that is gone for good: `muster ctl member remove`",
+                "start it or check its log; if it is permanently gone, run `muster ctl member remove`",
             );
         }
     };
@@ -167,13 +165,13 @@ fn judge_one(one: &Examined, front: u64) -> Finding {
         "{} at {}: {role}, {}",
         one.name, one.endpoint, status.version
     );
-    // Learners serve no such read, and say so.
+    // Learners always reject linearizable reads.
     match &one.read {
         Err(why) if !one.learner => {
             return Finding::wrong(
                 WHAT,
                 format!("{detail}, a read fails: {why}"),
-                "without a majority of members nothing is served: look at the others",
+                "reads need a majority of the members: check the others",
             );
         }
         Ok(took) => detail.push_str(&format!(
@@ -183,7 +181,7 @@ fn judge_one(one: &Examined, front: u64) -> Finding {
         Err(_) => {}
     }
     if !status.errors.is_empty() {
-        let advice = "see `muster ctl alarm list`, and what the manual says about each alarm";
+        let advice = "run `muster ctl alarm list` and see the manual for each alarm";
         return Finding::wrong(
             WHAT,
             format!("{detail}; {}", status.errors.join("; ")),
@@ -192,17 +190,17 @@ fn judge_one(one: &Examined, front: u64) -> Finding {
     }
     let lag = front.saturating_sub(status.raft_applied_index);
     if lag > LAG_MAX {
-        let advice = "it catches up, or its machine is too slow: look again in a minute";
+        let advice = "it is catching up, or its machine is too slow: check again in a minute";
         return Finding::warning(WHAT, format!("{detail}, {lag} entries behind"), advice);
     }
     if one.read.as_ref().is_ok_and(|took| *took > READ_SLOW) {
-        let advice = "look at its disk and its processor, and the way between the members";
+        let advice = "check its disk, its CPU and the network between the members";
         return Finding::warning(WHAT, detail, advice);
     }
     Finding::fine(WHAT, detail)
 }
 
-/// How many members may still fail.
+/// Checks that there is a leader and that the cluster can tolerate a failure.
 fn quorum(all: &[Examined]) -> Finding {
     const WHAT: &str = "quorum";
     let voters = all.iter().filter(|one| !one.learner).count();
@@ -220,25 +218,25 @@ fn quorum(all: &[Examined]) -> Finding {
         return Finding::wrong(
             WHAT,
             format!("{detail}; there is no leader"),
-            "start the others",
+            "start the other members",
         );
     }
     if leaders.len() > 1 {
-        let advice = "one of them is cut off, or an election is under way: look again in a minute";
+        let advice =
+            "a member is partitioned, or an election is in progress: check again in a minute";
         return Finding::warning(
             WHAT,
-            format!("{detail}; members name different leaders"),
+            format!("{detail}; members report different leaders"),
             advice,
         );
     }
     if well == needed && voters > 1 {
         let advice =
-            "one more failure stops every write: bring back what is missing, or add a member";
+            "one more failure stops all writes: restore the missing members, or add a member";
         return Finding::warning(WHAT, detail, advice);
     }
     if voters.is_multiple_of(2) {
-        let advice =
-            "an even number of voters survives no more failures than one less: make it odd";
+        let advice = "use an odd number of voters: the extra voter adds no fault tolerance";
         return Finding::warning(WHAT, detail, advice);
     }
     Finding::fine(WHAT, detail)
@@ -269,7 +267,7 @@ fn versions(all: &[Examined]) -> Finding {
     if known.len() <= 1 {
         Finding::fine(WHAT, format!("all members: {list}"))
     } else if first.0 != last.0 || last.1 - first.1 > 1 {
-        let advice = "members may be one minor version apart, no more: bring the oldest up to date";
+        let advice = "members may be at most one minor version apart: upgrade the oldest";
         Finding::wrong(WHAT, list, advice)
     } else {
         let advice = "finish the upgrade: new features stay off until all members have them";
@@ -289,18 +287,14 @@ fn quota(one: &Examined) -> Option<Finding> {
         page::number(text, "etcd_server_quota_backend_bytes").map(|quota| quota as u64)
     };
     let Some(limit) = told.or_else(of_metrics).filter(|limit| *limit > 0) else {
-        let detail = format!(
-            "{}: {} taken, of how much it does not say",
-            one.name,
-            bytes(size)
-        );
+        let detail = format!("{}: {} used, quota not reported", one.name, bytes(size));
         return Some(Finding::skipped(WHAT, detail));
     };
     let percent = u64::try_from(u128::from(size) * 100 / u128::from(limit)).unwrap_or(u64::MAX);
     let (size, limit) = (bytes(size), bytes(limit));
     let detail = format!("{}: {size} of {limit} ({percent} %)", one.name);
-    const ADVICE: &str = "delete what is not needed, compact (`muster ctl compaction`), defragment (an etcd), \
-                          or raise --quota-backend-bytes; the prefixes below say what takes the room";
+    const ADVICE: &str = "delete unneeded keys, compact (`muster ctl compaction`), defragment (etcd only), or raise \
+                          --quota-backend-bytes; the prefixes below show what uses the space";
     Some(if percent >= QUOTA_WRONG {
         Finding::wrong(WHAT, detail, ADVICE)
     } else if percent >= QUOTA_WARNING {
@@ -315,15 +309,11 @@ fn files(one: &Examined) -> Finding {
     let text = one.metrics.as_ref().map_or("", |page| page.text.as_str());
     let numbers = ["process_open_fds", "process_max_fds"].map(|name| page::number(text, name));
     let [Some(open), Some(most)] = numbers else {
-        let detail = format!(
-            "{}: it does not say (no /metrics at {})",
-            one.name, one.endpoint
-        );
+        let detail = format!("{}: unknown (no /metrics at {})", one.name, one.endpoint);
         return Finding::skipped(WHAT, detail);
     };
-    let detail = format!("{}: {open} open, {most} may be", one.name);
-    const ADVICE: &str =
-        "each client takes one: raise the limit (LimitNOFILE= of its unit, ulimit -n)";
+    let detail = format!("{}: {open} open, limit {most}", one.name);
+    const ADVICE: &str = "each client needs a file descriptor: raise the limit (LimitNOFILE= in the unit, ulimit -n)";
     if most < FILES_MIN || open * 100.0 > most * FILES_WARNING {
         Finding::warning(WHAT, detail, ADVICE)
     } else {

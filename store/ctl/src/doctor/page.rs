@@ -1,4 +1,4 @@
-//! A page over plain HTTP, with the time its sender says it is; and numbers out of Prometheus' text form.
+//! Fetches an HTTP page together with the server's `Date`, and extracts values from the Prometheus text format.
 
 use std::time::SystemTime;
 
@@ -13,20 +13,16 @@ use crate::flags::Globals;
 /// 8 MiB: many times a page of metrics.
 const BODY_BYTES_MAX: usize = 8 << 20;
 
-/// What came back, and when.
+/// A response body with its timing.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
     pub(crate) text: String,
-    /// What the sender's clock said, in whole seconds.
+    /// The `Date` header, in whole seconds.
     pub(crate) date: Option<SystemTime>,
     pub(crate) asked: SystemTime,
     pub(crate) answered: SystemTime,
 }
 
-/// Gets a page.
-///
-/// # Errors
-/// Why there is none.
 pub(crate) async fn get(endpoint: &str, path: &str, globals: &Globals) -> Result<Page, Failure> {
     let failed = |cause: &dyn std::fmt::Display| Failure::error(format!("get {path}: {cause}"));
     let stream = connect::stream(endpoint, globals, false).await?;
@@ -58,16 +54,16 @@ pub(crate) async fn get(endpoint: &str, path: &str, globals: &Globals) -> Result
         };
         tokio::pin!(asking, connection);
         tokio::select! {
-            // Safe to cancel: the page is there, and the connection is not used again.
+            // Safe to cancel: the future is pinned, and the other branch resumes it.
             page = &mut asking => page,
-            // Safe to cancel: it has ended, and what it brought is with the question.
+            // Safe to cancel: the connection is not reused. If it ends first, the response is already buffered.
             _ = &mut connection => asking.await,
         }
     };
-    // Safe to cancel: nothing but reading.
+    // Safe to cancel: it only reads.
     match tokio::time::timeout(globals.command_timeout, asked_for).await {
         Ok(page) => page,
-        Err(_) => Err(failed(&"it does not answer")),
+        Err(_) => Err(failed(&"request timed out")),
     }
 }
 

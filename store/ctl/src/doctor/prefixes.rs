@@ -1,21 +1,20 @@
-//! Which prefixes take the most room: sums over keys in their order, in memory that does not grow with the store.
+//! Finds the largest prefixes in one pass over the sorted keys, in memory independent of the store's size.
 
 use super::finding::bytes;
 
-/// What separates levels.
 const SEPARATOR: u8 = b'/';
-/// 8: deeper levels count for the one above.
+/// Deeper levels are counted towards their ancestor at this depth.
 const DEPTH_MAX: usize = 8;
-/// 5: what a person looks at.
+/// 5: few enough to read at a glance.
 const SHOWN: usize = 5;
 
-/// What lies below a prefix.
+/// Totals of the keys under a prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sum {
     pub(super) keys: u64,
-    /// Of keys and values.
+    /// Size of keys and values.
     pub(super) bytes: u64,
-    /// Puts since the keys were made.
+    /// Number of puts since the keys were created.
     pub(super) versions: u64,
 }
 
@@ -27,13 +26,13 @@ impl Sum {
     }
 }
 
-/// A prefix that is still being added to.
+/// A prefix that further keys may still belong to.
 #[derive(Debug, Default)]
 struct Open {
     /// Its length in bytes.
     length: usize,
     sum: Sum,
-    /// The most any prefix (or key) right below it has.
+    /// Maximum over its direct children (prefixes or keys).
     below: Sum,
 }
 
@@ -52,10 +51,10 @@ impl Largest {
         }
     }
 
-    /// Takes in a prefix, unless most of it is a single thing below it, which stands for it.
+    /// Ranks a prefix, unless a single child accounts for most of it. That child is ranked instead.
     fn take(&mut self, prefix: &[u8], sum: Sum, below: &Sum) {
         let (size, inside) = ((self.measure)(&sum), (self.measure)(below));
-        // Nine tenths.
+        // "Most" is more than 90%.
         if size == 0 || u128::from(inside) * 10 > u128::from(size) * 9 {
             return;
         }
@@ -72,14 +71,13 @@ impl Largest {
 /// Sums up keys that come in ascending order.
 #[derive(Debug)]
 pub(super) struct Prefixes {
-    /// The prefixes of the last key, shortest first. The first is everything.
+    /// The prefixes of the last key, shortest first, starting with the empty prefix.
     open: Vec<Open>,
     last: Vec<u8>,
     by_bytes: Largest,
     by_versions: Largest,
 }
 
-/// What came of it.
 #[derive(Debug)]
 pub(super) struct Summary {
     pub(super) all: Sum,
@@ -97,7 +95,6 @@ impl Prefixes {
         }
     }
 
-    /// Adds the next key.
     pub(super) fn add(&mut self, key: &[u8], value_bytes: usize, versions: u64) {
         let same = key
             .iter()
@@ -128,7 +125,7 @@ impl Prefixes {
         self.note(key, sum, &Sum::default());
     }
 
-    /// Ends the longest open prefix: what it has belongs to the one above, too.
+    /// Closes the longest open prefix and adds its totals to its parent.
     fn close(&mut self) {
         if let Some(ended) = self.open.pop() {
             let prefix = self.last[..ended.length].to_vec();
@@ -146,7 +143,6 @@ impl Prefixes {
         }
     }
 
-    /// The end of the keys.
     pub(super) fn finish(mut self) -> Summary {
         while self.open.len() > 1 {
             self.close();
@@ -160,7 +156,7 @@ impl Prefixes {
 }
 
 impl Summary {
-    /// The largest, for people: by bytes, by versions.
+    /// Formats the largest prefixes by bytes and by versions.
     pub(super) fn lines(&self) -> (String, String) {
         let list = |found: &[(Vec<u8>, Sum)], size: fn(&Sum) -> String| {
             let lines: Vec<String> = found

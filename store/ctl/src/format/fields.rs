@@ -1,4 +1,4 @@
-//! The format for scripts that read line by line: `"Name" : value`, numbers in decimal, bytes in quotes.
+//! The `fields` format for scripts: one `"Name" : value` per line, numbers in decimal, bytes quoted.
 
 use std::fmt::Display;
 
@@ -11,7 +11,7 @@ use store_proto::mvccpb::KeyValue;
 use super::quote::quoted;
 use super::{Answer, RangeStyle};
 
-/// What is printed, or nothing for what etcdctl has no fields for.
+/// Returns `None` for results that etcdctl does not print in this format.
 pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
     let mut out = Lines {
         text: String::new(),
@@ -89,7 +89,7 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
         Answer::Role(_, role) => {
             out.header(role.header.as_ref());
             for permission in &role.perm {
-                // Two blanks, as etcdctl has it.
+                // etcdctl prints two spaces here.
                 let kind = permission.perm_type().as_str_name();
                 out.field("PermType", format_args!(" {kind}"));
                 out.field("Key", quoted(&permission.key));
@@ -132,7 +132,7 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
 
 struct Lines {
     text: String,
-    /// Ids are printed as people write them.
+    /// Print IDs in hex.
     hex: bool,
 }
 
@@ -141,7 +141,7 @@ impl Lines {
         self.text.push_str(&format!("\"{name}\" : {value}\n"));
     }
 
-    /// Of a cluster or a member.
+    /// Prints a cluster or member ID.
     fn id(&mut self, name: &str, id: u64) {
         if self.hex {
             self.field(name, format_args!("{id:x}"));
@@ -166,7 +166,7 @@ impl Lines {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id);
         self.id("MemberID", header.member_id);
-        // Members and their like have no revision.
+        // Some responses, such as the member list, have no revision.
         if header.revision > 0 {
             self.field("Revision", header.revision);
         }

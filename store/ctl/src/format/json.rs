@@ -1,5 +1,5 @@
-//! The format for programs that know JSON: etcdctl's, which is that of its Go values. Numbers are numbers however large,
-//! bytes are base64, and zeros are left out where the wire leaves them out.
+//! The `json` format, matching Go's encoding of etcdctl's values: 64-bit integers stay numbers, bytes are base64, and
+//! zero values are omitted where protobuf omits them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,10 +13,10 @@ use store_proto::mvccpb::KeyValue;
 
 use super::Answer;
 
-/// What is printed: one line.
+/// Renders one line of JSON.
 pub(crate) fn told(answer: &Answer, hex: bool) -> String {
     let text = value(answer, hex).to_string();
-    // Go escapes what HTML gives a meaning; these only stand inside strings.
+    // Go escapes these HTML characters. They can only occur inside strings.
     text.replace('<', "\\u003c")
         .replace('>', "\\u003e")
         .replace('&', "\\u0026")
@@ -108,7 +108,7 @@ fn value(answer: &Answer, hex: bool) -> Value {
         }).collect(),
         Answer::Hash(all) => all.iter().map(|(endpoint, hash)| {
             let object = Object::of(hash.header.as_ref())
-                // Scripts compare it, and that of an empty store is 0.
+                // Printed even if 0 (an empty store), because scripts compare it.
                 .always("hash", hash.hash)
                 .set("compact_revision", hash.compact_revision)
                 .set("hash_revision", hash.hash_revision)
@@ -129,7 +129,7 @@ impl Object {
         )
     }
 
-    /// The header's fields beside the others.
+    /// Starts an object with the header's fields at the top level.
     fn flat(header: Option<&ResponseHeader>) -> Self {
         let header = header.copied().unwrap_or_default();
         Self::default()
@@ -144,7 +144,7 @@ impl Object {
         self
     }
 
-    /// Unless it is zero, false or empty.
+    /// Sets a field unless the value is zero, false or empty.
     fn set(self, name: &str, value: impl Into<Value>) -> Self {
         let value = value.into();
         let empty = match &value {
@@ -232,7 +232,7 @@ fn permission(permission: &Permission) -> Value {
         .done()
 }
 
-/// What is said about members, with ids in hex if that is asked for.
+/// Renders a membership response, optionally with IDs in hex.
 fn member_object(
     header: Option<&ResponseHeader>,
     one: Option<&Member>,
@@ -277,7 +277,7 @@ fn member(member: &Member, hex: bool) -> Value {
 fn status_object(status: &StatusResponse) -> Value {
     Object::of(status.header.as_ref())
         .set("version", status.version.clone())
-        // Scripts compute with it, and that of an empty store is 0.
+        // Printed even if 0 (an empty store), because scripts compute with it.
         .always("dbSize", status.db_size)
         .set("leader", status.leader)
         .set("raftIndex", status.raft_index)

@@ -1,13 +1,13 @@
-//! The format for programs: the answer's own bytes.
+//! The `protobuf` format: the encoded response message.
 
 use prost::Message as _;
 use store_proto::etcdserverpb::AuthEnableResponse;
 
 use super::Answer;
 
-/// The bytes, or nothing for what is not one message.
+/// Returns `None` for results that are not a single message.
 pub(crate) fn told(answer: &Answer) -> Option<Vec<u8>> {
-    // etcdctl prints the header alone for these: its own value of them is no message.
+    // etcdctl prints only the header for these, because its Go types for them are not protobuf messages.
     let header = match answer {
         Answer::Grant(lease) => lease.header,
         Answer::TimeToLive(lease, _) => lease.header,
@@ -40,7 +40,7 @@ pub(crate) fn told(answer: &Answer) -> Option<Vec<u8>> {
         Answer::Roles(list) => list.encode_to_vec(),
         Answer::User(_, user) => user.encode_to_vec(),
         Answer::Users(list) => list.encode_to_vec(),
-        // Every message with nothing but a header has the same bytes.
+        // All header-only messages encode to the same bytes.
         Answer::Done(done) => AuthEnableResponse {
             header: done.header,
         }

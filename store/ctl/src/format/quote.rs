@@ -1,8 +1,7 @@
-//! Bytes as text in double quotes, as Go's `%q` writes them: what can be printed as it is, the rest escaped.
+//! Quotes bytes like Go's `%q`: printable characters stay, all others are escaped.
 
 use std::fmt::Write as _;
 
-/// `bytes` in quotes.
 pub(crate) fn quoted(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() + 2);
     text.push('"');

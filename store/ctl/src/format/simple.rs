@@ -1,4 +1,4 @@
-//! The format for people and pipes: keys and values as they are, one per line.
+//! The default `simple` format: raw keys and values, one per line.
 
 use store_proto::authpb::{Permission, permission::Type};
 use store_proto::etcdserverpb::{
@@ -10,7 +10,7 @@ use crate::command::after_prefix;
 
 use super::{Answer, Health, quoted};
 
-/// What is printed. Keys and values are bytes, so this is too.
+/// Returns bytes, because keys and values need not be UTF-8.
 pub(crate) fn told(answer: &Answer, hex: bool) -> Vec<u8> {
     let mut out = Vec::new();
     match answer {
@@ -137,7 +137,7 @@ fn member_text(id: u64, what: &str, header: Option<ResponseHeader>) -> String {
     format!("Member {id:16x} {what} cluster {cluster:16x}")
 }
 
-/// With the settings to start it with.
+/// Prints the confirmation and the variables needed to start the new member.
 fn member_added(out: &mut Vec<u8>, added: &MemberAddResponse, name: &str, urls: &str) {
     let id = added.member.as_ref().map_or(0, |member| member.id);
     let learner = added.member.as_ref().is_some_and(|one| one.is_learner);
@@ -167,7 +167,7 @@ fn member_added(out: &mut Vec<u8>, added: &MemberAddResponse, name: &str, urls: 
 fn permissions(out: &mut Vec<u8>, role: &str, permissions: &[Permission]) {
     line(out, &format!("Role {role}"));
     if role == "root" && permissions.is_empty() {
-        // It may do everything, and needs no permission for it.
+        // The root role implicitly has all permissions.
         for head in ["KV Read:", "KV Write:"] {
             line(out, &format!("{head}\n\t[, <open ended>"));
         }

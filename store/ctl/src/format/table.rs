@@ -1,10 +1,10 @@
-//! The format for people who compare: a table with borders, for what comes in rows.
+//! The `table` format, for member lists and per-endpoint results.
 
 use store_utl::{drawn, size};
 
 use super::Answer;
 
-/// The table, or nothing for what does not come in rows.
+/// Returns `None` for results that have no rows.
 pub(crate) fn told(answer: &Answer) -> Option<String> {
     let head: &[&str] = match answer {
         Answer::Members(_) => &[

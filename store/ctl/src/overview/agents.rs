@@ -1,4 +1,4 @@
-//! Pure: `muster agents`, what the agents of all hosts say about themselves.
+//! Pure: renders `muster agents` from the status records that the agents publish.
 
 use registrator_catalog::agent::{Agent, Confd, PREFIX, Registrator, Resource};
 use serde_json::{Value, json};
@@ -6,14 +6,12 @@ use serde_json::{Value, json};
 use super::table::{Cell, Style, Tone, age, drawn, span};
 use super::view::{Rows, View};
 
-/// Which agents.
 #[derive(Clone, Debug)]
 pub(super) struct Agents {
-    /// Only of these nodes; all when it is empty.
+    /// Node filter; empty means all nodes.
     pub(super) nodes: Vec<String>,
 }
 
-/// An agent.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Row {
     key: String,
@@ -133,7 +131,7 @@ impl View for Agents {
 
     fn page(&self, rows: &Rows<Row>, now: i64, style: Style) -> String {
         if rows.is_empty() {
-            return "no agents: none runs, or they were told not to say so (--publish-status=false)\n"
+            return "no agents: none is running, or they run with --publish-status=false\n"
                 .to_owned();
         }
         let mut sorted: Vec<&Row> = rows.values().collect();

@@ -1,5 +1,5 @@
-//! The shell around a [`View`]: reads its keys at one revision, watches from the next on, and prints a page, a line for
-//! each change, or an object. A watch that breaks is followed by a new listing, whose differences are the changes.
+//! Drives a [`View`]: lists its keys at one revision, watches from the next, and prints the result. After a broken
+//! watch it lists again and reports the differences as changes.
 
 use std::time::Duration;
 
@@ -23,17 +23,14 @@ use crate::flags::Globals;
 
 /// 2,000 pairs in a page: a few MB of records.
 const PAGE_KEYS: i64 = 2_000;
-/// 1 s between two tries of a store that went away: a person is looking.
+/// 1 s between reconnects: short, because a user is watching.
 const AGAIN: Duration = Duration::from_secs(1);
 /// 1 s: ages are shown in seconds.
 const REDRAWN: Duration = Duration::from_secs(1);
-/// 100 ms: events that come together are drawn together.
+/// 100 ms: batches a burst of events into one redraw.
 const GATHERED: Duration = Duration::from_millis(100);
 
-/// Prints what there is, once.
-///
-/// # Errors
-/// It cannot be read or printed.
+/// Prints the current rows.
 pub(super) async fn once<V: View>(
     view: &V,
     globals: &Globals,
@@ -47,10 +44,10 @@ pub(super) async fn once<V: View>(
     screen.all(view, &rows)
 }
 
-/// Prints what there is, and what becomes of it, until it is told to end.
+/// Prints the current rows and then every change, until interrupted.
 ///
 /// # Errors
-/// It could not be read the first time, or cannot be printed.
+/// The first listing fails, or printing fails. Later store errors are retried.
 pub(super) async fn live<V: View>(
     view: &V,
     globals: &Globals,
@@ -115,7 +112,7 @@ async fn follow<V: View>(
     loop {
         let gathered = !changes.is_empty();
         tokio::select! {
-            // Safe to cancel: a message that has not come stays in the stream.
+            // Safe to cancel: a partial message stays in the stream.
             answer = answers.message() => {
                 let answer = answer.map_err(|status| Over::Store(status.into()))?;
                 let Some(answer) = answer.filter(|answer| !answer.canceled) else {
@@ -197,7 +194,7 @@ async fn list(
     Ok((listed, revision))
 }
 
-/// One stream with a watch for each prefix; the stream of requests must stay open.
+/// Opens one stream with a watch per prefix. The caller must keep the returned sender alive.
 async fn watch(
     prefixes: Vec<String>,
     connection: Connection,
@@ -217,13 +214,13 @@ async fn watch(
             start_revision,
             ..WatchCreateRequest::default()
         };
-        // The receiver is still here.
+        // Cannot fail: we still hold the receiver.
         let _ = requests.send(WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(request)),
         });
     }
     let mut request = Request::new(UnboundedReceiverStream::new(receiver));
-    // A member that is cut off from its cluster must end the stream, not be silent.
+    // Require a leader, so that a partitioned member fails the watch instead of staying silent.
     request
         .metadata_mut()
         .insert("hasleader", MetadataValue::from_static("true"));

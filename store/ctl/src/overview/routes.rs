@@ -1,4 +1,4 @@
-//! Pure: `muster routes`, under which host names and paths people reach which services, and which claims do not count.
+//! Pure: renders `muster routes`, the service behind each host name and path, and the rejected claims.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,10 @@ use serde_json::{Value, json};
 use super::table::{Cell, Style, Tone, drawn};
 use super::view::{Rows, View};
 
-/// Where the records stand, and what is asked.
 #[derive(Clone, Debug)]
 pub(super) struct Routes {
     pub(super) prefix: String,
-    /// Only routes whose host or service holds one of these texts; all when it is empty.
+    /// Keeps routes whose host, path or service contains one of these; empty means all routes.
     pub(super) texts: Vec<String>,
 }
 
@@ -89,7 +88,7 @@ impl View for Routes {
     fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Row> {
         if key.starts_with(CONFD_PREFIX) {
             let mut all = FrontEnd::all_in(value, &self.prefixes().concat());
-            // Requests in flight are not shown, so their changes are not either.
+            // Drain state is not displayed, so it must not count as a change.
             all.iter_mut().for_each(|one| one.proxy.drained.clear());
             return (!all.is_empty()).then_some(Row::FrontEnds(all));
         }
@@ -134,7 +133,7 @@ impl View for Routes {
             .collect();
         match cells.is_empty() {
             true => format!(
-                "no routes below {}; the label muster.route=NAME gives a container one\n",
+                "no routes below {}; add one with the container label muster.route=NAME\n",
                 self.prefixes().join(", ")
             ),
             false => drawn(

@@ -1,4 +1,4 @@
-//! Where pictures go: a page that is drawn anew on a terminal, lines or objects into a pipe.
+//! Output of the overview commands: a redrawn page on a terminal, or text lines or JSON objects in a pipe.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -7,13 +7,12 @@ use super::table::{Cell, Style};
 use super::view::{Change, Rows, View};
 use crate::failure::Failure;
 
-/// Lines of a terminal that does not say how many it has.
+/// Fallback if the terminal does not report its height.
 const LINES: usize = 24;
 
-/// How it is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// Drawn anew whenever something changes.
+    /// A page that is redrawn on every change.
     Live(Style),
     /// A page once, or a line for each change.
     Text(Style),
@@ -25,7 +24,7 @@ enum Form {
 #[derive(Debug)]
 pub(super) struct Screen {
     form: Form,
-    /// What is wrong, below the page.
+    /// The current store error, shown below the page.
     trouble: Option<String>,
 }
 
@@ -44,7 +43,7 @@ impl Screen {
         }
     }
 
-    /// All there is, once.
+    /// Prints all rows once.
     pub(super) fn all<V: View>(&mut self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
         let now = now();
         match self.form {
@@ -53,7 +52,7 @@ impl Screen {
         }
     }
 
-    /// What changed, or the page with it.
+    /// Prints the changes, or redraws the live page.
     pub(super) fn changes<V: View>(
         &mut self,
         view: &V,
@@ -76,7 +75,7 @@ impl Screen {
         write(&lines)
     }
 
-    /// Time went by, which only a page shows.
+    /// Redraws the live page, which updates the ages. Does nothing in other modes.
     pub(super) fn aged<V: View>(&self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
         match self.form {
             Form::Live(style) => self.draw(&view.page(rows, now(), style)),
@@ -84,7 +83,7 @@ impl Screen {
         }
     }
 
-    /// The store went away: said below the page, or on standard error.
+    /// Reports a store error below the live page, or on stderr.
     pub(super) fn trouble<V: View>(
         &mut self,
         view: &V,
@@ -103,7 +102,7 @@ impl Screen {
         Ok(())
     }
 
-    /// A page of its own making: drawn anew, or printed.
+    /// Redraws or prints a page that the caller renders.
     pub(super) fn page(&self, text: impl FnOnce(Style) -> String) -> Result<(), Failure> {
         match self.form {
             Form::Live(style) => self.draw(&text(style)),
@@ -112,12 +111,10 @@ impl Screen {
         }
     }
 
-    /// Whether pages are drawn anew.
     pub(super) fn is_live(&self) -> bool {
         matches!(self.form, Form::Live(_))
     }
 
-    /// Whether objects are wanted.
     pub(super) fn is_json(&self) -> bool {
         self.form == Form::Json
     }
@@ -132,7 +129,7 @@ impl Screen {
     }
 }
 
-/// A line into a pipe.
+/// Writes to stdout and flushes.
 pub(super) fn write(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes())
@@ -146,9 +143,9 @@ pub(super) fn now() -> i64 {
     i64::try_from(since.unwrap_or_default().as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// The page from the top left corner on, in so many lines; what stood there before is cleared.
+/// Returns terminal output that replaces the screen with `page`, truncated to `lines`.
 fn fitted(page: &str, trouble: Option<&str>, lines: usize) -> String {
-    // Home, and behind each line what is left of the old one (ECMA-48: CUP, EL, ED).
+    // Move the cursor home, then erase the rest of each line and of the screen (ECMA-48: CUP, EL, ED).
     let mut text = "\x1b[H".to_owned();
     let room = lines.saturating_sub(2);
     let mut all = page.lines();

@@ -1,4 +1,4 @@
-//! Pure: `muster services`, the instances of each service as the registry has them.
+//! Pure: renders `muster services`, the registered instances of each service.
 
 use registrator_catalog::layout::Layout;
 use registrator_catalog::record::{Record, State};
@@ -7,11 +7,10 @@ use serde_json::{Value, json};
 use super::table::{Cell, Style, Tone, age, drawn, span};
 use super::view::{Rows, View};
 
-/// Which services, and where they stand.
 #[derive(Clone, Debug)]
 pub(super) struct Services {
     pub(super) layouts: Vec<Layout>,
-    /// Only these; all when it is empty.
+    /// Service filter; empty means all services.
     pub(super) names: Vec<String>,
 }
 
@@ -22,7 +21,7 @@ pub(super) struct Row {
     service: String,
     id: String,
     address: String,
-    /// What else a record says; layouts for other readers hold what is up, and nothing more.
+    /// The full record. `None` for third-party layouts, which list only instances that are up.
     record: Option<Box<Record>>,
 }
 
@@ -52,7 +51,7 @@ impl Row {
         container.map_or("", |container| &container.name)
     }
 
-    /// Seconds since the container started, or since the record changed where there is none.
+    /// Seconds since the container started or, without a container, since the record changed.
     fn age(&self, now: i64) -> Option<i64> {
         let record = self.record.as_ref()?;
         let started = record.container.as_ref();
@@ -60,7 +59,7 @@ impl Row {
         started.or_else(|| age(&record.updated_at, now))
     }
 
-    /// What says how it is, and for how long it has: `docker 5m`.
+    /// The source of the health state and its age, such as `docker 5m`.
     fn check(&self, now: i64) -> String {
         let health = self
             .record
@@ -86,7 +85,7 @@ impl View for Services {
 
     fn prefixes(&self) -> Vec<String> {
         let mut roots: Vec<String> = self.layouts.iter().map(Layout::root).collect();
-        // Native and registrator share one.
+        // The native and registrator layouts share a root.
         roots.sort();
         roots.dedup();
         roots

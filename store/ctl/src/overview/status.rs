@@ -1,5 +1,4 @@
-//! Pure: `muster status`, the store at a glance: members, room, history, alarms, and leases that end soon unless somebody
-//! renews them.
+//! Pure: renders `muster status`: members, size, history, alarms, and leases that are about to expire.
 
 use std::collections::BTreeMap;
 
@@ -8,60 +7,56 @@ use serde_json::{Value, json};
 use super::table::{Cell, Style, Tone, drawn, span};
 use crate::doctor::bytes;
 
-/// Percent of the quota from which on it is told in yellow; the store itself warns from there on, too.
+/// Percentage of the quota at which the size turns yellow. The store warns at the same level.
 const QUOTA_WARNING: u64 = 80;
 
-/// What was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Picture {
     pub(super) cluster: u64,
     pub(super) revision: i64,
     pub(super) term: u64,
-    /// Id of the member that leads; 0 for none.
+    /// The leader's ID, or 0 if there is no leader.
     pub(super) leader: u64,
-    /// Revisions up to this one are forgotten; an error in words where it is not known.
+    /// The last revision removed by compaction.
     pub(super) compacted: Result<i64, String>,
-    /// By name, unstarted ones last.
+    /// Sorted by name, unstarted members last.
     pub(super) members: Vec<Member>,
-    /// Kind, and the member it is about.
+    /// Alarm type and member ID.
     pub(super) alarms: Result<Vec<(String, u64)>, String>,
     pub(super) leases: Result<Leases, String>,
 }
 
-/// A member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) id: u64,
-    /// Empty for one that never started.
+    /// Empty if the member has never started.
     pub(crate) name: String,
     pub(crate) endpoint: String,
     pub(crate) learner: bool,
-    /// What it says, or why it says nothing.
     pub(crate) said: Result<Said, String>,
 }
 
-/// What a member says about itself.
+/// The displayed fields of a member's status response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Said {
     pub(crate) version: String,
     pub(crate) size: u64,
-    /// 0 where it does not say (etcd before 3.6).
+    /// 0 if not reported (etcd before 3.6).
     pub(crate) quota: u64,
     pub(crate) applied: u64,
     pub(crate) errors: Vec<String>,
 }
 
-/// The leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Leases {
     pub(super) count: usize,
-    /// How many of them were looked at.
+    /// Number of leases whose TTL was queried.
     pub(super) looked_at: usize,
-    /// Those with less than half of their time left: whoever keeps one renews it when a third is over.
+    /// Leases with less than half of their TTL left. A live client renews after one third.
     pub(super) ending: Vec<Lease>,
 }
 
-/// A lease near its end.
+/// A lease that is about to expire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lease {
     pub(super) id: i64,
@@ -92,7 +87,7 @@ impl Member {
 }
 
 impl Picture {
-    /// Whether there is a leader, every member answers, and no alarm is on.
+    /// Whether there is a leader, every member responds, and no alarm is active.
     pub(super) fn is_well(&self) -> bool {
         let answer = |member: &Member| {
             member
@@ -127,7 +122,6 @@ impl Picture {
         Ok(words.join(", "))
     }
 
-    /// For people.
     pub(super) fn page(&self, style: Style) -> String {
         let mut lines: Vec<Vec<Cell>> = Vec::new();
         let mut line = |what: &str, text: String, tone| {
@@ -180,7 +174,10 @@ impl Picture {
                         Tone::Warn
                     },
                 ),
-                None => (format!("{}, quota not told", bytes(said.size)), Tone::Plain),
+                None => (
+                    format!("{}, quota not reported", bytes(said.size)),
+                    Tone::Plain,
+                ),
             };
             line("size", text, tone);
         }
@@ -193,13 +190,13 @@ impl Picture {
             Ok(leases) => {
                 let mut text = format!("{}, {} near their end", leases.count, leases.ending.len());
                 if leases.looked_at < leases.count {
-                    text = format!("{text} (of {} looked at)", leases.looked_at);
+                    text = format!("{text} (of {} checked)", leases.looked_at);
                 }
                 line("leases", text, Tone::Plain);
             }
             Err(why) => line("leases", format!("not known: {why}"), Tone::Warn),
         }
-        // Without a head.
+        // Drop the empty header line.
         let mut text = drawn(&["", ""], &lines, style).split_off(1);
         text.push('\n');
         text.push_str(&self.members_table(style));
@@ -255,7 +252,6 @@ impl Picture {
         drawn(&head, &rows, style)
     }
 
-    /// For programs.
     pub(super) fn json(&self) -> Value {
         let members: Vec<Value> = self
             .members
@@ -316,7 +312,7 @@ impl Picture {
         })
     }
 
-    /// What is news when it changes: a word for each thing.
+    /// The values that `--watch` compares between polls, by name.
     pub(super) fn facts(&self) -> BTreeMap<String, String> {
         let mut facts = BTreeMap::new();
         for member in &self.members {
@@ -358,10 +354,10 @@ impl Leases {
     }
 }
 
-/// A thing whose word changed, with what it was and what it is.
+/// A changed value: name, old value, new value.
 pub(super) type News = (String, Option<String>, Option<String>);
 
-/// What differs between two pictures.
+/// Compares two results of [`Picture::facts`].
 pub(super) fn news(was: &BTreeMap<String, String>, is: &BTreeMap<String, String>) -> Vec<News> {
     let mut names: Vec<&String> = was.keys().chain(is.keys()).collect();
     names.sort_unstable();

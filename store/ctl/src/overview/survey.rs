@@ -1,5 +1,5 @@
-//! The shell that asks for what `muster status` shows: the list of members, each of them, alarms, leases, and how far back
-//! history goes. A thing that cannot be asked for leaves its reason in its place.
+//! Collects the data for `muster status`: members and their status, alarms, leases and the compacted revision. If a
+//! query fails, its error is shown in place of the value.
 
 use std::time::Duration;
 
@@ -25,23 +25,21 @@ use crate::doctor::members::reach;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
-/// 1,000 leases: a question each, a second or so; that of a large cluster is one in ten, said as such.
+/// 1,000 leases at one request each take about a second. That is a tenth of a large cluster's leases; the output then
+/// states how many were checked.
 const LEASES_MAX: usize = 1_000;
-/// 16 questions under way: they cost the store nothing, and one after the other they would take a person's time.
+/// 16 concurrent requests: negligible for the store, and much faster than one at a time.
 const ASKED_AT_ONCE: usize = 16;
-/// A key that nobody has: what is asked for is whether history reaches back so far.
+/// An unused key, read only to find out how far back the history goes.
 const NOBODYS: Bytes = Bytes::from_static(b"\0muster status");
-/// 2 s for a member that does not answer: the others are shown by then.
+/// 2 s: an unresponsive member must not delay the output for longer.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Asks for all of it.
-///
-/// # Errors
-/// No member answers, or the list of members is refused.
+/// Collects the cluster status. Fails only if the member list is unavailable.
 pub(super) async fn picture(globals: &Globals) -> Result<Picture, Failure> {
     let connection = connect(globals).await?;
     let mut client = ClusterClient::new(connection.clone());
-    // Without a leader the list of the member that was reached still says whom to look for.
+    // Without a leader, fall back to the contacted member's local list.
     let linearizable = client.member_list(MemberListRequest { linearizable: true });
     let list = match in_time(globals, linearizable).await {
         Ok(list) => list,
@@ -79,7 +77,7 @@ pub(super) async fn picture(globals: &Globals) -> Result<Picture, Failure> {
     })
 }
 
-/// Asks each member how it is.
+/// Queries the status of all members concurrently.
 pub(crate) async fn members(
     list: Vec<Listed>,
     globals: &Globals,
@@ -169,7 +167,7 @@ async fn leases(connection: &Connection, globals: &Globals) -> Result<Leases, Fa
             break;
         };
         let lease = answer.map_err(|cause| Failure::error(cause.to_string()))??;
-        // One that ended meanwhile has a time of -1.
+        // A lease that has expired since the listing has a TTL of -1.
         if lease.ttl >= 0 && lease.ttl < lease.granted_ttl / 2 {
             let key = lease.keys.first();
             found.ending.push(Lease {
@@ -185,8 +183,8 @@ async fn leases(connection: &Connection, globals: &Globals) -> Result<Leases, Fa
     Ok(found)
 }
 
-/// The last revision that is forgotten. No call tells it; but where the first one cannot be read any more, a watch from
-/// there on is refused with it.
+/// Returns the last revision removed by compaction. No RPC reports it, but a watch from a compacted revision is
+/// cancelled with the compact revision.
 async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, String> {
     let read = RangeRequest {
         key: NOBODYS,
@@ -197,7 +195,7 @@ async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, St
     match in_time(globals, KvClient::new(connection.clone()).range(read)).await {
         Ok(_) => return Ok(0),
         Err(failure) if failure.to_string().contains("compacted") => {}
-        // etcd answers so while nothing was ever written: there is no revision 1 then.
+        // etcd returns this if nothing has been written yet.
         Err(failure) if failure.to_string().contains("future revision") => return Ok(0),
         Err(failure) => return Err(failure.to_string()),
     }
@@ -209,7 +207,7 @@ async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, St
     let request = WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(create)),
     };
-    // The stream of requests must stay open: its end would be the end of the watch.
+    // Keep the request stream open: closing it would end the watch.
     let requests = tokio_stream::once(request).chain(tokio_stream::pending());
     let asked = async {
         let mut client = WatchClient::new(connection.clone());
@@ -222,11 +220,11 @@ async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, St
                 };
             }
         }
-        Err(Failure::error("the store ended the question"))
+        Err(Failure::error("the store closed the watch stream"))
     };
-    // Safe to cancel: nothing but reading.
+    // Safe to cancel: it only reads.
     match tokio::time::timeout(globals.command_timeout.min(MEMBER_PATIENCE), asked).await {
         Ok(answer) => answer.map_err(|failure| failure.to_string()),
-        Err(_) => Err("not told".to_owned()),
+        Err(_) => Err("request timed out".to_owned()),
     }
 }

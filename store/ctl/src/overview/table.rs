@@ -1,16 +1,14 @@
-//! Pure: rows under heads, as people read them: columns two blanks apart, colours only where they are wanted.
+//! Pure: text tables with a header line, two spaces between columns, and optional colours.
 
 use std::fmt::Write as _;
 
-/// Whether there are colours.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Style {
     pub(super) colours: bool,
 }
 
 impl Style {
-    /// Colours for a person at a terminal who has not refused them: with `NO_COLOR` that is not empty
-    /// (no-color.org), or `TERM=dumb`.
+    /// Enables colours on a terminal, unless `NO_COLOR` is non-empty (no-color.org) or `TERM=dumb`.
     pub(super) fn of(terminal: bool, variable: impl Fn(&str) -> Option<String>) -> Self {
         let refused = variable("NO_COLOR").is_some_and(|value| !value.is_empty());
         let dumb = variable("TERM").is_some_and(|term| term == "dumb");
@@ -20,7 +18,7 @@ impl Style {
     }
 }
 
-/// What a cell means.
+/// Selects a cell's colour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Tone {
     #[default]
@@ -30,7 +28,6 @@ pub(super) enum Tone {
     Bad,
 }
 
-/// A text with what it means.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Cell {
     pub(super) text: String,
@@ -38,7 +35,7 @@ pub(super) struct Cell {
 }
 
 impl Cell {
-    /// Control characters are shown as `?`: what stands in a store must not steer a terminal.
+    /// Replaces control characters with `?`, so that stored data cannot inject terminal escapes.
     pub(super) fn new(text: &str, tone: Tone) -> Self {
         let shown = |char: char| if char.is_control() { '?' } else { char };
         Self {
@@ -60,7 +57,7 @@ impl From<String> for Cell {
     }
 }
 
-/// The rows under their heads; nothing at all without rows.
+/// Renders a table. Returns an empty string if there are no rows.
 pub(super) fn drawn(head: &[&str], rows: &[Vec<Cell>], style: Style) -> String {
     if rows.is_empty() {
         return String::new();
@@ -100,14 +97,14 @@ fn push(text: &mut String, cell: &Cell, style: Style) {
         Tone::Plain => 0,
     };
     if style.colours && code != 0 {
-        // Writing to a text cannot fail.
+        // Writing to a string cannot fail.
         let _ = write!(text, "\x1b[{code}m{}\x1b[0m", cell.text);
     } else {
         text.push_str(&cell.text);
     }
 }
 
-/// Seconds as people say them, in one unit: `90s`, `15m`, `30h`, `5d`.
+/// Formats seconds with a single suffix: `90s`, `15m`, `30h`, `5d`.
 pub(super) fn span(seconds: i64) -> String {
     match seconds.max(0) {
         seconds @ 0..120 => format!("{seconds}s"),
@@ -117,7 +114,7 @@ pub(super) fn span(seconds: i64) -> String {
     }
 }
 
-/// Seconds from an RFC 3339 instant to `now` (nanoseconds since 1970); `None` for what is no instant.
+/// Seconds from an RFC 3339 timestamp to `now` (nanoseconds since 1970); `None` if the timestamp is invalid.
 pub(super) fn age(since: &str, now: i64) -> Option<i64> {
     let since = registrator_catalog::timestamp::parse_nanos(since)?;
     Some((now - since).max(0) / 1_000_000_000)

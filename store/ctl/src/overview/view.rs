@@ -1,5 +1,5 @@
-//! Pure: what a live picture of keys is made of. A view says which keys it is about, what each of them tells, and how all
-//! of it looks; the shells around it list, watch and print.
+//! Pure: the [`View`] trait. A view selects key prefixes, parses each key into a row and renders the rows. `follow.rs`
+//! and `screen.rs` do the listing, watching and printing.
 
 use std::collections::BTreeMap;
 
@@ -7,48 +7,45 @@ use serde_json::{Value, json};
 
 use super::table::Style;
 
-/// What the store holds, as far as the view understands it: by key.
+/// The parsed rows, by key.
 pub(super) type Rows<R> = BTreeMap<Vec<u8>, R>;
 
-/// Keys as they were listed: value, and revision at which the key was created.
+/// The value and create revision of each listed key.
 pub(super) type Listed = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
 
-/// A picture of keys.
 pub(super) trait View {
-    /// What one key tells.
+    /// The parsed form of one key.
     type Row: Clone + PartialEq;
 
-    /// What the keys begin with.
+    /// The key prefixes to list and watch.
     fn prefixes(&self) -> Vec<String>;
     /// Further prefixes, which are left out for a user who may not read them.
     fn optional_prefixes(&self) -> Vec<String> {
         Vec::new()
     }
-    /// What a key tells that was created at a revision; `None` for one that is not shown.
+    /// Parses a key with its value and create revision. Returns `None` to hide it.
     fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Self::Row>;
-    /// All of it, at `now` (nanoseconds since 1970).
+    /// Renders all rows as of `now` (nanoseconds since 1970).
     fn page(&self, rows: &Rows<Self::Row>, now: i64, style: Style) -> String;
-    /// One of them in a line without an end.
+    /// Renders one row as a line, without the newline.
     fn line(&self, row: &Self::Row, now: i64) -> String;
-    /// One of them for programs.
+    /// Renders one row as JSON.
     fn json(&self, row: &Self::Row, now: i64) -> Value;
-    /// All of them for programs.
+    /// Renders all rows as JSON.
     fn list(&self, rows: &Rows<Self::Row>, now: i64) -> Value {
         rows.values().map(|row| self.json(row, now)).collect()
     }
 }
 
-/// What became of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Change<R> {
     Added(R),
     Changed(R),
-    /// With what it was.
+    /// Carries the row's last value.
     Removed(R),
 }
 
 impl<R> Change<R> {
-    /// As a line for people.
     pub(super) fn line<V: View<Row = R>>(&self, view: &V, now: i64) -> String {
         let (mark, row) = match self {
             Self::Added(row) => ('+', row),
@@ -58,7 +55,6 @@ impl<R> Change<R> {
         format!("{mark} {}", view.line(row, now))
     }
 
-    /// As an object for programs.
     pub(super) fn json<V: View<Row = R>>(&self, view: &V, now: i64) -> Value {
         let (word, row) = match self {
             Self::Added(row) => ("added", row),
@@ -73,7 +69,7 @@ impl<R> Change<R> {
     }
 }
 
-/// Takes a put (`Some`) or a delete into the rows.
+/// Applies a put (`Some`) or a delete (`None`) to the rows.
 pub(super) fn apply<V: View>(
     view: &V,
     rows: &mut Rows<V::Row>,
@@ -91,7 +87,7 @@ pub(super) fn apply<V: View>(
     }
 }
 
-/// Takes a whole listing into the rows: what is not in it is gone.
+/// Replaces the rows with a full listing and returns the differences.
 pub(super) fn replace<V: View>(
     view: &V,
     rows: &mut Rows<V::Row>,

@@ -1,4 +1,4 @@
-//! Requests in the words of the recipes: what must be so, and what is to be done then.
+//! Builders for the comparisons and operations of transactions, and accessors for their responses.
 
 use bytes::Bytes;
 use store_client::mirror::KeyRange;
@@ -11,12 +11,10 @@ use store_proto::etcdserverpb::{
 };
 use store_proto::mvccpb::KeyValue;
 
-/// Something that must be so.
 pub(crate) type If = Compare;
-/// Something to be done.
 pub(crate) type Do = RequestOp;
 
-/// The key is not there.
+/// The key does not exist.
 pub(crate) fn absent(key: impl AsRef<[u8]>) -> If {
     created(key, 0)
 }
@@ -30,7 +28,7 @@ pub(crate) fn created(key: impl AsRef<[u8]>, revision: i64) -> If {
     )
 }
 
-/// The key was last changed at that revision; 0 for a key that is not there.
+/// The key was last changed at `revision`; 0 means that it does not exist.
 pub(crate) fn changed(key: impl AsRef<[u8]>, revision: i64) -> If {
     compare(
         &KeyRange::key(key.as_ref()),
@@ -55,7 +53,7 @@ fn compare(range: &KeyRange, target: CompareTarget, than: TargetUnion) -> If {
     }
 }
 
-/// Puts a key, on a lease unless that is 0.
+/// A `lease` of 0 means no lease.
 pub(crate) fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) -> Do {
     done(Request::RequestPut(PutRequest {
         key: Bytes::copy_from_slice(key.as_ref()),
@@ -65,7 +63,6 @@ pub(crate) fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) ->
     }))
 }
 
-/// Deletes a key.
 pub(crate) fn delete(key: impl AsRef<[u8]>) -> Do {
     done(Request::RequestDeleteRange(DeleteRangeRequest {
         key: Bytes::copy_from_slice(key.as_ref()),
@@ -73,12 +70,11 @@ pub(crate) fn delete(key: impl AsRef<[u8]>) -> Do {
     }))
 }
 
-/// Reads keys.
 pub(crate) fn get(range: &KeyRange) -> Do {
     done(Request::RequestRange(read(range)))
 }
 
-/// Reads keys without their values, so many at most; 0 for all.
+/// Reads up to `limit` keys without their values; 0 means no limit.
 pub(crate) fn get_keys(range: &KeyRange, limit: i64) -> Do {
     done(Request::RequestRange(RangeRequest {
         keys_only: true,
@@ -87,7 +83,6 @@ pub(crate) fn get_keys(range: &KeyRange, limit: i64) -> Do {
     }))
 }
 
-/// Reads a key.
 pub(crate) fn get_key(key: impl AsRef<[u8]>) -> Do {
     get(&KeyRange::key(key.as_ref()))
 }
@@ -98,7 +93,6 @@ const fn done(request: Request) -> Do {
     }
 }
 
-/// The request that reads a range.
 pub(crate) fn read(range: &KeyRange) -> RangeRequest {
     let (key, range_end) = range.to_wire();
     RangeRequest {
@@ -108,7 +102,6 @@ pub(crate) fn read(range: &KeyRange) -> RangeRequest {
     }
 }
 
-/// The transaction: if all of these are so, do those, else others.
 pub(crate) fn txn(
     conditions: impl Into<Vec<If>>,
     then: impl Into<Vec<Do>>,
@@ -121,7 +114,7 @@ pub(crate) fn txn(
     }
 }
 
-/// What a transaction read: the answer to its `at`-th operation.
+/// The response to operation `at`, if that was a read.
 pub(crate) fn range_of(answer: &TxnResponse, at: usize) -> Option<&RangeResponse> {
     match answer.responses.get(at)?.response.as_ref()? {
         Response::ResponseRange(range) => Some(range),
@@ -129,17 +122,16 @@ pub(crate) fn range_of(answer: &TxnResponse, at: usize) -> Option<&RangeResponse
     }
 }
 
-/// The keys a transaction read.
+/// The keys read by operation `at`.
 pub(crate) fn found(answer: &TxnResponse, at: usize) -> &[KeyValue] {
     range_of(answer, at).map_or(&[], |range| &range.kvs)
 }
 
-/// The one key a transaction read.
+/// The first key read by operation `at`.
 pub(crate) fn key_of(answer: &TxnResponse, at: usize) -> Option<&KeyValue> {
     range_of(answer, at)?.kvs.first()
 }
 
-/// The store's revision when it answered.
 pub(crate) fn revision_of(answer: &TxnResponse) -> i64 {
     answer.header.unwrap_or_default().revision
 }

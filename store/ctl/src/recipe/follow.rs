@@ -1,5 +1,5 @@
-//! What is under a range as it changes: read once at one revision, watched from the next, resumed without a gap after a
-//! break, and read again when history is gone. What is to be asked when is the mirror's, the one the agents use.
+//! Follows a key range: lists it at one revision, watches from the next, resumes without a gap after a failure, and
+//! lists again after a compaction. It drives the same mirror state machine as the agents.
 
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ use super::link::{Link, backoff};
 use crate::connect::{ANSWER_BYTES_MAX, Connection};
 use crate::failure::Failure;
 
-/// 16: whoever runs a command for each falls behind by a few; then the stream waits.
+/// 16: a consumer that runs a command per event lags by a few. When the queue is full, the stream waits.
 const EVENTS_MAX: usize = 16;
 
-/// A range that is followed; ends with its owner.
+/// A followed key range. Dropping it stops the background task.
 #[derive(Debug)]
 pub(crate) struct Follow {
     events: mpsc::Receiver<Result<Event, Failure>>,
@@ -37,7 +37,7 @@ pub(crate) struct Follow {
 }
 
 impl Follow {
-    /// Begins at once.
+    /// Starts following immediately.
     pub(crate) fn new(link: &Link, range: KeyRange) -> Self {
         let (tell, events) = mpsc::channel(EVENTS_MAX);
         let runner = Runner {
@@ -52,10 +52,10 @@ impl Follow {
         }
     }
 
-    /// The next event: the first is what is there. Safe to cancel.
+    /// Returns the next event, starting with the initial listing. Safe to cancel.
     ///
     /// # Errors
-    /// What the store refuses; a store that does not answer is waited for.
+    /// The store rejects a request. An unreachable store is retried indefinitely.
     pub(crate) async fn next(&mut self) -> Result<Event, Failure> {
         let event = self.events.recv().await;
         event.unwrap_or_else(|| Err(Failure::bad_connection("the watch has ended")))
@@ -68,10 +68,7 @@ impl Drop for Follow {
     }
 }
 
-/// Waits until there is no such key.
-///
-/// # Errors
-/// What the store refuses.
+/// Waits until the key does not exist.
 pub(crate) async fn gone(link: &Link, key: &[u8]) -> Result<(), Failure> {
     let mut follow = Follow::new(link, KeyRange::key(key));
     loop {
@@ -83,10 +80,7 @@ pub(crate) async fn gone(link: &Link, key: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Waits until the key created at that revision is gone, even if another one of its name is there.
-///
-/// # Errors
-/// What the store refuses.
+/// Waits until the key created at revision `created` is deleted, even if it is then recreated.
 pub(crate) async fn ended(link: &Link, key: &[u8], created: i64) -> Result<(), Failure> {
     let mut follow = Follow::new(link, KeyRange::key(key));
     loop {
@@ -98,13 +92,13 @@ pub(crate) async fn ended(link: &Link, key: &[u8], created: i64) -> Result<(), F
     }
 }
 
-/// Why a stream is given up.
+/// Why a stream ended.
 enum Broken {
-    /// Another one may do better.
+    /// A new stream may succeed.
     Passing,
-    /// The store refuses.
+    /// The store rejected a request.
     Refused(Failure),
-    /// Nobody listens.
+    /// The event receiver was dropped.
     Unheard,
 }
 
@@ -125,7 +119,7 @@ struct Runner {
     tell: mpsc::Sender<Result<Event, Failure>>,
 }
 
-/// An open stream, and what keeps it open.
+/// Both halves of a watch stream. Dropping `requests` closes it.
 struct Stream {
     requests: mpsc::UnboundedSender<WatchRequest>,
     answers: Streaming<WatchResponse>,
@@ -268,14 +262,14 @@ impl Runner {
         }
     }
 
-    /// A stream with its first request: etcd answers nothing before it has read one.
+    /// Opens a stream with its first request queued, because etcd does not respond before it has read one.
     async fn open(&self, connection: &Connection, first: RequestUnion) -> Result<Stream, Broken> {
         let (requests, receiver) = mpsc::unbounded_channel();
         let _ = requests.send(WatchRequest {
             request_union: Some(first),
         });
         let mut request = Request::new(UnboundedReceiverStream::new(receiver));
-        // A member that is cut off from the others has nothing to tell, and is to say so.
+        // Require a leader, so that a partitioned member fails the watch instead of staying silent.
         let yes = MetadataValue::from_static("true");
         request.metadata_mut().insert("hasleader", yes);
         let mut client =
@@ -322,7 +316,7 @@ fn entry(kv: KeyValue) -> (Bytes, Entry) {
     (kv.key, entry)
 }
 
-/// What a message of the stream says; `None` for what needs no reaction.
+/// Converts a watch response into a mirror input, if it needs one.
 fn translated(message: WatchResponse) -> Result<Option<Input>, Broken> {
     let revision = message.header.unwrap_or_default().revision;
     if message.canceled {
@@ -336,7 +330,7 @@ fn translated(message: WatchResponse) -> Result<Option<Input>, Broken> {
     }
     let watch = usize::try_from(message.watch_id - 1).ok();
     let Some(watch) = watch else {
-        // Only a progress answer speaks of the whole stream.
+        // Only a progress response applies to the whole stream.
         return Ok(Some(Input::Progress {
             watch: None,
             revision,

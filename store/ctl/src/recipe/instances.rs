@@ -1,4 +1,4 @@
-//! The instances of services, as the registrator and confd know them: records in the native layout.
+//! Reads and encodes service instances in the native layout, which the registrator and confd also use.
 
 use registrator_catalog::layout::{Kind, Layout};
 use registrator_catalog::record::Record;
@@ -8,34 +8,30 @@ use super::ask;
 use super::link::{Link, Patience};
 use crate::failure::Failure;
 
-/// Where instances are.
 #[derive(Clone, Debug)]
 pub(crate) struct Registry {
     layout: Layout,
 }
 
 impl Registry {
-    /// Below a prefix, `/services` unless somebody says otherwise.
     pub(crate) fn new(prefix: &str) -> Self {
         Self {
             layout: Layout::new(Kind::Native, prefix),
         }
     }
 
-    /// The key and value of a record.
-    ///
-    /// # Errors
-    /// A name that cannot be part of a key.
+    /// Returns the key and value for a record. Fails if its name is not valid in a key.
     pub(crate) fn entry(&self, record: &Record) -> Result<(String, String), Failure> {
         let wrong = |why: String| Failure::bad_arguments(why);
         let entries = self.layout.entries(record);
         let entries = entries.map_err(|why| wrong(why.to_string()))?;
         let entry = entries.into_iter().next();
-        let entry = entry.ok_or_else(|| wrong("the record has no place in the registry".into()))?;
+        let entry =
+            entry.ok_or_else(|| wrong("the layout produced no key for the record".into()))?;
         Ok((entry.key, entry.value))
     }
 
-    /// The keys of a service, or of all.
+    /// The key range of one service, or of all services.
     pub(crate) fn range(&self, name: Option<&str>) -> KeyRange {
         let root = self.layout.root();
         match name {
@@ -44,7 +40,7 @@ impl Registry {
         }
     }
 
-    /// The record that an entry holds, if it is one.
+    /// Parses a key and value. Returns `None` if they are not a native record.
     pub(crate) fn record(&self, key: &[u8], value: &[u8]) -> Option<Record> {
         let key = std::str::from_utf8(key).ok()?;
         self.layout
@@ -54,10 +50,7 @@ impl Registry {
             .map(|record| *record)
     }
 
-    /// All instances of a service, or of all services, in order.
-    ///
-    /// # Errors
-    /// What the store refuses.
+    /// Reads the instances of one service, or of all services, in key order.
     pub(crate) async fn read(
         &self,
         link: &Link,
@@ -67,20 +60,19 @@ impl Registry {
         let found = link.range(Patience::Short, request).await?;
         let record = |kv: &store_proto::mvccpb::KeyValue| self.record(&kv.key, &kv.value);
         let records = found.kvs.iter().filter_map(record);
-        // Services may have slashes in their names.
+        // Service names may contain slashes, so the prefix can also match other services.
         Ok(records
             .filter(|record| name.is_none_or(|name| record.name == name))
             .collect())
     }
 }
 
-/// Where an instance is reached.
+/// Formats an instance's `address:port`.
 pub(crate) fn place(record: &Record) -> String {
     std::net::SocketAddr::new(record.address, record.port).to_string()
 }
 
-/// Nobody takes traffic.
 pub(crate) fn nobody(name: &str) -> Failure {
     Failure::error(format!("no instance of {name} takes traffic"))
-        .hint("`service list` shows those there are, with their states")
+        .hint("run `service list` to see the registered instances and their states")
 }

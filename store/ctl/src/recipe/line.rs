@@ -1,5 +1,5 @@
-//! A place in line, as etcd's clients stand in one: a key below a prefix, named by the lease, in the order of creation. The
-//! one at the head holds what the line is for.
+//! The wait queue of locks and elections, compatible with etcd's clients. Each waiter creates a key under the prefix,
+//! named after its lease. The waiter with the oldest key holds the lock or leads.
 
 use bytes::Bytes;
 use store_client::mirror::KeyRange;
@@ -10,22 +10,16 @@ use super::follow;
 use super::link::{Link, Patience};
 use crate::failure::Failure;
 
-/// A place in line.
 #[derive(Debug)]
 pub(crate) struct Place {
-    /// The key that stands for it.
     pub(crate) key: Bytes,
-    /// Its create revision: the fencing token.
+    /// The key's create revision, used as the fencing token.
     pub(crate) token: i64,
-    /// What all keys of the line begin with.
     prefix: Vec<u8>,
 }
 
 impl Place {
-    /// Takes the last place in the line of that name.
-    ///
-    /// # Errors
-    /// What the store refuses.
+    /// Joins the end of the queue `name`.
     pub(crate) async fn take(
         link: &Link,
         name: &[u8],
@@ -34,7 +28,7 @@ impl Place {
     ) -> Result<Self, Failure> {
         let prefix = [name, b"/"].concat();
         let key = Bytes::from([&prefix[..], format!("{lease:x}").as_bytes()].concat());
-        // A lease stands once: asked twice, the second finds what the first has put.
+        // One key per lease: a retried transaction finds the key that its first attempt created.
         let request = ask::txn(
             [ask::absent(&key)],
             [ask::put(&key, value, lease), ask::get_key(&key)],
@@ -49,7 +43,7 @@ impl Place {
         })
     }
 
-    /// Whether anybody stands before it, and who.
+    /// Returns the key of the preceding waiter, if any, and the store revision.
     async fn turn(&self, link: &Link) -> Result<(Option<Bytes>, i64), Failure> {
         let range = KeyRange::prefix(&self.prefix);
         let mut request = ask::read(&range);
@@ -64,11 +58,8 @@ impl Place {
         }
     }
 
-    /// Waits until nobody stands before it; gives the revision of the store at which that was so. Safe to cancel: the place
-    /// stays.
-    ///
-    /// # Errors
-    /// The place is lost, or what the store refuses.
+    /// Waits until this waiter is first and returns the store revision at that point. Fails if its key is lost. Safe to
+    /// cancel: the key stays in the queue.
     pub(crate) async fn wait(&self, link: &Link) -> Result<i64, Failure> {
         loop {
             match self.turn(link).await? {
@@ -78,10 +69,7 @@ impl Place {
         }
     }
 
-    /// Whether nobody stands before it now: the revision of the store, or the key of who stands there.
-    ///
-    /// # Errors
-    /// As [`Place::wait`].
+    /// Returns the store revision if this waiter is first, or else the key of the preceding waiter.
     pub(crate) async fn is_first(&self, link: &Link) -> Result<Result<i64, Bytes>, Failure> {
         let (before, revision) = self.turn(link).await?;
         Ok(before.map_or(Ok(revision), Err))

@@ -1,5 +1,5 @@
-//! The way to the store for requests that may be carried out twice, whatever became of the first one: they are repeated
-//! until they are answered or patience ends. The connection below (`channel.rs`) repeats no write of unknown outcome.
+//! Retries idempotent requests, even when the outcome of an attempt is unknown. The underlying connection
+//! (`channel.rs`) never retries a write in that case.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::connect::{ANSWER_BYTES_MAX, Connection, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
 
-/// How long to go on asking.
+/// How long a request is retried.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Patience {
-    /// Not at all: for what must not be done twice.
+    /// No retries, for requests that are not idempotent.
     Once,
-    /// As long as a short command may take.
+    /// Until the command timeout.
     Short,
-    /// For ever; somebody else decides when it is enough.
+    /// Until the caller cancels.
     Endless,
 }
 
@@ -34,8 +34,6 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// # Errors
-    /// No member can be reached while a short command lasts.
     pub(crate) async fn open(globals: &Globals) -> Result<Self, Failure> {
         Ok(Self {
             globals: Arc::new(globals.clone()),
@@ -43,25 +41,21 @@ impl Link {
         })
     }
 
-    /// The flags it was made with.
     pub(crate) fn globals(&self) -> &Globals {
         &self.globals
     }
 
-    /// The connection in use, and its number.
+    /// Returns the connection and its generation.
     pub(crate) fn connection(&self) -> (Connection, usize) {
         (self.connection.clone(), self.connection.number())
     }
 
-    /// Connects to another member than the one that connection led to, unless that has happened already.
+    /// See [`Connection::replace`].
     pub(crate) async fn replace(&self, number: usize) {
         self.connection.replace(number).await;
     }
 
-    /// The answer of whichever member gives one.
-    ///
-    /// # Errors
-    /// The store refuses it, or patience has ended.
+    /// Sends a request, failing over between members until one responds or the retry limit is reached.
     pub(crate) async fn ask<T, F>(
         &self,
         patience: Patience,
@@ -75,7 +69,7 @@ impl Link {
         let mut backoff = backoff();
         loop {
             let (connection, number) = self.connection();
-            // The connection has repeated what may be repeated of any request; this one may be in any case.
+            // The connection has already made the retries that are safe for any request.
             let status = match call(connection).await {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
@@ -92,8 +86,6 @@ impl Link {
         }
     }
 
-    /// # Errors
-    /// As [`Link::ask`].
     pub(crate) async fn range(
         &self,
         patience: Patience,
@@ -106,10 +98,7 @@ impl Link {
         .await
     }
 
-    /// Only for transactions whose conditions make the second one harmless.
-    ///
-    /// # Errors
-    /// As [`Link::ask`].
+    /// Allow retries only if the transaction's comparisons make a second attempt harmless.
     pub(crate) async fn txn(
         &self,
         patience: Patience,

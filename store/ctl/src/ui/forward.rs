@@ -1,5 +1,5 @@
-//! What the page asks, brought to the members: the first that can be reached, or the one it is about. Answers go back as they
-//! come. Nothing is forwarded that the page does not ask for, and no write that bears no login.
+//! Forwards the page's requests to the first reachable member, or to the member they name, and streams the responses
+//! back. Only the paths that the page uses are forwarded, and writes require a login.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::web;
 
-/// What the page reads with.
+/// The API paths that the page uses.
 const READS: [&str; 11] = [
     "/v3/auth/authenticate",
     "/v3/auth/role/get",
@@ -30,25 +30,24 @@ const READS: [&str; 11] = [
     "/v3/watch",
     WRITES,
 ];
-/// What it writes with.
+/// The path that the page writes through.
 const WRITES: &str = "/v3/kv/txn";
 
 /// Names the member that a request is for, by its id.
 const MEMBER: HeaderName = HeaderName::from_static("muster-member");
 
-/// 4 MiB: twice the largest request that a store takes by default, for the sake of base64.
+/// 4 MiB: twice the store's default request limit, to allow for base64.
 const REQUEST_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// 3 s: a member that is well begins to answer within milliseconds, and one that hangs is passed over.
+/// 3 s: a healthy member starts responding within milliseconds, and a hung one is skipped.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Why there is no answer of a member.
+/// The HTTP status and message for a request that could not be forwarded.
 type Unanswered = (StatusCode, String);
 
-/// The members.
 pub(super) struct Members {
     globals: Globals,
-    /// Which of the endpoints answered last: it is asked first.
+    /// Index of the endpoint that responded last, which is tried first.
     good: AtomicUsize,
 }
 
@@ -60,7 +59,7 @@ impl Members {
         }
     }
 
-    /// What the page is told: that each member can be asked, and on whose behalf.
+    /// Builds the page's session object: support for per-member requests, and the user and token.
     pub(super) async fn session(&self) -> Bytes {
         let mut session = json!({ "members": true });
         if let Some(token) = &self.globals.auth_jwt_token {
@@ -68,7 +67,8 @@ impl Members {
             session["user"] = user_of(token).into();
         } else if let Ok(Some((name, password))) = self.globals.credentials() {
             let login = json!({ "name": name, "password": password });
-            // Nobody needs one where the store asks nobody; whatever else is wrong the page is told with its first question.
+            // Ignore a failed login: either authentication is disabled, or the page's first request reports the
+            // problem.
             if let Ok(answer) = self.told("/v3/auth/authenticate", &login, None).await
                 && let Some(token) = answer["token"].as_str()
             {
@@ -87,11 +87,14 @@ impl Members {
         let (parts, body) = request.into_parts();
         let path = parts.uri.path();
         if parts.method != Method::POST || !READS.contains(&path) {
-            return Err((StatusCode::NOT_FOUND, "The page asks no such thing.".into()));
+            return Err((
+                StatusCode::NOT_FOUND,
+                "This request is not supported.".into(),
+            ));
         }
         let token = parts.headers.get(AUTHORIZATION);
         if path == WRITES && token.is_none() {
-            let why = "Only who is logged in may write here.";
+            let why = "Log in to make changes.";
             return Err((StatusCode::FORBIDDEN, why.into()));
         }
         let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await;
@@ -105,7 +108,7 @@ impl Members {
             .map(|(_, answer)| answer)
     }
 
-    /// The answer of any of the endpoints.
+    /// Sends a request to any configured endpoint.
     async fn any(
         &self,
         path: &str,
@@ -121,7 +124,7 @@ impl Members {
         Ok(answer)
     }
 
-    /// The answer of the first that can be reached, and which one it is.
+    /// Returns the index and response of the first reachable endpoint.
     async fn first(
         &self,
         endpoints: &[String],
@@ -142,7 +145,7 @@ impl Members {
                 headers.insert(AUTHORIZATION, token.clone());
             }
             let asked = web::ask(endpoint, request, &self.globals);
-            // What was written may have been, even without an answer: another member must not do it again.
+            // No timeout for writes: a slow write may still be applied, so it must not be resent to another member.
             let answer = match path {
                 WRITES => asked.await,
                 _ => tokio::time::timeout(PATIENCE, asked)
@@ -157,7 +160,7 @@ impl Members {
         Err((StatusCode::BAD_GATEWAY, why.whole()))
     }
 
-    /// A whole answer as JSON.
+    /// Sends a JSON request and parses the whole response.
     async fn told(
         &self,
         path: &str,
@@ -172,7 +175,7 @@ impl Members {
         serde_json::from_slice(&body).map_err(|cause| broken(&cause))
     }
 
-    /// Where a member is. Only the list of the cluster says so: the page cannot have others asked.
+    /// Looks up a member's client URLs in the member list, so that the page cannot reach arbitrary hosts.
     async fn of_member(
         &self,
         id: &HeaderValue,
@@ -196,7 +199,7 @@ impl Members {
     }
 }
 
-/// Whom a JWT names, as etcd reads it; nobody for a token of another kind.
+/// Returns the `username` claim of a JWT, as etcd reads it, or `None` for other tokens.
 fn user_of(token: &str) -> Option<String> {
     let claims = token.split('.').nth(1)?;
     let claims = base64::engine::general_purpose::URL_SAFE_NO_PAD

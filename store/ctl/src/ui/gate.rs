@@ -1,5 +1,5 @@
-//! Who is let in by `muster ui`: the browser that opened the address it printed. Other users of the machine do not have the
-//! key, and pages of strangers, whom a browser would ask on behalf of, are told by their host and origin.
+//! Access control for `muster ui`: admits only a browser that opened the printed address. Other local users lack the
+//! key, and requests from other sites are rejected by their `Host` and `Origin` headers.
 
 use http::header::{COOKIE, HOST, HeaderValue, ORIGIN};
 use http::uri::Authority;
@@ -8,31 +8,29 @@ use sha2::{Digest as _, Sha256};
 
 /// The key of one run, and the name of the cookie that holds it.
 pub(super) struct Gate {
-    /// 128 bits of chance, in hexadecimal.
+    /// 128 random bits, in hex.
     key: String,
-    /// By port: a browser gives cookies to all ports of a host.
+    /// Includes the port, because browsers send cookies to all ports of a host.
     cookie: String,
 }
 
-/// Why somebody is not let in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refused {
-    /// A name of a stranger that leads here (DNS rebinding).
+    /// The host name is not a local one (DNS rebinding).
     Host,
-    /// A page of a stranger asks (cross-site request forgery).
+    /// The request comes from another site (cross-site request forgery).
     Origin,
-    /// It has not opened the address that was printed.
+    /// The key is missing or wrong.
     Key,
 }
 
 impl Refused {
-    /// For people.
     pub(super) const fn said(self) -> &'static str {
         match self {
-            Self::Host => "This page is served to this machine alone, as localhost or 127.0.0.1.",
-            Self::Origin => "No other page may ask here.",
+            Self::Host => "This page is served only as localhost or 127.0.0.1.",
+            Self::Origin => "Cross-origin requests are not allowed.",
             Self::Key => {
-                "Open the address that `muster ui` has printed: the key in it lets you in."
+                "Open the address that `muster ui` has printed: it contains the access key."
             }
         }
     }
@@ -50,7 +48,7 @@ impl Gate {
         &self.key
     }
 
-    /// Lets a request in, or not; gives the cookie for a browser that shows the key for the first time.
+    /// Authorizes a request. Returns the cookie to set if the key came in the URL.
     pub(super) fn admits<B>(&self, request: &Request<B>) -> Result<Option<HeaderValue>, Refused> {
         let headers = request.headers();
         let host = text(headers, HOST).ok_or(Refused::Host)?;
@@ -83,7 +81,7 @@ impl Gate {
         }
     }
 
-    /// By their hashes: how long it takes says nothing about the key.
+    /// Compares hashes, so that the timing reveals nothing about the key.
     fn is_key(&self, shown: &str) -> bool {
         Sha256::digest(shown) == Sha256::digest(&self.key)
     }
@@ -93,7 +91,7 @@ fn text(headers: &HeaderMap, name: http::HeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
 }
 
-/// Whether it is a name of this machine for itself. The port may be another: that of a tunnel.
+/// Whether `host` is localhost or a loopback address. The port is ignored, because a tunnel may change it.
 fn is_here(host: &str) -> bool {
     let Ok(authority) = host.parse::<Authority>() else {
         return false;

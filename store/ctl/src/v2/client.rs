@@ -1,4 +1,4 @@
-//! Requests to whichever endpoint answers first, and what comes back.
+//! The HTTP client for the v2 API. Sends each request to the first reachable endpoint.
 
 use std::fmt::Write as _;
 
@@ -16,27 +16,24 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::web;
 
-/// The way to the members.
 pub(super) struct Client {
     globals: Globals,
     user: Option<String>,
     limit: std::time::Duration,
     debug: bool,
-    /// Not to be asked for all members first, whose status for "nobody answers" is another.
+    /// Only affects the exit status when no endpoint responds.
     no_sync: bool,
 }
 
-/// An answer about keys.
 pub(super) struct Told {
-    /// The body.
+    /// The JSON body.
     pub(super) value: Value,
-    /// The store's index.
+    /// The `X-Etcd-Index` header.
     pub(super) index: u64,
 }
 
 impl Client {
-    /// # Errors
-    /// A password that cannot be read, a domain whose records do not say where the members are.
+    /// Fails if the password cannot be read or SRV discovery fails.
     pub(super) async fn new(flags: &Flags) -> Result<Self, Failure> {
         let mut globals = Globals::unset()?.discovering(
             flags.discovery_srv.clone(),
@@ -57,10 +54,7 @@ impl Client {
         })
     }
 
-    /// Asks about a key; fields go behind the question mark, or into a form for PUT and POST.
-    ///
-    /// # Errors
-    /// The store's, or that nobody answers.
+    /// Sends a keys request. `fields` go into the form body for PUT and POST, and into the query otherwise.
     pub(super) async fn keys(
         &self,
         method: Method,
@@ -71,10 +65,7 @@ impl Client {
         self.in_time(told(answer)).await
     }
 
-    /// The same, without a limit in time: it may be waited for.
-    ///
-    /// # Errors
-    /// As [`Client::keys`].
+    /// Sends a GET without a timeout, for watches.
     pub(super) async fn wait(&self, key: &str, fields: &[(&str, String)]) -> Result<Told, Failure> {
         told(self.open(&Method::GET, key, fields).await?).await
     }
@@ -100,10 +91,7 @@ impl Client {
         self.any(method, &path, kind, &body).await
     }
 
-    /// Asks for what is not about keys: status and body.
-    ///
-    /// # Errors
-    /// Nobody answers.
+    /// Sends a request outside the keys API. Returns the status and body.
     pub(super) async fn plain(
         &self,
         method: Method,
@@ -118,10 +106,7 @@ impl Client {
         .await
     }
 
-    /// Asks one endpoint whether it is well.
-    ///
-    /// # Errors
-    /// It cannot be reached, or says something else.
+    /// Queries `/health` of one endpoint.
     pub(super) async fn is_healthy(&self, endpoint: &str) -> Result<bool, Failure> {
         let asked = self.in_time(async {
             let request = self.request(&Method::GET, "/health", "", "")?;
@@ -129,11 +114,11 @@ impl Client {
             text(answer).await
         });
         let value: Value = serde_json::from_str(&asked.await?)
-            .map_err(|_| Failure::error(format!("{endpoint}: the answer is no JSON")))?;
+            .map_err(|_| Failure::error(format!("{endpoint}: the response is not valid JSON")))?;
         Ok(value["health"] == "true" || value["health"] == true)
     }
 
-    /// The first endpoint that can be reached answers.
+    /// Tries the endpoints in order.
     async fn any(
         &self,
         method: &Method,
@@ -156,7 +141,7 @@ impl Client {
             }
         }
         let line = format!(" client: etcd cluster is unavailable or misconfigured{reasons}");
-        // etcdctl asks for all members first, and ends there when nobody answers.
+        // Without `--no-sync`, etcdctl fails earlier, while fetching the member list, with a different status.
         Err(match self.no_sync {
             true => Failure::bad_feature(line),
             false => Failure::bad_connection(line),
@@ -186,7 +171,7 @@ impl Client {
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        // Safe to cancel: what becomes of a request that was sent is the store's to know.
+        // Safe to cancel, although a request that was sent may still be applied.
         let done = tokio::time::timeout(self.limit, work).await;
         done.unwrap_or_else(|_| Err(Failure::bad_feature(" context deadline exceeded")))
     }
@@ -198,13 +183,13 @@ async fn told(answer: Response<Incoming>) -> Result<Told, Failure> {
     let well = answer.status().is_success();
     let text = text(answer).await?;
     let value: Value = serde_json::from_str(&text)
-        .map_err(|_| Failure::bad_feature(format!(" the answer is no JSON: {text:?}")))?;
+        .map_err(|_| Failure::bad_feature(format!(" the response is not valid JSON: {text:?}")))?;
     if well {
         let index = index.unwrap_or_default();
         return Ok(Told { value, index });
     }
     let part = |name: &str| value[name].as_str().unwrap_or_default().to_owned();
-    // Two blanks, as etcdctl prints it.
+    // etcdctl prints two spaces after `Error:`.
     Err(Failure::bad_feature(format!(
         " {}: {} ({}) [{}]",
         value["errorCode"],
@@ -216,12 +201,12 @@ async fn told(answer: Response<Incoming>) -> Result<Told, Failure> {
 
 async fn text(answer: Response<Incoming>) -> Result<String, Failure> {
     let body = answer.into_body().collect().await;
-    let body =
-        body.map_err(|cause| Failure::bad_feature(format!(" the answer broke off: {cause}")))?;
+    let body = body
+        .map_err(|cause| Failure::bad_feature(format!(" failed to read the response: {cause}")))?;
     Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
 }
 
-/// Text as URLs have it; what is in `kept` stays.
+/// Percent-encodes `text`, except for the bytes in `kept`.
 pub(super) fn escaped(text: &str, kept: &[u8]) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {

@@ -11,16 +11,16 @@ use super::client::Client;
 use super::refused;
 use crate::failure::Failure;
 
-/// What to do with members.
+/// Member subcommands.
 #[derive(Debug, Subcommand)]
 pub(super) enum Member {
-    /// All members
+    /// List all members
     List,
     /// Add a member: NAME URL
     Add { words: Vec<String> },
-    /// Take a member out
+    /// Remove a member: ID
     Remove { words: Vec<String> },
-    /// Change where the others reach a member: ID URL
+    /// Update a member's peer URLs: ID URL
     Update { words: Vec<String> },
 }
 
@@ -77,7 +77,7 @@ async fn changed(client: &Client, method: Method, id: &str, body: &str) -> Resul
     answered(status, &text).map(|_| ())
 }
 
-/// The body of an answer that went well.
+/// Returns the body of a successful response, or prints the store's error.
 fn answered(status: u16, text: &str) -> Result<Value, Failure> {
     let value: Value = serde_json::from_str(text).unwrap_or_default();
     if (200..300).contains(&status) {
@@ -150,16 +150,15 @@ async fn add(client: &Client, name: &str, url: &str) -> Result<(), Failure> {
 /// `cluster-health`
 #[derive(Debug, Args)]
 pub(super) struct Health {
-    /// Go on, every 10 seconds, until told to end
+    /// Repeat the check every 10 seconds until interrupted
     #[arg(short, long)]
     forever: bool,
 }
 
-/// Between two looks.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 impl Health {
-    /// Asks every member itself.
+    /// Queries each member directly.
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
         let asked = members(client).await.map_err(|failure| {
             println!("cluster may be unhealthy: failed to list members");
@@ -180,7 +179,7 @@ impl Health {
             match (self.forever, well == all.len()) {
                 (true, _) => println!("\nnext check after 10 second...\n"),
                 (false, true) => return Ok(()),
-                // As etcdctl ends: it was told.
+                // etcdctl's exit status. The result has already been printed.
                 (false, false) => return Err(Failure::told().ending(Exit::Interrupted)),
             }
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -188,7 +187,7 @@ impl Health {
     }
 }
 
-/// The first of a member's URLs that answers says how it is.
+/// Reports a member's health from the first of its URLs that responds.
 async fn is_well(client: &Client, member: &Value) -> bool {
     let id = part(member, "id");
     let urls = joined(member, "clientURLs");

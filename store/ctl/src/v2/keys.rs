@@ -10,20 +10,20 @@ use super::client::{Client, Told};
 use super::output::Output;
 use crate::failure::Failure;
 
-/// What writes.
+/// Arguments of the write commands.
 #[derive(Debug, Args)]
 pub(super) struct Write {
     words: Vec<String>,
-    /// Seconds to live; 0 = for good
+    /// TTL in seconds; 0 = never expires
     #[arg(long, default_value_t = 0)]
     ttl: u64,
-    /// Under a name in order, below the key
+    /// Create an in-order key in the given directory
     #[arg(long)]
     in_order: bool,
-    /// Only if this is the value
+    /// Write only if the key has this value
     #[arg(long, default_value = "")]
     swap_with_value: String,
-    /// Only if this is the index
+    /// Write only if the key has this modified index
     #[arg(long, default_value_t = 0)]
     swap_with_index: u64,
 }
@@ -65,7 +65,7 @@ impl Write {
         Ok(())
     }
 
-    /// A directory that is there, is not, or either.
+    /// Writes a directory. `there` is the `prevExist` condition.
     pub(super) async fn dir(
         self,
         client: &Client,
@@ -87,7 +87,7 @@ impl Write {
         (self.ttl != 0).then(|| ("ttl", self.ttl.to_string()))
     }
 
-    /// Key and value; the latter from stdin if it is not there.
+    /// Returns the key and value. Reads the value from stdin if it is not an argument.
     fn pair(&self) -> Result<(String, String), Failure> {
         let key = first(&self.words)?.to_owned();
         if let Some(value) = self.words.get(1) {
@@ -102,20 +102,20 @@ impl Write {
     }
 }
 
-/// What removes.
+/// Arguments of `rm` and `rmdir`.
 #[derive(Debug, Args)]
 pub(super) struct Remove {
     words: Vec<String>,
-    /// A directory, if it is empty
+    /// Allow removing an empty directory
     #[arg(long)]
     dir: bool,
-    /// A directory with all it holds
+    /// Remove a directory and its contents
     #[arg(short, long)]
     recursive: bool,
-    /// Only if this is the value
+    /// Remove only if the key has this value
     #[arg(long, default_value = "")]
     with_value: String,
-    /// Only if this is the index
+    /// Remove only if the key has this modified index
     #[arg(long, default_value_t = 0)]
     with_index: u64,
 }
@@ -149,20 +149,20 @@ impl Remove {
     }
 }
 
-/// What reads.
+/// Arguments of `get` and `ls`.
 #[derive(Debug, Args)]
 pub(super) struct Read {
     words: Vec<String>,
-    /// In order
+    /// Sort by key
     #[arg(long)]
     sort: bool,
-    /// Directories with all they hold
+    /// Include the contents of subdirectories
     #[arg(short, long)]
     recursive: bool,
-    /// With a slash behind directories
+    /// Append a slash to directories
     #[arg(short)]
     p: bool,
-    /// See every write before
+    /// Use a quorum read, which sees all earlier writes
     #[arg(short, long)]
     quorum: bool,
 }

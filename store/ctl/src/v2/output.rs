@@ -1,11 +1,10 @@
-//! How answers about keys are printed: values for people and pipes, all there is, or JSON as Go's client has it.
+//! The v2 output formats: `simple` (the value), `extended` (with metadata) and `json` (as Go's client encodes it).
 
 use serde_json::{Map, Value, json};
 
 use super::client::Told;
 use crate::failure::Failure;
 
-/// One of the three.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Output {
     Simple,
@@ -14,8 +13,6 @@ pub(super) enum Output {
 }
 
 impl Output {
-    /// # Errors
-    /// There is no such form.
     pub(super) fn of(name: &str) -> Result<Self, Failure> {
         match name {
             "simple" => Ok(Self::Simple),
@@ -75,7 +72,7 @@ impl Output {
     }
 }
 
-/// A node as Go's client writes it: what is empty is there, but for flags and times.
+/// Encodes a node like Go's client: empty fields are included, except for `dir`, `expiration` and `ttl`.
 fn of_go(node: &Value) -> Value {
     let mut map = Map::new();
     map.insert(

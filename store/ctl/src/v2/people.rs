@@ -1,5 +1,5 @@
-//! Users, roles, and whether anybody is asked who they are: `user`, `role` and `auth`. As etcdctl does, each prints a
-//! refusal as the store words it, without `Error:` before it, and ends with status 1.
+//! The v2 commands `user`, `role` and `auth`. Like etcdctl, they print the store's error message without an `Error:`
+//! prefix and exit with status 1.
 
 use clap::{Args, Subcommand};
 use hyper::Method;
@@ -10,52 +10,52 @@ use super::refused;
 use crate::failure::Failure;
 use crate::prompt;
 
-/// What to do with users.
+/// User subcommands.
 #[derive(Debug, Subcommand)]
 pub(super) enum User {
     /// Add a user: NAME, or NAME:PASSWORD
     Add(Name),
     /// Show the roles of a user
     Get(Name),
-    /// All users
+    /// List all users
     List(Name),
-    /// Take a user out
+    /// Remove a user
     Remove(Name),
-    /// Give a user roles
+    /// Grant roles to a user
     Grant(Roles),
-    /// Take roles from a user
+    /// Revoke roles from a user
     Revoke(Roles),
-    /// Give a user another password
+    /// Change a user's password
     Passwd(Name),
 }
 
-/// What to do with roles.
+/// Role subcommands.
 #[derive(Debug, Subcommand)]
 pub(super) enum Role {
     /// Add a role
     Add(Name),
-    /// Show what a role may
+    /// Show a role's permissions
     Get(Name),
-    /// All roles
+    /// List all roles
     List(Name),
-    /// Take a role out
+    /// Remove a role
     Remove(Name),
-    /// Let a role read or write what a pattern matches
+    /// Grant a role access to the keys that match a pattern
     Grant(Permission),
-    /// Take that from a role again
+    /// Revoke a role's access to the keys that match a pattern
     Revoke(Permission),
 }
 
-/// Whether users are asked who they are.
+/// Authentication subcommands.
 #[derive(Debug, Subcommand)]
 pub(super) enum Auth {
-    /// Ask them
+    /// Enable authentication
     Enable(Name),
-    /// Let everybody do everything
+    /// Disable authentication
     Disable(Name),
 }
 
-/// Who or what it is about; for some commands nothing.
+/// The user or role name, if the command takes one.
 #[derive(Debug, Args)]
 pub(super) struct Name {
     words: Vec<String>,
@@ -74,16 +74,16 @@ pub(super) struct Roles {
 #[derive(Debug, Args)]
 pub(super) struct Permission {
     words: Vec<String>,
-    /// Pattern of keys: a path, or the beginning of one and `*`
+    /// Key pattern: a path, or a prefix followed by `*`
     #[arg(long, default_value = "")]
     path: String,
-    /// To be read
+    /// Read access
     #[arg(long)]
     read: bool,
-    /// To be written
+    /// Write access
     #[arg(long)]
     write: bool,
-    /// Both
+    /// Read and write access
     #[arg(long, alias = "rw")]
     readwrite: bool,
 }
@@ -108,7 +108,7 @@ fn one<'w>(words: &'w [String], what: &str) -> Result<&'w str, Failure> {
     }
 }
 
-/// Asks for a user, a role, a list or the switch.
+/// Sends a request to a path under `/v2/auth/`.
 async fn ask(client: &Client, method: Method, path: &str, body: &str) -> Result<Value, Failure> {
     let path = format!("/v2/auth/{path}");
     let (status, text) = client.plain(method, &path, body).await?;
@@ -123,7 +123,7 @@ fn at(kind: &str, name: &str) -> String {
     format!("{kind}/{}", escaped(name, b""))
 }
 
-/// Names in a list of texts, or of objects that have them.
+/// Extracts names from a list of strings, or from `field` in a list of objects.
 fn names<'v>(list: &'v Value, field: &'v str) -> impl Iterator<Item = &'v str> {
     let all = list.as_array().into_iter().flatten();
     all.filter_map(move |one| one.as_str().or_else(|| one[field].as_str()))
@@ -138,7 +138,7 @@ impl User {
                 let user = ask(client, Method::GET, &path, "").await?;
                 let roles: Vec<_> = names(&user["roles"], "role").collect();
                 println!("User: {}", user["user"].as_str().unwrap_or_default());
-                // etcdctl has a nameless role before them for each that the store tells more of than its name.
+                // etcdctl first prints an empty name for each role that the store returns as an object.
                 let list = user["roles"].as_array().into_iter().flatten();
                 let nameless = list.filter(|role| role.is_object()).count();
                 println!("Roles: {}{}", " ".repeat(nameless), roles.join(" "));
@@ -177,7 +177,7 @@ async fn add_user(client: &Client, word: &str) -> Result<(), Failure> {
         None => (word, None),
     };
     let path = at("users", name);
-    // One that is there already gets another password, as with etcdctl.
+    // As with etcdctl, adding an existing user changes the password.
     let password = match password {
         Some(password) => password,
         None => prompt::hidden("New password: ")?,
@@ -208,7 +208,7 @@ impl Role {
             Self::Add(name) => {
                 let name = name.one("role name")?;
                 let path = at("roles", name);
-                // A store that says no for another reason says it again when it is asked to add it.
+                // Other errors can be ignored here: the PUT below reports them.
                 let asked = format!("/v2/auth/{path}");
                 if client.plain(Method::GET, &asked, "").await?.0 == 200 {
                     return Err(refused(format_args!("Role {name} already exists")));
@@ -278,7 +278,7 @@ impl Permission {
         let body = json!({ "role": name, "permissions": none, how: kv });
         let after = ask(client, Method::PUT, &path, &body.to_string()).await?;
         if after == before {
-            // Without an end of line, as etcdctl has it.
+            // etcdctl prints no newline here.
             print!(
                 "Role unchanged; already {}",
                 match how {
@@ -305,8 +305,7 @@ impl Auth {
     }
 }
 
-/// A path with one slash at its beginning and between names, without `.` and `..`, as Go's `path.Clean` makes it; one
-/// slash at the end stays.
+/// Normalizes a path like Go's `path.Clean`, but adds a leading slash and keeps a trailing one.
 fn canonical(path: &str) -> String {
     let mut names = Vec::new();
     for name in path.split('/') {

@@ -1,4 +1,4 @@
-//! Changes: `watch` and `exec-watch`.
+//! The v2 commands `watch` and `exec-watch`.
 
 use clap::Args;
 use serde_json::Value;
@@ -7,25 +7,25 @@ use super::client::{Client, Told};
 use super::output::Output;
 use crate::failure::Failure;
 
-/// What waits.
+/// Arguments of `watch` and `exec-watch`.
 #[derive(Debug, Args)]
 pub(super) struct Watch {
     /// Key, and for exec-watch the command
     #[arg(trailing_var_arg = true)]
     words: Vec<String>,
-    /// Go on after the first change
+    /// Keep watching after the first change
     #[arg(short, long)]
     forever: bool,
-    /// From the change after this index on
+    /// Start after this index
     #[arg(long, default_value_t = 0)]
     after_index: u64,
-    /// All that is below, too
+    /// Also watch all keys under the key
     #[arg(short, long)]
     recursive: bool,
 }
 
 impl Watch {
-    /// The next change of a file after that index; 0 = from now on.
+    /// Waits for the next change after index `after` (0 means from now). Skips directory changes.
     async fn next(&self, client: &Client, key: &str, after: &mut u64) -> Result<Told, Failure> {
         loop {
             let mut fields = vec![
@@ -68,7 +68,7 @@ impl Watch {
     }
 
     pub(super) async fn exec(mut self, client: &Client) -> Result<(), Failure> {
-        // Behind the key `--` says that the command's own flags follow.
+        // A `--` after the key only separates the command.
         if self.words.get(1).is_some_and(|word| word == "--") {
             self.words.remove(1);
         }
@@ -92,7 +92,7 @@ impl Watch {
                 )
                 .status()
                 .await;
-            // A command that ends badly does not end the watch.
+            // A non-zero exit status does not end the watch.
             if let Err(cause) = status {
                 return Err(Failure::error(format!("exec {program:?}: {cause}")));
             }

@@ -1,5 +1,5 @@
-//! The safe way to a new member: it learns first, gets its vote when it has the data, and is taken out
-//! again when nothing is heard of it. What goes on is told on stderr, a line for each change.
+//! `member add --safe`: the new member starts as a learner, is promoted once it has caught up, and is removed if it
+//! does not respond. Each change of stage is printed to stderr.
 
 use std::time::Duration;
 
@@ -17,28 +17,27 @@ use crate::connect::to;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
-/// Between two looks: soon enough for people, rarely enough for the cluster.
+/// Poll interval: responsive for the user, and little load for the cluster.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// How long the new member may take to say how far it is. It is asked again soon.
+/// Timeout of a status request to the new member. Short, because the request is repeated.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How far the new member is.
+/// Progress of the new member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The cluster has not heard its name.
+    /// It has not published its name to the cluster yet.
     Unstarted,
-    /// It has started, and is now at this index of the log; `None` when it does not say.
+    /// It has started and applied the log up to this index; `None` if it does not respond.
     Learning(Option<u64>),
-    /// It has the data; other members are missing for the change.
+    /// It has caught up, but too few other members are available for the promotion.
     Ready,
 }
 
 /// Waits until member `id` has been promoted.
 ///
 /// # Errors
-/// When nothing was heard of it for `undo_after`: then it has been removed again. Or when it cannot
-/// become a voter for another reason.
+/// The member did not respond for `undo_after` and was removed, or it cannot be promoted for another reason.
 pub(super) async fn see_through(
     globals: &Globals,
     id: u64,
@@ -46,11 +45,10 @@ pub(super) async fn see_through(
     undo_after: Duration,
 ) -> Result<MemberPromoteResponse, Failure> {
     eprintln!(
-        "{name} learns until it has the data; start it now, on an empty folder, with the settings above"
+        "{name} is a learner until it has caught up; start it now with an empty data folder and the settings above"
     );
     eprintln!(
-        "Ctrl-C leaves it a learner: `member promote {id:x}` then gives it a vote, `member remove {id:x}` \
-         takes it out"
+        "Ctrl-C leaves it a learner: then run `member promote {id:x}` or `member remove {id:x}`"
     );
     let mut stage = None;
     let mut heard = Instant::now();
@@ -61,7 +59,7 @@ pub(super) async fn see_through(
         };
         let now = match refused.code() {
             Code::NotFound => {
-                let line = format!("member {id:x} was removed by somebody else");
+                let line = format!("member {id:x} was removed by another client");
                 return Err(Failure::error(line));
             }
             Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument => {
@@ -92,24 +90,29 @@ pub(super) async fn see_through(
 fn told(stage: Stage, refused: &Status) -> String {
     match stage {
         Stage::Unstarted => "has not been started yet".to_owned(),
-        Stage::Learning(Some(index)) => format!("catches up; it has the log up to {index}"),
+        Stage::Learning(Some(index)) => {
+            format!("is catching up; it has applied the log up to {index}")
+        }
         Stage::Learning(None) => {
             "has started, but its client URLs do not answer from here".to_owned()
         }
-        Stage::Ready => format!("has the data, but must wait: {}", refused.message()),
+        Stage::Ready => format!(
+            "has caught up, but cannot be promoted yet: {}",
+            refused.message()
+        ),
     }
 }
 
 async fn promote(globals: &Globals, id: u64) -> Result<MemberPromoteResponse, Status> {
-    // A store that cannot be reached now may be reached soon.
+    // Connection failures are temporary: the caller retries.
     let unreachable = |failure: Failure| Status::unavailable(failure.to_string());
     let mut client = client(globals).await.map_err(unreachable)?;
     let request = MemberPromoteRequest { id };
-    // Safe to cancel: it is asked again, and a promotion that was made then says so.
+    // Safe to cancel: the retry detects a promotion that already happened.
     match tokio::time::timeout(globals.command_timeout, client.member_promote(request)).await {
         Ok(Ok(promoted)) => Ok(promoted.into_inner()),
         Ok(Err(status)) if status.message().ends_with("promote a learner member") => {
-            // An answer before was lost on its way.
+            // An earlier attempt succeeded, but its response was lost.
             Ok(MemberPromoteResponse::default())
         }
         Ok(Err(status)) => Err(status),
@@ -117,7 +120,7 @@ async fn promote(globals: &Globals, id: u64) -> Result<MemberPromoteResponse, St
     }
 }
 
-/// How far it is; `None` when nobody tells.
+/// Returns the member's stage, or `None` if it cannot be determined.
 async fn look(globals: &Globals, id: u64) -> Option<Stage> {
     let request = MemberListRequest { linearizable: true };
     let list = in_time(globals, client(globals).await.ok()?.member_list(request)).await;
@@ -140,23 +143,23 @@ async fn look(globals: &Globals, id: u64) -> Option<Stage> {
     ))
 }
 
-/// Takes it out again; what to say then.
+/// Removes the member and returns the failure to report.
 async fn undo(globals: &Globals, id: u64, name: &str, after: Duration) -> Failure {
-    let silent = format!("nothing was heard of {name} for {} s", after.as_secs());
+    let silent = format!("no response from {name} for {} s", after.as_secs());
     let removed = async {
         let request = MemberRemoveRequest { id };
         in_time(globals, client(globals).await?.member_remove(request)).await
     };
     match removed.await {
         Ok(_) => Failure::error(format!("{silent}: member {id:x} was removed again")).hint(
-            "check that it was started, and that the members reach each other's peer URLs and this \
-             machine its client URLs",
+            "check that it was started, that the members can reach each other's peer URLs, and that this machine \
+             can reach its client URLs",
         ),
         Err(failure) => Failure::error(format!(
             "{silent}, and it could not be removed again: {failure}"
         ))
         .hint(format!(
-            "it has no vote; take it out with: member remove {id:x}"
+            "it is still a learner; remove it with: member remove {id:x}"
         )),
     }
 }

@@ -1,5 +1,5 @@
-//! Why a change of members was refused for want of members that take part, in numbers and with what to do: the server
-//! answers etcd's text alone, which clients compare. What is said is pure.
+//! Adds a hint to a membership change that was refused because too few members are active. The server returns only
+//! etcd's error text, which clients compare; the hint gives the voter counts and the next step.
 
 use store_proto::etcdserverpb::MemberListRequest;
 
@@ -10,12 +10,12 @@ use crate::flags::Globals;
 use crate::overview::status::Member;
 use crate::overview::survey;
 
-/// What etcd answers for want of members that have started.
+/// etcd's error when too few members have started.
 const UNSTARTED: &str = "re-configuration failed due to not enough started members";
-/// And of members that were heard of.
+/// etcd's error when too few members are in contact.
 const UNHEALTHY: &str = "unhealthy cluster";
 
-/// What was to be changed.
+/// The requested membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     /// A voter that has yet to start.
@@ -24,10 +24,7 @@ pub(super) enum Change {
     Promote(u64),
 }
 
-/// An answer, or the refusal with a hint from the list of members if it is such a one.
-///
-/// # Errors
-/// The failure that was given.
+/// Passes a result through. If it is one of the two errors above, adds a hint based on the member list.
 pub(super) async fn explained<T>(
     asked: Result<T, Failure>,
     globals: &Globals,
@@ -47,7 +44,7 @@ pub(super) async fn explained<T>(
         };
         in_time(globals, client(globals).await?.member_list(request)).await
     };
-    // Without a list the refusal stands as it is.
+    // No hint is possible without the member list.
     let Ok(list) = listed.await else {
         return Err(failure);
     };
@@ -69,7 +66,7 @@ fn hint(members: &[Member], change: Change) -> String {
     let count = voters.len() + usize::from(change == Change::Add);
     let quorum = count / 2 + 1;
     if count == 0 {
-        return "it is the last voter: to end a cluster, stop it and delete its data folder"
+        return "it is the last voter: to dissolve the cluster, stop the member and delete its data folder"
             .to_owned();
     }
     let started = voters
@@ -89,7 +86,7 @@ fn hint(members: &[Member], change: Change) -> String {
         "{after} there would be {count} voters, {quorum} of them needed; {started} have started, {answering} answer"
     );
     match away.as_slice() {
-        [] => format!("{numbers}; try again, the leader has to hear of each"),
+        [] => format!("{numbers}; try again once the leader is in contact with all of them"),
         away => format!("{numbers}; start or first remove: {}", away.join(", ")),
     }
 }
@@ -129,7 +126,8 @@ mod tests {
             (
                 &three[..2],
                 Change::Add,
-                "with one more there would be 3 voters, 2 of them needed; 2 have started, 2 answer; try again, the leader has to hear of each",
+                "with one more there would be 3 voters, 2 of them needed; 2 have started, 2 answer; try again once \
+                 the leader is in contact with all of them",
             ),
             (
                 &three[..],
@@ -139,7 +137,7 @@ mod tests {
             (
                 &three[..1],
                 Change::Remove(0xa),
-                "it is the last voter: to end a cluster, stop it and delete its data folder",
+                "it is the last voter: to dissolve the cluster, stop the member and delete its data folder",
             ),
         ] {
             assert_eq!(hint(members, change), said, "{change:?}");

@@ -1,4 +1,4 @@
-//! `balance`: the table of instances that take traffic, and the next of them, in turn or by weight.
+//! `balance`: lists the instances that take traffic, and picks one of them round-robin or by weight.
 
 use clap::{Args, Subcommand, ValueEnum};
 use registrator_catalog::record::Record;
@@ -14,12 +14,12 @@ use crate::recipe::instances::{Registry, nobody, place};
 use crate::recipe::link::{Link, Patience};
 use crate::recipe::{as_json, ask, say};
 
-/// What to do with the load.
+/// Load balancing subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Balance {
-    /// The instances that take traffic, and each one's share
+    /// List the instances that take traffic, with their shares
     Table(Table),
-    /// The next instance
+    /// Pick the next instance
     Pick(Pick),
 }
 
@@ -35,13 +35,13 @@ pub struct Table {
 #[derive(Debug, Args)]
 pub struct Pick {
     name: String,
-    /// How it is chosen
+    /// Selection strategy
     #[arg(long, value_enum, default_value_t = By::RoundRobin)]
     by: By,
-    /// How many times
+    /// Number of picks
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// Where the turns of all that pick are counted
+    /// Key prefix of the shared round-robin counters
     #[arg(long, default_value = "/balance")]
     turns: String,
     #[command(flatten)]
@@ -51,9 +51,9 @@ pub struct Pick {
 /// How an instance is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum By {
-    /// Each in turn, whoever asks: all that pick share one count in the store
+    /// Round-robin, using a counter in the store that all clients share
     RoundRobin,
-    /// The same with turns in proportion to the weights
+    /// Round-robin in proportion to the weights
     WeightedRoundRobin,
     /// At random by weight; writes nothing
     Weighted,
@@ -127,7 +127,8 @@ impl Pick {
     }
 }
 
-/// The number of this turn, from 0 on; no two that ask get the same one. One whose answer was lost is skipped.
+/// Increments the shared counter and returns its previous value, starting at 0. No two callers get the same value. A
+/// value is skipped if its response is lost.
 async fn turn(key: &str, link: &Link) -> Result<u64, Failure> {
     let mut known = (0, 0);
     loop {
@@ -146,8 +147,8 @@ async fn turn(key: &str, link: &Link) -> Result<u64, Failure> {
             Some(kv) => {
                 let text = std::str::from_utf8(&kv.value).unwrap_or_default();
                 let turn = text.parse().map_err(|_| {
-                    Failure::error(format!("{key} holds no number of turns: {text:?}"))
-                        .hint("delete it, or give another place with --turns")
+                    Failure::error(format!("invalid round-robin counter in {key}: {text:?}"))
+                        .hint("delete the key, or choose another prefix with --turns")
                 })?;
                 (turn, kv.mod_revision)
             }

@@ -1,4 +1,5 @@
-//! `barrier`: those that come wait while it is there; or a number of participants begin together and end together.
+//! `barrier`: a simple barrier blocks clients while its key exists. A double barrier (`enter`) makes a fixed number of
+//! participants start and finish together.
 
 use std::time::Duration;
 
@@ -17,18 +18,18 @@ use crate::recipe::link::{Link, Patience};
 use crate::recipe::{TOKEN, as_json, ask, checked_ttl, myself, say};
 use crate::session::Session;
 
-/// What to do with a barrier.
+/// Barrier subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Barrier {
-    /// Hold everybody up while a command runs, or until told to end
+    /// Hold the barrier while a command runs, or until interrupted
     Hold(Hold),
-    /// Hold everybody up until it is released
+    /// Set the barrier until it is released
     Set(Which),
-    /// Let everybody go on
+    /// Release the barrier
     Release(Which),
-    /// Wait until nobody is held up
+    /// Wait until the barrier is released
     Wait(Which),
-    /// Run a command together with others: all begin when so many are there, and none is done before all are
+    /// Enter a double barrier: run a command once --count participants have entered, then wait until all have finished
     Enter(Enter),
 }
 
@@ -37,18 +38,18 @@ pub enum Barrier {
 pub struct Which {
     /// Name of the barrier
     barrier: Name,
-    /// Where barriers are
+    /// Key prefix of barriers
     #[arg(long, default_value = "/barriers")]
     prefix: String,
 }
 
-/// How a lease is kept.
+/// Lease flags.
 #[derive(Debug, Args)]
 struct Keeping {
-    /// Seconds after which one that is gone without a word counts no more
+    /// Seconds after which an unresponsive client is dropped
     #[arg(long, default_value_t = 10)]
     ttl: i64,
-    /// How long the command may take to end when the lease is lost [default: a third of the ttl]
+    /// Time the command gets to exit when the lease is lost [default: a third of the ttl]
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     grace: Option<Duration>,
 }
@@ -60,7 +61,7 @@ pub struct Hold {
     which: Which,
     #[command(flatten)]
     keeping: Keeping,
-    /// Command that runs meanwhile
+    /// Command to run while the barrier is held
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -70,12 +71,12 @@ pub struct Hold {
 pub struct Enter {
     #[command(flatten)]
     which: Which,
-    /// How many take part
+    /// Number of participants
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
     #[command(flatten)]
     keeping: Keeping,
-    /// Command that runs when all are there
+    /// Command to run once all participants have entered
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -106,9 +107,11 @@ async fn set(which: &Which, globals: &Globals) -> Result<(), Failure> {
     let answer = link.txn(Patience::Short, request).await?;
     match ask::key_of(&answer, 0) {
         None => say(key),
-        // Asked twice, the second finds what the first has put.
+        // A retried transaction finds the key that its first attempt created.
         Some(kv) if kv.lease == 0 => say(key),
-        Some(_) => Err(Failure::error(format!("somebody holds {key} already"))),
+        Some(_) => Err(Failure::error(format!(
+            "{key} is already held by another client"
+        ))),
     }
 }
 
@@ -201,7 +204,7 @@ impl Enter {
             self.entered(link, &held).await?;
             Ok::<_, Failure>(held)
         };
-        // Each is safe to cancel: who takes part does so by the lease, which ends right after.
+        // Each is safe to cancel: the participant's key is attached to the lease, which is revoked next.
         let held = tokio::select! {
             held = entering => held?,
             () = session.lost() => return Err(expired()),
@@ -217,7 +220,7 @@ impl Enter {
             ..Job::default()
         };
         let done = under(session, link, &held, job).await;
-        // Whatever became of it: the others do not wait for this one any more.
+        // Leave even if the command failed, so that the others stop waiting for this participant.
         let left = async {
             let request = ask::txn([ask::created(&own, held.token)], [ask::delete(&own)], []);
             link.txn(Patience::Endless, request).await?;
@@ -230,7 +233,7 @@ impl Enter {
         }
     }
 
-    /// Waits until all are there.
+    /// Waits until all participants have entered.
     async fn entered(&self, link: &Link, held: &Held) -> Result<(), Failure> {
         let root = format!("{}/", self.which.key());
         let wanted = usize::try_from(self.count).unwrap_or(usize::MAX);
@@ -247,7 +250,7 @@ impl Enter {
         loop {
             let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) =
                 follow.next().await?;
-            // What is older than one's own entry says nothing of it.
+            // This snapshot predates our own key.
             if snapshot.revision() < held.token {
                 continue;
             }
@@ -260,15 +263,18 @@ impl Enter {
                     link.txn(Patience::Endless, request).await?;
                 }
                 Entry::Full => {
-                    let line = format!("{wanted} take part in {} already", self.which.barrier);
-                    return Err(Failure::error(line).hint("come again when they are done"));
+                    let line = format!(
+                        "barrier {} already has {wanted} participants",
+                        self.which.barrier
+                    );
+                    return Err(Failure::error(line).hint("try again when they have finished"));
                 }
                 Entry::Gone => return Err(expired()),
             }
         }
     }
 
-    /// Waits until all have left; the last takes the mark away.
+    /// Waits until all participants have left, then deletes the `ready` key.
     async fn left(&self, link: &Link) -> Result<(), Failure> {
         let (participants, ready) = (self.participants(), self.ready());
         let range = KeyRange::prefix(participants.as_bytes());
@@ -277,7 +283,7 @@ impl Enter {
             let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) =
                 follow.next().await?;
             if snapshot.is_empty() {
-                // Not if somebody has begun anew.
+                // Keep the key if a new round has started.
                 let request = ask::txn([ask::empty(&range)], [ask::delete(&ready)], []);
                 return link.txn(Patience::Endless, request).await.map(|_| ());
             }

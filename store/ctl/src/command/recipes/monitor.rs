@@ -1,5 +1,4 @@
-//! `monitor`: a group whose members are alive for as long as their heartbeats are, and a command for each that comes or
-//! goes.
+//! `monitor`: group membership based on heartbeats. `watch` can run a command for each member that joins or leaves.
 
 use std::time::Duration;
 
@@ -19,14 +18,14 @@ use crate::recipe::link::{Link, Patience};
 use crate::recipe::{TOKEN, as_json, ask, checked_ttl, say};
 use crate::session::Session;
 
-/// What to do with a group.
+/// Group membership subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Monitor {
-    /// Be in a group, while a command runs or until told to end
+    /// Join a group while a command runs, or until interrupted
     Join(Join),
-    /// Who is alive
+    /// List the live members
     List(Which),
-    /// Who comes and who goes, from those that are there on
+    /// Print the current members, then every join and leave
     Watch(Watch),
 }
 
@@ -35,7 +34,7 @@ pub enum Monitor {
 pub struct Which {
     /// Name of the group
     group: Name,
-    /// Where groups are
+    /// Key prefix of groups
     #[arg(long, default_value = "/groups")]
     prefix: String,
 }
@@ -45,18 +44,18 @@ pub struct Which {
 pub struct Join {
     #[command(flatten)]
     which: Which,
-    /// Name of this one; a name that is taken is waited for
+    /// Name of this member; if it is taken, wait until it is free
     id: Name,
-    /// Fail at once when the name is taken
+    /// Fail immediately if the name is taken
     #[arg(long = "try")]
     at_once: bool,
-    /// Seconds without a heartbeat after which it counts as gone
+    /// Seconds without a heartbeat after which the member is dropped
     #[arg(long, default_value_t = 10)]
     ttl: i64,
-    /// How long the command may take to end when it counts as gone [default: a third of the ttl]
+    /// Time the command gets to exit when the membership is lost [default: a third of the ttl]
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     grace: Option<Duration>,
-    /// Command that runs while it is in the group
+    /// Command to run while in the group
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -66,15 +65,15 @@ pub struct Join {
 pub struct Watch {
     #[command(flatten)]
     which: Which,
-    /// Only those that come, or only those that go
+    /// Report only joins or only leaves
     #[arg(long, value_enum)]
     only: Option<Only>,
-    /// Command for each, which finds it in `MUSTER_…` variables
+    /// Command to run for each event, with the details in `MUSTER_…` variables
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
 }
 
-/// What is told.
+/// Event filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Only {
     Joined,
@@ -116,10 +115,11 @@ impl Join {
         session: &mut Session,
         grace: Duration,
     ) -> Result<(), Failure> {
-        let gone = || Failure::error("the heartbeat was lost: this one counts as gone");
+        let gone =
+            || Failure::error("the heartbeat was lost: this member is no longer in the group");
         let key = format!("{}{}", self.which.root(), self.id);
         let lease = session.lease();
-        // Each is safe to cancel: what was taken is the lease's, which ends right after.
+        // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held: Held = tokio::select! {
             held = take_key(link, &key, lease, self.at_once) => held?,
             () = session.lost() => return Err(gone()),
@@ -152,7 +152,7 @@ async fn list(which: &Which, globals: &Globals, json: bool) -> Result<(), Failur
     let request = ask::read(&KeyRange::prefix(root.as_bytes()));
     let range = link.range(Patience::Short, request).await?;
     let mut rows = Vec::new();
-    // The key of the group itself is how version 2 of etcd's API knows the directory.
+    // Skip the group's own key, which is the directory marker of the v2 API.
     for kv in range.kvs.iter().filter(|kv| kv.key.len() > root.len()) {
         let id = String::from_utf8_lossy(&kv.key[root.len()..]);
         let value = String::from_utf8_lossy(&kv.value);
@@ -184,7 +184,7 @@ impl Watch {
                 }
             }
         };
-        // Safe to cancel: it only shows.
+        // Safe to cancel: it writes nothing to the store.
         tokio::select! {
             ended = followed => ended,
             () = child::interrupted() => Ok(()),

@@ -1,4 +1,4 @@
-//! `progress`: a task that one worker at a time works on under its lease, how far it is, and whether it is alive.
+//! `progress`: tracks the progress and liveness of tasks. One worker at a time holds a task, under its lease.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,23 +20,23 @@ use crate::recipe::link::{Link, Patience};
 use crate::recipe::{TOKEN, as_json, ask, checked_ttl, myself, say};
 use crate::session::Session;
 
-/// What to do with a task.
+/// Task progress subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Progress {
-    /// Work on a task: each line the command prints is how far it is
+    /// Run a task; each line that the command prints becomes its progress
     Run(Run),
-    /// Say how far it is, from within the command
+    /// Report progress from within the running command
     Report(Tell),
-    /// How a task stands, or all
+    /// Show the status of one task or all tasks
     Show(Show),
-    /// The same, and each change of it
+    /// Show the status of tasks, then every change
     Watch(Watch),
 }
 
-/// Where tasks are.
+/// Location of the task keys.
 #[derive(Debug, Args)]
 struct Place {
-    /// Where tasks are
+    /// Key prefix of tasks
     #[arg(long, default_value = "/tasks")]
     prefix: String,
 }
@@ -48,16 +48,16 @@ pub struct Run {
     task: Name,
     #[command(flatten)]
     place: Place,
-    /// Fail at once when somebody works on it
+    /// Fail immediately if another worker holds the task
     #[arg(long = "try")]
     at_once: bool,
-    /// Seconds without a heartbeat after which the worker counts as gone
+    /// Seconds without a heartbeat after which the worker loses the task
     #[arg(long, default_value_t = 10)]
     ttl: i64,
-    /// How long the command may take to end when it counts as gone [default: a third of the ttl]
+    /// Time the command gets to exit when the task is lost [default: a third of the ttl]
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     grace: Option<Duration>,
-    /// Command that works on it
+    /// Command that performs the task
     #[arg(last = true, required = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -67,9 +67,9 @@ pub struct Run {
 pub struct Tell {
     /// Name of the task
     task: Name,
-    /// How far it is
+    /// Progress text
     text: String,
-    /// Token of the worker
+    /// Fencing token of the worker
     #[arg(long, env = TOKEN, value_name = "REVISION")]
     token: i64,
     #[command(flatten)]
@@ -92,7 +92,7 @@ pub struct Watch {
     task: Option<Name>,
     #[command(flatten)]
     place: Place,
-    /// Command for each change, which finds it in `MUSTER_…` variables
+    /// Command to run for each change, with the details in `MUSTER_…` variables
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -130,7 +130,7 @@ impl Place {
         }
     }
 
-    /// Writes what a worker says, unless another has taken its place.
+    /// Writes a report if its worker still holds the task.
     async fn put(&self, task: &Name, report: &Report, link: &Link) -> Result<(), Failure> {
         let put = [ask::put(self.report(task), report.to_json(), 0)];
         let mine = [ask::created(self.worker(task), report.token)];
@@ -138,8 +138,9 @@ impl Place {
         if answer.succeeded {
             Ok(())
         } else {
-            let line = format!("{task} is no longer this worker's");
-            Err(Failure::error(line).hint("its lease has ended: somebody else may work on it"))
+            let line = format!("this worker no longer holds {task}");
+            Err(Failure::error(line)
+                .hint("its lease has expired; another worker may have taken over"))
         }
     }
 }
@@ -163,7 +164,7 @@ impl Run {
         grace: Duration,
     ) -> Result<(), Failure> {
         let (key, lease) = (self.place.worker(&self.task), session.lease());
-        // Each is safe to cancel: what was taken is the lease's, which ends right after.
+        // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
         let held: Held = tokio::select! {
             held = take_key(link, &key, lease, self.at_once) => held?,
             () = session.lost() => return Err(expired()),
@@ -192,7 +193,7 @@ impl Run {
             let done = under(session, link, &held, job).await;
             Ok::<_, Failure>(done)
         };
-        // Only the last of those that came meanwhile is written.
+        // If several lines arrive during a write, only the last is written next.
         let writing = async {
             let mut last = String::new();
             while let Some(line) = heard.recv().await {
@@ -216,7 +217,7 @@ impl Run {
         } else {
             Said::Failed
         };
-        // What was said by `progress report` stays.
+        // If the command printed nothing, keep the text from `progress report`.
         report.progress = match last.is_empty() {
             true => self.said(link).await?,
             false => last,
@@ -250,7 +251,6 @@ impl Tell {
     }
 }
 
-/// How a task stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Standing {
     stage: Stage,
@@ -258,7 +258,7 @@ struct Standing {
     worker: String,
 }
 
-/// The tasks there are, in order.
+/// Returns the sorted task names.
 fn tasks(root: &str, snapshot: &Snapshot) -> BTreeSet<String> {
     let name = |key: &[u8]| {
         let rest = std::str::from_utf8(key).ok()?.strip_prefix(root)?;
@@ -338,7 +338,7 @@ impl Watch {
                 before = snapshot;
             }
         };
-        // Safe to cancel: it only shows.
+        // Safe to cancel: it writes nothing to the store.
         tokio::select! {
             ended = followed => ended,
             () = child::interrupted() => Ok(()),

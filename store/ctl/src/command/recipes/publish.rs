@@ -1,5 +1,5 @@
-//! `publish` and `subscribe`: a value that is put for all to see, read once and then followed from the next revision on,
-//! with a command for each change.
+//! `publish` and `subscribe`. A subscriber reads the value once, watches it from the next revision, and can run a
+//! command for each change.
 
 use std::io::Read as _;
 
@@ -19,11 +19,11 @@ use crate::recipe::{as_json, ask, say};
 /// `publish KEY [VALUE]`
 #[derive(Debug, Args)]
 pub struct Publish {
-    // The name of this argument is not the flag's that all commands take.
+    // The id `key` is taken by the global `--key` flag.
     #[arg(id = "topic", value_name = "KEY")]
     key: String,
     value: Option<std::ffi::OsString>,
-    /// Only if the key was last changed at that revision; 0 if it is not to be there
+    /// Publish only if the key was last changed at this revision; 0 means that it must not exist
     #[arg(long, value_name = "REVISION")]
     after: Option<i64>,
 }
@@ -33,10 +33,10 @@ pub struct Publish {
 pub struct Subscribe {
     #[arg(id = "topic", value_name = "KEY")]
     key: String,
-    /// All keys that begin with KEY
+    /// Subscribe to all keys with the prefix KEY
     #[arg(long)]
     prefix: bool,
-    /// Command for what is there, and for each change; it finds the value on its stdin
+    /// Command to run for the current value and each change, with the value on stdin
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -51,7 +51,7 @@ impl Publish {
             .map(|revision| ask::changed(&self.key, revision))
             .into_iter()
             .collect();
-        // Without a condition the second of two is the same again.
+        // An unconditional put is safe to retry.
         let patience = if conditions.is_empty() {
             Patience::Short
         } else {
@@ -63,7 +63,8 @@ impl Publish {
         if !answer.succeeded {
             let at = ask::key_of(&answer, 0).map_or(0, |kv| kv.mod_revision);
             let line = format!("{} was last changed at revision {at}", self.key);
-            return Err(Failure::error(line).hint("look at it, and publish after that revision"));
+            return Err(Failure::error(line)
+                .hint("check the current value, then pass that revision to --after"));
         }
         let revision = ask::revision_of(&answer);
         if json {
@@ -74,7 +75,7 @@ impl Publish {
     }
 }
 
-/// A value that was given, or what stdin holds.
+/// Returns the given value, or reads it from stdin.
 pub(super) fn value(given: Option<std::ffi::OsString>) -> Result<Bytes, Failure> {
     match given {
         Some(value) => Ok(crate::command::bytes(&value)),
@@ -108,7 +109,7 @@ impl Subscribe {
                 }
             }
         };
-        // Safe to cancel: it only shows.
+        // Safe to cancel: it writes nothing to the store.
         tokio::select! {
             ended = followed => ended,
             () = child::interrupted() => Ok(()),

@@ -1,6 +1,6 @@
-//! `queue`: items in the order in which they were put, each worked on by one consumer at a time. A consumer claims an item
-//! under its lease and removes it when its command went well (at least once), or removes it before (at most once). A
-//! condition node says when the first may be taken.
+//! `queue`: a FIFO queue in which one consumer at a time processes each item. A consumer claims an item under its lease
+//! and removes it after its command succeeds (at least once), or removes it first (at most once). An optional condition
+//! key delays the start of consumption.
 
 mod taking;
 
@@ -21,20 +21,20 @@ use crate::format::Printer;
 use crate::recipe::link::{Link, Patience};
 use crate::recipe::{as_json, ask, say};
 
-/// What to do with a queue.
+/// Queue subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Queue {
-    /// Put an item at the end; without a value it is read from stdin
+    /// Append an item; without VALUE, read it from stdin
     Push(Push),
     /// Take the first item: print it, or run a command for it
     Pop(Pop),
-    /// Run a command for one item after the other, until told to end
+    /// Run a command for each item in turn, until interrupted
     Work(Work),
-    /// The items there are, and who works on them
+    /// List the items and their consumers
     List(Which),
-    /// Set when the first item may be taken: count=N, item=NAME, told, or none; show it without one
+    /// Show or set the start condition: count=N, item=NAME, told (wait for `queue start`), or none
     Condition(SetCondition),
-    /// Say that items may be taken
+    /// Allow consumers to start taking items
     Start(Which),
 }
 
@@ -43,7 +43,7 @@ pub enum Queue {
 pub struct Which {
     /// Name of the queue
     queue: Name,
-    /// Where queues are
+    /// Key prefix of queues
     #[arg(long, default_value = "/queues")]
     prefix: String,
 }
@@ -54,21 +54,21 @@ pub struct Push {
     #[command(flatten)]
     which: Which,
     value: Option<std::ffi::OsString>,
-    /// Name of the item, for a condition
+    /// Name of the item, for the item=NAME condition
     #[arg(long, value_name = "NAME")]
     item: Option<Name>,
 }
 
-/// How items are taken.
+/// Consumer flags.
 #[derive(Debug, Args)]
 struct Taking {
-    /// Remove the item before the command runs: it runs at most once, and what dies takes the item with it
+    /// Remove the item before running the command; the item is lost if the consumer dies
     #[arg(long)]
     at_most_once: bool,
-    /// Seconds after which the item of a consumer that is gone is somebody else's
+    /// Seconds after which the item of an unresponsive consumer is released
     #[arg(long, default_value_t = 10)]
     ttl: i64,
-    /// How long the command may take to end when its claim is lost [default: a third of the ttl]
+    /// Time the command gets to exit when its claim is lost [default: a third of the ttl]
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     grace: Option<Duration>,
 }
@@ -78,12 +78,12 @@ struct Taking {
 pub struct Pop {
     #[command(flatten)]
     which: Which,
-    /// Fail when there is nothing to take now
+    /// Fail instead of waiting if no item is available
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
     taking: Taking,
-    /// Command that finds the item on its stdin
+    /// Command to run, with the item on stdin
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -93,12 +93,12 @@ pub struct Pop {
 pub struct Work {
     #[command(flatten)]
     which: Which,
-    /// End well when there is nothing left to take
+    /// Exit successfully when no item is available
     #[arg(long)]
     until_empty: bool,
     #[command(flatten)]
     taking: Taking,
-    /// Command that finds the item on its stdin
+    /// Command to run, with the item on stdin
     #[arg(last = true, required = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -136,7 +136,8 @@ impl Push {
         let value = super::publish::value(self.value)?;
         let keys = self.which.keys();
         let link = Link::open(globals).await?;
-        // The next revision is the number. Nobody may have one as high: then others have pushed meanwhile.
+        // The item's number is the next revision. If an item with that number or higher exists, another client has
+        // pushed in between, and we retry.
         let probe = ask::txn([], [ask::get_key(keys.condition())], []);
         let mut answer = link.txn(Patience::Short, probe).await?;
         loop {
@@ -168,7 +169,7 @@ impl Pop {
         match popped? {
             true => Ok(()),
             false => Err(Failure::error(format!(
-                "there is nothing to take in {}",
+                "no item is available in queue {}",
                 self.which.queue
             ))),
         }
@@ -226,7 +227,7 @@ async fn list(which: &Which, globals: &Globals, json: bool) -> Result<(), Failur
     Ok(())
 }
 
-/// What stands in a key behind what it begins with.
+/// Returns the part of the key after `prefix`.
 fn behind<'a>(prefix: &str, kv: &'a KeyValue) -> &'a str {
     let key = std::str::from_utf8(&kv.key).unwrap_or_default();
     key.strip_prefix(prefix).unwrap_or_default()

@@ -1,5 +1,5 @@
-//! `service`: offers a service for as long as a command runs, lists and follows instances, and finds one to talk to. What
-//! it writes is what the registrator writes for a container, so templates and balancers need not know the difference.
+//! `service`: registers, lists, watches and resolves service instances. It writes the same records as the registrator
+//! does for containers, so templates and balancers treat both alike.
 
 mod register;
 
@@ -19,23 +19,23 @@ use crate::recipe::instances::{Registry, nobody, place};
 use crate::recipe::link::Link;
 use crate::recipe::{as_json, say};
 
-/// What to do with services.
+/// Service subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Service {
-    /// Register an instance, while a command runs or until told to end
+    /// Register an instance while a command runs, or until interrupted
     Register(Box<Register>),
-    /// The instances there are
+    /// List the registered instances
     List(List),
-    /// What changes, from what is there on
+    /// Print the current instances, then every change
     Watch(Watch),
-    /// One instance that takes traffic, chosen at random by weight
+    /// Print one instance that takes traffic, chosen at random by weight
     Resolve(Resolve),
 }
 
-/// Where the registry is.
+/// Location of the registry.
 #[derive(Debug, Args)]
 pub(super) struct Place {
-    /// Where instances are registered
+    /// Key prefix of the registry
     #[arg(long, default_value = "/services")]
     pub(super) prefix: String,
 }
@@ -54,7 +54,7 @@ pub struct Watch {
     name: Option<String>,
     #[command(flatten)]
     place: Place,
-    /// Command for each change, which finds it in `MUSTER_…` variables
+    /// Command to run for each change, with the details in `MUSTER_…` variables
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -106,7 +106,7 @@ impl Watch {
                 }
             }
         };
-        // Safe to cancel: it only shows.
+        // Safe to cancel: it writes nothing to the store.
         tokio::select! {
             ended = followed => ended,
             () = child::interrupted() => Ok(()),
@@ -150,7 +150,7 @@ impl Watch {
     }
 }
 
-/// Runs a command for something that happened. One that fails is told of, and the next one runs all the same.
+/// Runs the command for an event. A failure is reported but does not stop the watch.
 pub(super) async fn told(job: Job<'_>) {
     if let Err(failure) = job.run(std::future::pending()).await {
         failure.report();
@@ -169,7 +169,6 @@ impl Resolve {
     }
 }
 
-/// Prints an instance that was chosen.
 pub(super) fn shown(record: &Record, json: bool) -> Result<(), Failure> {
     if json {
         say(record.to_json())

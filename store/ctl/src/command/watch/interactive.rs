@@ -1,4 +1,4 @@
-//! `watch -i`: lines from stdin open watches, which go on side by side, or ask how far they are.
+//! `watch -i`: each line from stdin starts a concurrent watch or requests the progress of all watches.
 
 use std::ffi::OsString;
 use std::io::BufRead as _;
@@ -27,10 +27,10 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let mut lines = lines();
     let mut watches: Vec<mpsc::UnboundedSender<Progress>> = Vec::new();
-    // What a watch shows may fail it; then all end.
+    // A failure of any watch ends the command.
     let (sender, mut failures) = mpsc::unbounded_channel();
     loop {
-        // Both are safe to cancel: a line that has not come whole stays where it is.
+        // Both are safe to cancel: a partial line stays with the reader thread.
         let line = tokio::select! {
             line = lines.recv() => line,
             Some(failure) = failures.recv() => return Err(failure),
@@ -46,7 +46,7 @@ pub(super) async fn run(
         match words.split_first() {
             None => eprintln!("Invalid command: {shown} (watch and progress supported)"),
             Some((word, _)) if word == "progress" => {
-                // One that has ended has no progress.
+                // Drop watches that have ended.
                 watches.retain(|watch| watch.send(Progress).is_ok());
             }
             Some((word, rest)) if word == "watch" => {
@@ -64,7 +64,7 @@ pub(super) async fn run(
                 let sender = sender.clone();
                 tokio::spawn(async move {
                     if let Err(failure) = watch.follow(source, request, asked, &printer).await {
-                        // Nobody is there to hear it when all has ended.
+                        // The receiver is gone if the command is already exiting.
                         let _ = sender.send(failure);
                     }
                 });
@@ -74,9 +74,9 @@ pub(super) async fn run(
     }
 }
 
-/// Lines from stdin, read by a thread of their own: a terminal is waited for as long as a person takes.
+/// Reads stdin on a dedicated thread, because a terminal read can block indefinitely.
 fn lines() -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
-    // One line ahead is enough for a person, and a pipe waits.
+    // One buffered line is enough for typed input, and a pipe gets backpressure.
     let (sender, receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().split(b'\n') {
@@ -88,7 +88,7 @@ fn lines() -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
     receiver
 }
 
-/// The watch a line asks for; without a key, the one of the environment.
+/// Parses a watch line. The key defaults to the one from the environment.
 fn asked(typed: &Watch, rest: &[OsString]) -> Result<Watch, String> {
     let line = spelling::read::<Line>(rest.iter().cloned());
     let mut watch = line.map_err(|error| store_flags::first_line(&error))?.watch;

@@ -1,4 +1,4 @@
-//! Taking items: find the first that is free, claim it, have it worked on, and confirm or give it back.
+//! The queue consumer: finds the first free item, claims it, runs the command, then confirms or releases the item.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,10 +19,9 @@ use crate::recipe::link::{Link, Patience};
 use crate::recipe::{TOKEN, ask, checked_ttl, myself};
 use crate::session::Session;
 
-/// 1,000: more than there are consumers of one queue, so that one of the first items is free.
+/// 1,000: more than a queue has consumers, so the first page contains a free item.
 const ITEMS_READ: i64 = 1_000;
 
-/// One that takes items.
 pub(super) struct Take {
     keys: Keys,
     name: String,
@@ -33,17 +32,15 @@ pub(super) struct Take {
     grace: Duration,
 }
 
-/// An item that was found free.
 struct Free {
     id: String,
     created: i64,
 }
 
-/// An item that was taken.
 struct Taken {
     id: String,
     value: Bytes,
-    /// The claim; none for one that was removed.
+    /// `None` in at-most-once mode, where the item is already removed.
     claim: Option<Held>,
 }
 
@@ -67,21 +64,21 @@ impl Take {
         })
     }
 
-    /// Gives back what is claimed.
+    /// Revokes the lease, which releases any claim.
     pub(super) async fn close(self) {
         self.session.close().await;
     }
 
-    /// Takes one item; `false` if there is none and it is not to be waited for.
+    /// Processes one item. Returns `false` if `at_once` is set and no item is available.
     ///
     /// # Errors
-    /// The command's, or that the item was lost under it.
+    /// The command failed, or the claim was lost while it ran.
     pub(super) async fn one(
         &mut self,
         at_once: bool,
         command: &[std::ffi::OsString],
     ) -> Result<bool, Failure> {
-        // Safe to cancel: a claim hangs on the lease, which ends right after.
+        // Safe to cancel: a claim is attached to the lease, which is revoked next.
         let taken = tokio::select! {
             taken = self.next(at_once) => taken?,
             () = child::interrupted() => return Err(Failure::error("context canceled")),
@@ -92,10 +89,7 @@ impl Take {
         }
     }
 
-    /// Takes one item after the other until told to end, or until there is none.
-    ///
-    /// # Errors
-    /// As [`Take::one`].
+    /// Processes items until interrupted or, with `until_empty`, until no item is available.
     pub(super) async fn all(
         &mut self,
         until_empty: bool,
@@ -103,8 +97,8 @@ impl Take {
     ) -> Result<(), Failure> {
         let mut stop = std::pin::pin!(child::interrupted());
         loop {
-            // Safe to cancel: a claim hangs on the lease, which ends right after. The wish to end comes first, as it may
-            // have come while the command ran.
+            // Safe to cancel: a claim is attached to the lease, which is revoked next. The signal is polled first
+            // because it may have arrived while the command ran.
             let taken = tokio::select! {
                 biased;
                 () = &mut stop => return Ok(()),
@@ -124,7 +118,7 @@ impl Take {
                 if let Some(taken) = self.claim(free).await? {
                     return Ok(Some(taken));
                 }
-                // Somebody was faster.
+                // Another consumer took it first.
                 continue;
             }
             if at_once {
@@ -138,13 +132,13 @@ impl Take {
         }
     }
 
-    /// Another lease for one that was lost while nothing was claimed.
+    /// Replaces a lease that was lost while no item was claimed.
     async fn renew(&mut self) -> Result<(), Failure> {
         self.session = Session::open(&self.link, self.ttl_seconds, self.grace).await?;
         Ok(())
     }
 
-    /// The first free item, if items may be taken.
+    /// Returns the first free item, provided that the start condition is met.
     async fn free(&self) -> Result<Option<Free>, Failure> {
         let (items, claims) = (self.keys.items(), self.keys.claims());
         let mut limit = ITEMS_READ;
@@ -190,7 +184,7 @@ impl Take {
         }
     }
 
-    /// Writes down that the condition was fulfilled, unless it is another one by now.
+    /// Records that the condition was met, unless it has been changed since.
     async fn start(&self, condition: &KeyValue) -> Result<(), Failure> {
         let (key, started) = (self.keys.condition(), self.keys.started());
         let conditions = [
@@ -202,7 +196,7 @@ impl Take {
         self.link.txn(Patience::Endless, request).await.map(|_| ())
     }
 
-    /// Takes an item that was free; `None` if somebody else has taken it meanwhile.
+    /// Takes a free item. Returns `None` if another consumer took it first.
     async fn claim(&self, free: Free) -> Result<Option<Taken>, Failure> {
         let (item, claim) = (self.keys.item(&free.id), self.keys.claim(&free.id));
         let is_free = [ask::created(&item, free.created), ask::absent(&claim)];
@@ -229,7 +223,7 @@ impl Take {
             answer => answer?,
         };
         let at = usize::from(answer.succeeded);
-        // Asked twice, the second finds what the first has put.
+        // Compare leases: a retried transaction finds the claim that its first attempt created.
         let claimed = ask::key_of(&answer, at).filter(|kv| kv.lease == lease);
         let (Some(claimed), Some(found)) = (claimed, ask::key_of(&answer, at + 1)) else {
             return Ok(None);
@@ -245,7 +239,7 @@ impl Take {
         }))
     }
 
-    /// Has an item worked on, and confirms it or gives it back.
+    /// Runs the command for an item, then confirms or releases the item.
     async fn worked(
         &mut self,
         taken: Taken,
@@ -279,16 +273,16 @@ impl Take {
                 let removed = [ask::delete(&item), ask::delete(&claim.key)];
                 let request = ask::txn(mine, removed, [ask::get_key(&item)]);
                 let answer = self.link.txn(Patience::Short, request).await?;
-                // Asked twice, the second finds that the item is gone.
+                // A retried transaction finds the item already removed.
                 if answer.succeeded || ask::key_of(&answer, 0).is_none() {
                     return Ok(());
                 }
                 let line = format!("the claim on {} was lost before it was confirmed", taken.id);
-                Err(Failure::error(line).hint("it is worked on again"))
+                Err(Failure::error(line).hint("the item will be processed again"))
             }
             Err(failure) => {
                 let request = ask::txn(mine, [ask::delete(&claim.key)], []);
-                // One that cannot be given back comes back with the end of the lease.
+                // If this fails, the item is released when the lease ends.
                 let _ = self.link.txn(Patience::Short, request).await;
                 Err(failure)
             }
@@ -302,12 +296,12 @@ fn fulfilled<'a>(
 ) -> Result<bool, Failure> {
     let text = String::from_utf8_lossy(&condition.value);
     let condition: Condition = text.parse().map_err(|why| {
-        Failure::error(format!("{why}")).hint("set another one with `queue condition`")
+        Failure::error(format!("{why}")).hint("set a valid condition with `queue condition`")
     })?;
     Ok(condition.is_fulfilled(ids.map(queue::name)))
 }
 
-/// Waits until there may be something to take.
+/// Waits until an item may be available.
 async fn changed(keys: &Keys, link: &Link) -> Result<(), Failure> {
     let mut follow = Follow::new(link, KeyRange::prefix(keys.root().as_bytes()));
     loop {
@@ -333,7 +327,7 @@ fn may_take(keys: &Keys, snapshot: &Snapshot) -> bool {
     let is_open = match snapshot.get(keys.condition().as_bytes()) {
         Some(condition) if snapshot.get(keys.started().as_bytes()).is_none() => {
             let text = String::from_utf8_lossy(&condition.value);
-            // What is no condition is looked at, and told of.
+            // Return true for an invalid condition, so that the caller reads and reports it.
             text.parse().map_or(true, |condition: Condition| {
                 condition.is_fulfilled(items.clone().map(queue::name))
             })

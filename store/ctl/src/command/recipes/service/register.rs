@@ -1,5 +1,5 @@
-//! `service register`: an instance under a lease that is kept, registered again when the lease was lost, and taken away
-//! when the command ends.
+//! `service register`: registers an instance under a lease and keeps the lease alive. Registers again if the lease is
+//! lost, and deregisters when the command exits.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -27,25 +27,25 @@ use crate::recipe::link::{Link, Patience};
 use crate::recipe::{ask, checked_ttl, follow, host, say};
 use crate::session::Session;
 
-/// 50 ms: soon after the port is open, rarely enough not to be seen in the program's log.
+/// 50 ms: detects the open port quickly without flooding the service's log.
 const KNOCK: Duration = Duration::from_millis(50);
-/// 1 s: how soon to try again what the store has refused.
+/// Delay before retrying a request that the store rejected.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// `service register NAME --port PORT [-- COMMAND]`
 #[derive(Debug, Args)]
 pub struct Register {
     name: String,
-    /// Port at which the instance is reached
+    /// Port of the instance
     #[arg(long)]
     port: u16,
-    /// Address at which it is reached [default: this machine's, as the store sees it]
+    /// Address of the instance [default: this machine's address on the route to the store]
     #[arg(long)]
     address: Option<IpAddr>,
-    /// The port is one of UDP
+    /// Register a UDP port
     #[arg(long)]
     udp: bool,
-    /// Name of the instance [default: of the machine, the service and the port]
+    /// Name of the instance [default: derived from the host name, service and port]
     #[arg(long)]
     id: Option<String>,
     /// A tag; may be given several times
@@ -54,24 +54,24 @@ pub struct Register {
     /// An attribute; may be given several times
     #[arg(long = "meta", value_name = "KEY=VALUE")]
     meta: Vec<String>,
-    /// Host name, and path, under which people reach it, such as shop.example.com/api; may be given several times
+    /// Public host name and optional path, such as shop.example.com/api; may be given several times
     #[arg(long = "route", value_name = "HOST[/PATH]")]
     routes: Vec<String>,
     /// Share of traffic, 0 for none
     #[arg(long, default_value_t = WEIGHT_DEFAULT)]
     weight: u32,
-    /// Instances of the lowest number are preferred
+    /// Priority; instances with the lowest number are preferred
     #[arg(long, default_value_t = PRIORITY_DEFAULT)]
     priority: u32,
-    /// Seconds after which an instance that is gone without a word is forgotten
+    /// Seconds after which an unresponsive instance is deregistered
     #[arg(long, default_value_t = 10)]
     ttl: i64,
-    /// Register only when something accepts connections at the port
+    /// Wait until the port accepts connections before registering
     #[arg(long, conflicts_with = "udp")]
     ready: bool,
     #[command(flatten)]
     place: Place,
-    /// Command that offers the service; the registration ends with it
+    /// Command that provides the service; the instance is deregistered when it exits
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
 }
@@ -82,7 +82,7 @@ impl Register {
         let record = self.record(globals).await?;
         let (key, value) = Registry::new(&self.place.prefix).entry(&record)?;
         let link = Link::open(globals).await?;
-        // Granted before the command starts: what cannot be registered is not started.
+        // Grant the lease first, so that a service that cannot be registered is not started.
         let mut session = Some(Session::open(&link, self.ttl, Duration::ZERO).await?);
         let told = if json {
             record.to_json()
@@ -111,7 +111,7 @@ impl Register {
             };
             job.run(std::future::pending()).await
         };
-        // Safe to cancel: what is registered hangs on the session, which is closed right after.
+        // Safe to cancel: the record is attached to the session's lease, which is revoked next.
         let done = tokio::select! {
             done = running => done,
             failure = registered => Err(failure),
@@ -124,14 +124,14 @@ impl Register {
 
     async fn record(&self, globals: &Globals) -> Result<Record, Failure> {
         if self.port == 0 {
-            return Err(Failure::bad_arguments("port 0 is none"));
+            return Err(Failure::bad_arguments("--port must not be 0"));
         }
         let address = match self.address {
             Some(address) => address,
             None => own_address(globals).await?,
         };
         if address.is_unspecified() || address.is_multicast() {
-            let line = format!("address {address} is not one a client can connect to");
+            let line = format!("clients cannot connect to address {address}");
             return Err(Failure::bad_arguments(line));
         }
         let (proto, port_name) = if self.udp {
@@ -191,8 +191,8 @@ impl Register {
     }
 }
 
-/// Registers, and again whenever the registration is lost; says so the first time. Comes back only when stdout is gone.
-/// Safe to cancel: the session holds all there is.
+/// Registers the instance, and again whenever the registration is lost. Prints the first registration. Returns only if
+/// writing to stdout fails. Safe to cancel: all state is in the session.
 async fn keep(
     (key, value): (&str, &str),
     told: &str,
@@ -213,7 +213,7 @@ async fn keep(
                 }
             },
         };
-        // Whoever was registered under this name before is gone, or is this one.
+        // Overwrite: an existing record with this name is stale or our own.
         let request = ask::txn(
             [],
             [
@@ -223,7 +223,7 @@ async fn keep(
             [],
         );
         let put = tokio::select! {
-            // Both are safe to cancel: what is put hangs on the lease.
+            // Both are safe to cancel: the record is attached to the lease.
             put = link.txn(Patience::Endless, request) => put,
             () = held.lost() => {
                 *session = None;
@@ -235,7 +235,7 @@ async fn keep(
             Err(failure) => {
                 complain(failure);
                 sleep(AGAIN).await;
-                // The lease may be gone, which the store says by refusing the key.
+                // The put may have failed because the lease has expired.
                 *session = None;
                 continue;
             }
@@ -254,7 +254,7 @@ async fn keep(
                 *session = None;
             },
         }
-        eprintln!("the registration was lost and is made again");
+        eprintln!("the registration was lost; registering again");
     }
 }
 
@@ -262,7 +262,7 @@ fn complain(failure: &Failure) {
     eprintln!("register: {}; trying again", failure.whole());
 }
 
-/// Waits until something accepts connections there.
+/// Waits until the address accepts TCP connections.
 async fn accepting(mut at: SocketAddr) {
     if at.ip().is_unspecified() {
         at.set_ip(Ipv4Addr::LOCALHOST.into());
@@ -272,13 +272,13 @@ async fn accepting(mut at: SocketAddr) {
     }
 }
 
-/// The address from which this machine talks to the store: others reach it there if they reach the store.
+/// Returns the local address on the route to the store. Other clients of the store can most likely reach it.
 async fn own_address(globals: &Globals) -> Result<IpAddr, Failure> {
-    let unknown = |why: String| Failure::error(why).hint("give --address");
+    let unknown = |why: String| Failure::error(why).hint("set --address");
     let endpoint = globals.endpoints.first().map_or("", String::as_str);
     let Dial::Host(name, port) = Target::parse(endpoint, globals)?.place().clone() else {
         return Err(unknown(
-            "a store behind a socket file shows no address".into(),
+            "cannot determine this machine's address: the endpoint is a Unix socket".into(),
         ));
     };
     let found = async {
@@ -295,7 +295,11 @@ async fn own_address(globals: &Globals) -> Result<IpAddr, Failure> {
         socket.local_addr()
     };
     let found: std::io::Result<SocketAddr> = found.await;
-    let address = found.map_err(|why| unknown(format!("own address towards {name}: {why}")))?;
+    let address = found.map_err(|why| {
+        unknown(format!(
+            "cannot determine this machine's address on the route to {name}: {why}"
+        ))
+    })?;
     Ok(address.ip())
 }
 
