@@ -1,8 +1,7 @@
-//! A copy of the data folder of a member that is stopped, as the folder of a new cluster of one: `backup`.
+//! `backup`: copies a stopped member's data folder into the folder of a new single-member cluster.
 //!
-//! As with etcd's command of that name, the copy has ids of its own, so that it takes part in nothing that the original
-//! takes part in. Unlike there it starts as it is, without `--force-new-cluster`; and since versions 2 and 3 share their
-//! keys, all keys are in it, whether or not `--with-v3` is said.
+//! As in etcd, the copy gets new IDs, so it cannot join the original cluster. Unlike in etcd, it starts without
+//! `--force-new-cluster`. It contains all keys regardless of `--with-v3`, because v2 and v3 share one keyspace.
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -14,7 +13,7 @@ use store_server::replica::store;
 use crate::failure::Failure;
 use crate::founding::{self, Plan};
 
-/// Where a member reaches others that were told nothing.
+/// The default peer URL.
 const PEER_URL: &str = "http://localhost:2380";
 
 /// `backup --data-dir DIR --backup-dir DIR`
@@ -23,13 +22,13 @@ pub struct Backup {
     /// Data folder of the member
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// Folder to make; empty or not there yet
+    /// Folder to create the backup in; must be empty or not exist
     #[arg(long)]
     backup_dir: Option<PathBuf>,
-    /// Taken and ignored: keys of both versions are the same
+    /// Accepted and ignored: v2 and v3 share one keyspace
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     with_v3: Option<bool>,
-    /// Folder of the member's log, if it has one of its own
+    /// The member's WAL folder, if it is separate
     #[arg(
         long,
         value_name = "FOLDER",
@@ -37,7 +36,7 @@ pub struct Backup {
         hide_default_value = true
     )]
     wal_dir: String,
-    /// Folder to make for the copy's log [default: in the backup folder]
+    /// WAL folder for the backup [default: in the backup folder]
     #[arg(
         long,
         value_name = "FOLDER",
@@ -48,10 +47,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Does it: everything that can be wrong is found before the folder is touched.
-    ///
-    /// # Errors
-    /// What was expected, and what was found.
+    /// Runs the backup. Validates all inputs before it touches the destination.
     pub fn run(self) -> Result<(), Failure> {
         let needed = |folder: Option<PathBuf>, flag: &str| {
             folder.ok_or_else(|| Failure::error(format!("required flag(s) {flag:?} not set")))
@@ -75,7 +71,7 @@ impl Backup {
             own.peer_urls.push(PEER_URL.to_owned());
         }
         own.learner = false;
-        // The moment makes its ids others than those of every other copy.
+        // The timestamp gives each backup different IDs.
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
@@ -90,15 +86,15 @@ impl Backup {
     }
 }
 
-/// Not a folder of ours; perhaps etcd's.
+/// The error for a folder that is not a muster data folder. Recognizes etcd's folders.
 fn foreign(dir: &Path) -> Failure {
     let shown = dir.display();
     if dir.join("member").is_dir() {
         return Failure::error(format!("{shown} is the data folder of an etcd")).hint(format!(
-            "muster utl migrate takes its keys of version 2, muster utl snapshot restore --skip-hash-check \
-             {shown}/member/snap/db those of version 3"
+            "use `muster utl migrate` for its v2 keys, and `muster utl snapshot restore --skip-hash-check \
+             {shown}/member/snap/db` for its v3 keys"
         ));
     }
     Failure::error(format!("{shown} is not the data folder of a member"))
-        .hint("name the folder the store was started with (--data-dir)")
+        .hint("pass the folder that the store was started with (--data-dir)")
 }

@@ -1,8 +1,7 @@
-//! What an etcd keeps of version 2: `member/snap` has the tree of keys now and then, as JSON, and `member/wal` every request
-//! since. `snapshot.rs` reads the one, `log.rs` the other, `tree.rs` does the requests again, `message.rs` is their
-//! form. The formats are those of etcd 2.1 to 3.5 (packages `walpb`, `snappb`, `raftpb` and `etcdserverpb`).
-//!
-//! Bytes in, a tree out: nothing in a folder is changed.
+//! Reads the v2 data of an etcd data folder without modifying it. `member/snap` holds periodic JSON snapshots of the
+//! key tree (`snapshot.rs`), and `member/wal` every request since (`log.rs`). `tree.rs` replays the requests, and
+//! `message.rs` defines their encoding. The formats are those of etcd 2.1 to 3.5 (packages `walpb`, `snappb`, `raftpb`
+//! and `etcdserverpb`).
 
 mod log;
 mod message;
@@ -18,22 +17,18 @@ use crate::failure::Failure;
 
 pub(crate) use self::tree::{Content, Node, Tree};
 
-/// What was found.
 pub(crate) struct Found {
-    /// All there is, of the cluster too.
+    /// All v2 keys, including etcd's own cluster metadata.
     pub(crate) tree: Tree,
-    /// Requests of version 3 in the log: they are about other keys.
+    /// Number of v3 requests in the log. They do not affect the tree.
     pub(crate) foreign: u64,
-    /// Files that were passed over, and why.
+    /// Skipped snapshot files, each with the reason.
     pub(crate) passed_over: Vec<String>,
-    /// The log ended in the middle of a record, as a crash leaves it.
+    /// The log ends in a partial record, as it does after a crash.
     pub(crate) torn: bool,
 }
 
-/// Reads a data folder of etcd, or a backup of one.
-///
-/// # Errors
-/// It is none, or damaged.
+/// Reads an etcd data folder or a backup of one.
 pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<Found, Failure> {
     let base = base(dir)?;
     let wal = wal.map_or_else(|| base.join("wal"), Path::to_owned);
@@ -51,7 +46,7 @@ pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<Found, Failure> {
     let mut foreign = 0;
     for entry in &log.entries {
         let unreadable = |what: &str| {
-            let what = format_args!("entry {} is no {what}", entry.index);
+            let what = format_args!("entry {} is not a valid {what}", entry.index);
             damaged(&wal, what)
         };
         match entry.kind() {
@@ -60,13 +55,13 @@ pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<Found, Failure> {
                 Some(Proposal::Foreign) => foreign += 1,
                 Some(Proposal::Request(request)) => match request.method() {
                     Some(method) => tree.perform(method, &request),
-                    None => return Err(unreadable("request that etcd knows")),
+                    None => return Err(unreadable("request (unknown method)")),
                 },
                 None => return Err(unreadable("request")),
             },
             EntryKind::ConfChange => match ConfChange::decode(&entry.data) {
                 Some(change) => change_members(&mut tree, &change),
-                None => return Err(unreadable("change of members")),
+                None => return Err(unreadable("membership change")),
             },
             EntryKind::Other => {}
         }
@@ -79,7 +74,7 @@ pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<Found, Failure> {
     })
 }
 
-/// Members stand in the tree too, and so count for the index.
+/// Replays a membership change. Members are stored in the tree, so their changes advance its index.
 fn change_members(tree: &mut Tree, change: &ConfChange) {
     let member = format!("/0/members/{:x}", change.member);
     let attributes = format!("{member}/raftAttributes");
@@ -98,7 +93,7 @@ fn change_members(tree: &mut Tree, change: &ConfChange) {
     }
 }
 
-/// Where `snap` and `wal` are.
+/// Returns the folder that contains `snap` and `wal`.
 fn base(dir: &Path) -> Result<PathBuf, Failure> {
     let member = dir.join("member");
     if member.join("snap").is_dir() || member.join("wal").is_dir() {
@@ -112,13 +107,13 @@ fn base(dir: &Path) -> Result<PathBuf, Failure> {
     }
     Err(
         Failure::error(format!("{shown} is not the data folder of an etcd")).hint(
-            "name the folder that etcd was started with (--data-dir), or one that `etcdctl backup` made: it has the folders \
-             member/snap and member/wal",
+            "pass etcd's --data-dir, or a folder created by `etcdctl backup`; it must contain member/snap and \
+             member/wal",
         ),
     )
 }
 
 fn damaged(file: &Path, what: impl std::fmt::Display) -> Failure {
     Failure::error(format!("read {}: {what}", file.display()))
-        .hint("take another copy of the folder, or that of another member; etcd must not run on it while it is copied")
+        .hint("stop etcd and copy the folder again, or use the folder of another member")
 }

@@ -1,30 +1,21 @@
-//! How commands end: the exit statuses of `ctl` (in both API versions) and `utl`, which are those of etcdctl and etcdutl, so
-//! that scripts go on telling failures apart. This is the one place they stand in; `docs/cli.md` shows them.
+//! The exit statuses of `ctl` (both API versions) and `utl`. They match etcdctl and etcdutl, so existing scripts keep
+//! working. They are defined only here; a test compares them with `docs/cli.md`.
 
-/// How a command ends.
+/// An exit status. See [`Exit::meanings`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// It did what it was asked to do.
     Done = 0,
-    /// It could not.
     Error = 1,
-    /// Nobody is there, or is no more.
     BadConnection = 2,
-    /// What was typed in makes no sense.
     InvalidInput = 3,
-    /// Not supported.
     BadFeature = 4,
-    /// What should have gone on has ended.
     Interrupted = 5,
-    /// A file, stdin or stdout.
     Io = 6,
-    /// Wrong arguments.
     BadArguments = 128,
 }
 
 impl Exit {
-    /// All of them, in order.
     pub const ALL: [Self; 8] = [
         Self::Done,
         Self::Error,
@@ -36,49 +27,51 @@ impl Exit {
         Self::BadArguments,
     ];
 
-    /// The number.
     #[must_use]
     pub const fn status(self) -> u8 {
         self as u8
     }
 
-    /// What it means for `ctl`, for `utl`, and for `ctl` with `ETCDCTL_API=2`; empty where none of their commands ends so.
+    /// The meaning for `ctl`, for `utl`, and for `ctl` with `ETCDCTL_API=2`. Empty if that tool never uses the status.
     #[must_use]
     pub const fn meanings(self) -> [&'static str; 3] {
         match self {
-            Self::Done => ["done", "done", "done; a family of commands alone: shown"],
+            Self::Done => [
+                "done",
+                "done",
+                "done, or printed the help of a command family",
+            ],
             Self::Error => [
-                "the store refused or did not answer in time, a condition did not hold, or no such command or flag",
-                "a file or folder is none, is damaged, or is there already; no such command or flag",
-                "wrong arguments or flags; a user, role or member was refused; `get` of a directory",
+                "request refused or timed out, condition not met, or unknown command or flag",
+                "input missing or damaged, output already exists, or unknown command or flag",
+                "invalid arguments or flags; a user, role or member request was refused; `get` of a directory",
             ],
             Self::BadConnection => [
-                "a stream to the store broke, the lease is unknown, or nobody answers a login",
+                "broken stream, unknown lease, or failed login",
                 "",
-                "nobody answers",
+                "no member responds",
             ],
             Self::InvalidInput => [
-                "what `txn` or `watch -i` read makes no sense; `check datascale` would go beyond the quota",
+                "invalid input to `txn` or `watch -i`; the prefix of `check` already has keys",
                 "",
-                "no such command",
+                "unknown command",
             ],
             Self::BadFeature => [
-                "an output format or a flag's value that is not supported",
-                "an output format that is not supported",
-                "the store refused a request about keys or did not answer in time; \
-                 nobody answers `cluster-health`, or a command with `--no-sync`",
+                "unsupported output format or flag value",
+                "unsupported output format",
+                "key request refused or timed out; no member responds to `cluster-health` or a command with `--no-sync`",
             ],
             Self::Interrupted => [
                 "the server ended a watch; `snapshot save` was interrupted",
                 "",
-                "`cluster-health`: not every member is well",
+                "`cluster-health`: a member is unhealthy",
             ],
             Self::Io => [
                 "a file, stdin or stdout could not be read or written",
                 "",
                 "",
             ],
-            Self::BadArguments => ["wrong arguments", "wrong arguments", ""],
+            Self::BadArguments => ["invalid arguments", "invalid arguments", ""],
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A snapshot in the format of another store: `snapshot export`.
+//! `snapshot export`: converts a snapshot to the format of another store.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -12,16 +12,16 @@ use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::source::{self, Digest};
 
-/// The term written beside the index of the last entry; whoever restores the file begins a log of their own.
+/// The term recorded with the last index. Any value works, because a restore starts a new log.
 const TERM: u64 = 1;
 
-/// Written at once.
+/// Size of each write.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Which other store.
+/// Target format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// etcd 3.5 and later: `etcdutl snapshot restore` takes it, with a checksum that it checks
+    /// etcd 3.5 and later: a file with a checksum, for `etcdutl snapshot restore`
     Etcd,
 }
 
@@ -32,7 +32,7 @@ pub struct Export {
     /// Format to write
     #[arg(long, value_enum, default_value = "etcd")]
     format: Format,
-    /// Do not compare the checksum behind the snapshot; needed for a file copied from a data folder of etcd
+    /// Do not verify the snapshot's checksum; required for a file copied from an etcd data folder
     #[arg(long)]
     skip_hash_check: bool,
 }
@@ -48,8 +48,8 @@ impl Export {
         let shown = out.display();
         if out.exists() {
             return Err(
-                Failure::error(format!("{shown} exists: it is not overwritten"))
-                    .hint("name a file that does not exist yet, or remove it"),
+                Failure::error(format!("{shown} exists and will not be overwritten"))
+                    .hint("choose another file name, or remove the file"),
             );
         }
         let digest = if self.skip_hash_check {
@@ -65,7 +65,7 @@ impl Export {
     }
 }
 
-/// Writes the file beside its place and moves it there once it is durable.
+/// Writes a temporary file next to `out`, syncs it and renames it.
 fn write(machine: &Machine, out: &Path) -> io::Result<()> {
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = folder.unwrap_or(Path::new("."));

@@ -1,4 +1,4 @@
-//! The data folder of a member that is stopped.
+//! `defrag` on the data folder of a stopped member. It only validates the folder.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::failure::Failure;
 /// `defrag --data-dir DIR`
 #[derive(Debug, Args)]
 pub(crate) struct Defrag {
-    /// The folder
+    /// Data folder of the member
     #[arg(long)]
     data_dir: Option<PathBuf>,
 }
@@ -24,14 +24,14 @@ impl Defrag {
         match Wal::identity(&RealDisk, &dir) {
             Ok(Some(_)) => {
                 println!(
-                    "finished defragmenting directory {shown}: there was nothing to do, as the state is kept in memory and \
-                     the log gives its room back by itself"
+                    "finished defragmenting directory {shown}: there was nothing to do, because the state is kept \
+                     in memory and the log frees its space automatically"
                 );
                 Ok(())
             }
             Ok(None) => Err(
                 Failure::error(format!("{shown} is not the data folder of a member"))
-                    .hint("name the folder the store was started with (--data-dir)"),
+                    .hint("pass the folder that the store was started with (--data-dir)"),
             ),
             Err(error) => Err(Failure::of("open the data folder", &error).maybe_hint(error.hint())),
         }

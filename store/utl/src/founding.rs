@@ -1,4 +1,5 @@
-//! A member of a new cluster on what some older store held: who it and the others are, and the folder it begins with.
+//! Creates the data folder of a member of a new cluster from existing data. Shared by `restore`, `backup` and
+//! `migrate`.
 
 use std::path::{Path, PathBuf};
 
@@ -18,17 +19,17 @@ use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::table::size;
 
-/// Last entry of the log that the content stands for. One above the entry that every cluster begins with, so that a member
-/// which was started without its folder has not the same log.
+/// The log index of the restored state. One above the first entry of every cluster, so that a member started without
+/// the restored folder has a different log.
 const INDEX: u64 = 2;
 
 /// The term of that entry.
 const TERM: u64 = 1;
 
-/// Bytes handed to the log at once.
+/// Size of the snapshot chunks passed to the WAL.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Who begins the new cluster.
+/// The initial members of the new cluster.
 #[derive(Debug, Args)]
 pub(crate) struct Founders {
     /// Name of the member
@@ -37,16 +38,16 @@ pub(crate) struct Founders {
     /// All members of the new cluster: name=peer URL, separated by commas
     #[arg(long, default_value = "default=http://localhost:2380")]
     initial_cluster: String,
-    /// Part of the new cluster's id
+    /// Cluster token, from which the new IDs are derived
     #[arg(long, default_value = "etcd-cluster")]
     initial_cluster_token: String,
-    /// Where the other members reach this one
+    /// Peer URLs of this member
     #[arg(long, default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: String,
 }
 
 impl Founders {
-    /// The folder that this member begins with; by default named after it.
+    /// Plans this member's data folder, by default `NAME.etcd`.
     pub(crate) fn plan(&self, doing: &'static str, dir: Option<&Path>) -> Result<Plan, Failure> {
         let members = cluster::listed(
             &self.name,
@@ -71,24 +72,24 @@ impl Founders {
     }
 }
 
-/// The folder to make.
+/// The data folder to create.
 pub(crate) struct Plan {
     doing: &'static str,
     pub(crate) dir: PathBuf,
-    /// Where its log goes, if not there.
+    /// A separate WAL folder, if any.
     pub(crate) log_dir: Option<PathBuf>,
     pub(crate) identity: Identity,
     token: String,
     members: Vec<MemberRecord>,
 }
 
-/// The folder that a flag names; empty names none, as in etcd.
+/// Converts a folder flag. As in etcd, an empty value means unset.
 pub(crate) fn folder(flag: &str) -> Option<PathBuf> {
     (!flag.is_empty()).then(|| PathBuf::from(flag))
 }
 
 impl Plan {
-    /// For the one of the members that is marked. Their ids are made here, of their URLs and the token.
+    /// The local member is marked `true` in `listed`. Member IDs are derived from the peer URLs and the token.
     pub(crate) fn new(
         doing: &'static str,
         dir: PathBuf,
@@ -117,7 +118,7 @@ impl Plan {
         }
     }
 
-    /// Makes the state one that the new cluster begins with: its members, its ids and its log are new.
+    /// Resets the members, the log position and the token key in `state` for the new cluster.
     pub(crate) fn found(&self, state: &mut State) {
         state.applied = Index(INDEX);
         state.lease_term = 0;
@@ -126,7 +127,7 @@ impl Plan {
         state.auth = self.with_token_key(&state.auth);
     }
 
-    /// The machine with its state [`Plan::found`].
+    /// Returns a copy of `machine` with [`Plan::found`] applied.
     pub(crate) fn founded(&self, machine: &Machine) -> Result<Machine, Failure> {
         let damaged = |expected| Failure::error(format!("{}: expected {expected}", self.doing));
         let mut content = machine.snapshot_begin();
@@ -144,8 +145,8 @@ impl Plan {
         rebuild.finish().map_err(damaged)
     }
 
-    /// Gives users a key that signs their tokens. It must be the same on all members, who know nothing of each other
-    /// yet, so it is made of what they share: the users' password hashes and the new cluster's ids and token.
+    /// Sets the key that signs auth tokens. Members are restored independently but need the same key, so it is derived
+    /// from shared data: the users' password hashes and the new cluster's ID and token.
     fn with_token_key(&self, auth: &Auth) -> Auth {
         if *auth == Auth::default() {
             return auth.clone();
@@ -174,7 +175,7 @@ impl Plan {
         )
     }
 
-    /// Finds out early what would be found late.
+    /// Fails early if the target folder is not empty.
     pub(crate) fn check_vacant(&self, flag: &str) -> Result<(), Failure> {
         let found = Wal::occupant(&RealDisk, &self.wal());
         let found =
@@ -184,17 +185,17 @@ impl Plan {
         };
         let dir = self.dir.display();
         Err(Failure::error(format!(
-            "{flag} {:?} not empty or could not be read: expected nothing in it, found {found:?}",
+            "{flag} {:?} not empty or could not be read: found {found:?}",
             dir.to_string()
         ))
-        .hint("name a folder that is empty or does not exist yet"))
+        .hint("choose a folder that is empty or does not exist yet"))
     }
 
     fn wal(&self) -> WalConfig {
         WalConfig::new(&self.dir).with_log(self.log_dir.as_deref())
     }
 
-    /// Makes it.
+    /// Writes the data folder.
     pub(crate) fn make(&self, machine: &Machine) -> Result<(), Failure> {
         let voters = Voters {
             voters: self.members.iter().map(|member| member.id).collect(),
@@ -230,10 +231,10 @@ impl Plan {
         })
     }
 
-    /// Says what was made, where etcdutl logs it.
+    /// Prints a summary to stderr, where etcdutl logs it.
     pub(crate) fn tell(&self, done: &str, machine: &Machine) {
         for member in &self.members {
-            // etcdutl's words, which scripts wait for.
+            // Scripts wait for this text from etcdutl.
             let urls = member.peer_urls.join(",");
             eprintln!("added member {:x} {urls}", member.id);
         }

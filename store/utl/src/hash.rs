@@ -1,4 +1,4 @@
-//! The checksum of the keys in a snapshot, equal to etcdutl's: `hashkv`.
+//! `hashkv`: computes the same hash of a snapshot's keys as etcdutl.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use crate::table::{self, Row};
 #[derive(Debug, Args)]
 pub(crate) struct Hashkv {
     files: Vec<PathBuf>,
-    /// Revision to take it at; 0 = the last
+    /// Hash up to this revision; 0 = the latest
     #[arg(long, default_value_t = 0)]
     rev: i64,
 }
@@ -62,20 +62,20 @@ impl Hashkv {
     }
 }
 
-/// What has to be known of all versions before the first is hashed.
+/// The result of a first pass over all versions, needed before hashing.
 struct History {
     /// The current revision.
     last: i64,
-    /// Revision of the last compaction; -1 = there was none.
+    /// Revision of the last compaction, or -1 if there was none.
     compacted: i64,
-    /// The versions that a compaction at the revision asked for would keep, by their place in the file.
+    /// Bolt keys of the versions that would survive a compaction at the requested revision.
     kept: BTreeSet<Bytes>,
 }
 
 impl History {
     fn read(file: &SnapshotFile, buckets: &[Bucket], rev: i64) -> Result<Self, Failure> {
         let (mut last, mut compacted) = (1, -1);
-        // The last version of each key up to that revision; `None` where that is a delete.
+        // The latest version of each key up to that revision; `None` for a tombstone.
         let mut versions = BTreeMap::new();
         for bucket in buckets {
             let pairs = file.tree.walk(bucket, &mut |key, value| {
@@ -103,9 +103,9 @@ impl History {
         })
     }
 
-    /// CRC-32C over the bucket's name and each version up to `at` as it lies in the file. Of what lies below the
-    /// compaction, only what is also kept at `at` counts, and a delete at the compaction does not: etcd's releases
-    /// differ in whether they still have it.
+    /// CRC-32C over the bucket name and the stored bytes of each version up to `at`. Versions up to the compact
+    /// revision count only if they are in `kept`. A tombstone at the compact revision is skipped, because etcd releases
+    /// differ in whether they retain it.
     fn hash(&self, file: &SnapshotFile, buckets: &[Bucket], at: i64) -> Result<u32, Failure> {
         let mut hash = crc32c::crc32c(b"key");
         for bucket in buckets.iter().filter(|bucket| bucket.name == b"key") {
@@ -125,7 +125,7 @@ impl History {
     }
 }
 
-/// The number before the separator of a revision; 0 where there is none.
+/// The main part of an encoded revision, or 0 if the input is too short.
 fn main_revision(revision: &[u8]) -> i64 {
     revision
         .first_chunk()

@@ -1,10 +1,8 @@
-//! What etcdutl does: looks at a store's files, and turns a snapshot into a member's data folder, while no store runs on
-//! them. Flags, output and exit statuses are etcdutl's.
+//! Offline tools for snapshots and data folders. Flags, output and exit statuses match etcdutl.
 //!
-//! `source.rs` opens a snapshot and vouches for it, `restore.rs` makes a folder of one, `status.rs` and `hash.rs` look
-//! at one, `export.rs` writes one for etcd. `backup.rs` copies a folder, `migrate.rs` makes one of what an etcd 2 kept,
-//! which `etcd2/` reads; `founding.rs` is what all new folders have in common. `table.rs` prints, `progress.rs` shows
-//! how far something is.
+//! `source.rs` opens and verifies a snapshot, `restore.rs` restores it, `status.rs` and `hash.rs` inspect it, and
+//! `export.rs` converts it for etcd. `backup.rs` copies a data folder, and `migrate.rs` imports the v2 data that
+//! `etcd2/` reads. `founding.rs` creates the new data folders. `table.rs` and `progress.rs` print.
 
 mod backup;
 mod etcd2;
@@ -38,7 +36,7 @@ pub use crate::table::{drawn, size};
 #[derive(Debug, Parser)]
 #[command(
     name = "etcdutl",
-    about = "A command line tool for the files of a store that is stopped",
+    about = "A command line tool for snapshots and the files of a stopped store",
     arg_required_else_help = true
 )]
 pub struct Cli {
@@ -48,49 +46,49 @@ pub struct Cli {
     command: Command,
 }
 
-/// How to print.
+/// Global flags.
 #[derive(Clone, Debug, Args)]
 struct Output {
     /// Output format: simple, fields, json or table
     #[arg(short = 'w', long, global = true, default_value = "simple")]
     write_out: String,
-    /// Taken as by etcdutl, which waits so long for the lock on a data folder; here no command waits
+    /// Accepted for compatibility with etcdutl; no command waits for the lock on a data folder
     #[arg(long, global = true, value_name = "TIME", default_value = "10s", value_parser = store_duration::parse)]
     timeout: Duration,
 }
 
-/// Commands that etcdutl does not have: the beginning of a command never means one of these instead of one of etcdutl's.
+/// Commands that etcdutl lacks. An abbreviation never resolves to one of these if it matches an etcdutl command.
 const BEYOND_ETCDUTL: [&str; 2] = ["backup", "export"];
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Snapshots
+    /// Inspect, restore or export a snapshot
     #[command(subcommand)]
     Snapshot(Snapshot),
-    /// Checksum of the keys in a snapshot, as etcdutl gives it
+    /// Print the hash of the keys in a snapshot, as etcdutl does
     Hashkv(hash::Hashkv),
-    /// There is nothing to defragment; says so
+    /// Does nothing: data folders need no defragmentation
     Defrag(folder::Defrag),
-    /// Copy the data folder of a member that is stopped
+    /// Back up the data folder of a stopped member
     Backup(Backup),
-    /// Make a member's data folder of the keys of version 2 in an etcd's
+    /// Import the v2 keys of an etcd data folder into a new data folder
     Migrate(migrate::Migrate),
-    /// Version of this tool
+    /// Print the version of this tool
     Version,
 }
 
-/// What to do with a snapshot.
+/// Snapshot subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Snapshot {
-    /// What is in it
+    /// Show the hash, revision, key count and size of a snapshot
     Status(Status),
-    /// Make the data folder of a member of a new cluster of it
+    /// Restore a snapshot into the data folder of a member of a new cluster
     Restore(Restore),
-    /// Write it in the format of another store
+    /// Convert a snapshot to the format of another store
     Export(export::Export),
 }
 
-/// Runs the command that `words` spell out (without the program's name) and gives its exit status.
+/// Runs a command line (without the program name) and returns its exit status.
 #[must_use]
 pub fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
     let cli: Cli = match store_flags::read(words, Cli::command(), &BEYOND_ETCDUTL) {
@@ -121,10 +119,6 @@ pub fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
 }
 
 impl Snapshot {
-    /// Does it, and prints in that format.
-    ///
-    /// # Errors
-    /// Why it could not be done.
     pub fn run(self, format: &str) -> Result<(), Failure> {
         match self {
             Self::Status(status) => status.run(format),

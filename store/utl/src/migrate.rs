@@ -1,8 +1,8 @@
-//! The keys of version 2 that an etcd kept, as the data folder of a member of a new cluster: `migrate`.
+//! `migrate`: imports etcd's v2 keys into the data folder of a member of a new cluster.
 //!
-//! As with etcdctl's command of that name, a file `/a/b` becomes the key `/a/b`, created and last changed at the revisions
-//! that were its indexes, and one that was to end does so no more. Unlike there, the folder is read only and another one
-//! is made; hidden files are taken too, and directories that are empty, which version 2 shows again.
+//! As with `etcdctl migrate`, the file `/a/b` becomes the key `/a/b`, its indexes become its revisions, and its TTL is
+//! dropped. Unlike there, the source is only read and a new folder is created. Hidden files and empty directories are
+//! imported too, so the v2 API still has them.
 
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ use crate::etcd2::{self, Content, Found, Node};
 use crate::failure::Failure;
 use crate::founding::{Founders, Plan};
 
-/// Where the tree has the keys of people, and where their users and roles.
+/// Locations of the user keys, users and roles in the tree.
 const KEYS: &str = "/1";
 const USERS: &str = "/2/users";
 const ROLES: &str = "/2/roles";
@@ -25,36 +25,36 @@ const ROLES: &str = "/2/roles";
 /// `migrate --data-dir DIR --output-dir DIR`
 #[derive(Debug, Args)]
 pub(crate) struct Migrate {
-    /// Data folder of the etcd, which is stopped, or a backup of it; it is only read
+    /// Data folder of the stopped etcd, or a backup of it; it is not modified
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// Where the etcd had its log, if not in the data folder
+    /// etcd's WAL folder, if it is separate
     #[arg(long)]
     wal_dir: Option<PathBuf>,
-    /// Data folder to make; empty or not there yet
+    /// Data folder to create; must be empty or not exist
     #[arg(long)]
     output_dir: Option<PathBuf>,
-    /// Leave out what has a time to live
+    /// Skip keys and directories that have a TTL
     #[arg(long)]
     no_ttl: bool,
     #[command(flatten)]
     founders: Founders,
-    /// No program is asked what a key becomes
+    /// Not supported: keys are imported unchanged
     #[arg(long, default_value = "", hide = true)]
     transformer: String,
-    /// That of etcdutl 3.6 is about another thing
+    /// Not supported: belongs to the unrelated `migrate` command of etcdutl 3.6
     #[arg(long, default_value = "", hide = true)]
     target_version: String,
-    /// As above
+    /// Ignored: belongs to the unrelated `migrate` command of etcdutl 3.6
     #[arg(long, hide = true)]
     force: bool,
 }
 
-/// What becomes of the tree.
+/// The keys converted from the tree.
 #[derive(Default)]
 struct Harvest {
     pairs: Vec<KeyValue>,
-    /// Nodes that were to end.
+    /// Number of nodes with a TTL.
     ending: u64,
     dirs: u64,
 }
@@ -68,16 +68,17 @@ impl Migrate {
         let from = needed(&self.data_dir, "data-dir")?;
         let to = needed(&self.output_dir, "output-dir")?;
         if !self.transformer.is_empty() {
-            return Err(
-                Failure::error("--transformer is not served: keys become what they were")
-                    .hint("leave it out, and change the keys afterwards"),
-            );
+            return Err(Failure::error(
+                "--transformer is not supported: keys are imported unchanged",
+            )
+            .hint("omit it, and change the keys afterwards"));
         }
         if !self.target_version.is_empty() {
             return Err(Failure::error(
-                "--target-version is not served: this migrates keys of version 2, and a data folder here has no release",
+                "--target-version is not supported: this command imports v2 keys, and muster's data folders have no \
+                 etcd version",
             )
-            .hint("leave it out; a folder of etcd 3 comes in by `snapshot restore`"));
+            .hint("omit it; use `snapshot restore` to import etcd 3 data"));
         }
         let plan = self.founders.plan("migrate", Some(&to))?;
         plan.check_vacant("output-dir")?;
@@ -96,44 +97,48 @@ impl Migrate {
             plan.tell(&format!("migrated {}", from.display()), &machine);
             let revision = machine.revision();
             eprintln!(
-                "revision {revision}: the index that etcd had come to; history before it is marked compacted"
+                "revision {revision}: etcd's last index; history before it is marked compacted"
             );
         }
         self.tell(&found, &harvest, (users, roles));
         Ok(())
     }
 
-    /// Says what could not be taken, or only in another way.
+    /// Reports the data that was skipped or changed.
     fn tell(&self, found: &Found, harvest: &Harvest, (users, roles): (usize, usize)) {
         for file in &found.passed_over {
-            eprintln!("passed over a snapshot that is not whole: {file}");
+            eprintln!("skipped a damaged snapshot: {file}");
         }
         if found.torn {
-            eprintln!("the log ends in the middle of a record: a request that was never answered");
+            eprintln!(
+                "the log ends in the middle of a record: that request was never acknowledged"
+            );
         }
         if harvest.dirs > 0 {
             let dirs = harvest.dirs;
-            eprintln!("{dirs} empty directories are keys that end with a slash");
+            eprintln!("{dirs} empty directories were imported as keys that end with a slash");
         }
         if harvest.ending > 0 {
             let (keys, what) = (
                 harvest.ending,
                 if self.no_ttl {
-                    "were left out"
+                    "were skipped"
                 } else {
-                    "have none now"
+                    "no longer expire"
                 },
             );
             eprintln!("{keys} keys and directories had a time to live: they {what}");
         }
         if users + roles > 0 {
-            eprintln!("{users} users and {roles} roles of version 2 are not taken: make them anew");
+            eprintln!(
+                "{users} users and {roles} roles of version 2 were not imported: create them again"
+            );
         }
         if found.foreign > 0 {
             let requests = found.foreign;
             eprintln!(
-                "the log has {requests} requests of version 3, whose keys are not taken: \
-                 `snapshot restore --skip-hash-check` takes them from member/snap/db"
+                "the log has {requests} requests of version 3, whose keys were not imported: use `snapshot restore \
+                 --skip-hash-check` on member/snap/db"
             );
         }
     }
@@ -178,7 +183,7 @@ impl Harvest {
         });
     }
 
-    /// A store that holds them and is as far as etcd was.
+    /// Builds a machine with the converted keys and etcd's index as its revision.
     fn machine(&mut self, plan: &Plan, index: u64) -> Result<Machine, Failure> {
         let damaged = |expected| Failure::error(format!("migrate: expected {expected}"));
         self.pairs.sort_unstable_by(|one, other| {

@@ -1,15 +1,14 @@
-//! How far something is, for a person who is looking: a bar on stderr, and nothing at all in a pipe.
+//! A progress bar on stderr, shown only on a terminal.
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
-/// How often it is shown: as often as it is read.
+/// Redraw interval. Faster updates would be unreadable.
 const SHOWN_EVERY: Duration = Duration::from_millis(100);
 
-/// Marks in the bar.
+/// Width of the bar in characters.
 const WIDTH: u64 = 30;
 
-/// A bar.
 #[derive(Debug)]
 pub struct Progress {
     shown: Option<Instant>,
@@ -23,7 +22,6 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Nothing is shown yet.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -32,7 +30,7 @@ impl Progress {
         }
     }
 
-    /// For a command that prints in this format: programs read lines, also from a terminal, and a bar would be in one.
+    /// Disables the bar for machine-readable formats, because programs may read them through a terminal.
     #[must_use]
     pub fn of_format(format: &str) -> Self {
         let mut progress = Self::new();
@@ -40,7 +38,7 @@ impl Progress {
         progress
     }
 
-    /// So much of the total, which is called `name`.
+    /// Draws the bar. `name` describes the total.
     pub fn show(&mut self, done: u64, total: u64, name: impl FnOnce() -> String) {
         let recent = |shown: Instant| shown.elapsed() < SHOWN_EVERY;
         if !self.looking || self.shown.is_some_and(recent) {
@@ -50,7 +48,6 @@ impl Progress {
         eprint!("\r{}", bar(done, total, &name()));
     }
 
-    /// Takes it away again.
     pub fn clear(&self) {
         if self.shown.is_some() {
             eprint!("\r\x1b[K");

@@ -1,8 +1,8 @@
-//! A snapshot as the data folder of a member of a new cluster: `snapshot restore`.
+//! `snapshot restore`: turns a snapshot into the data folder of a member of a new cluster.
 //!
-//! The new cluster goes on with keys, history, leases, alarms, users and roles. Its members, its ids and its log are new.
-//! Unlike etcdutl, it raises the revision and marks all history compacted unless told otherwise: whoever watched or
-//! cached the store as it was after the snapshot would else see revisions come again with other content.
+//! Keys, history, leases, alarms, users and roles are kept; members, IDs and the log are new. Unlike etcdutl, it by
+//! default raises the revision and marks all history compacted. Otherwise clients that watched or cached the store
+//! after the snapshot would see revision numbers reused with different content.
 
 use std::path::{Path, PathBuf};
 
@@ -15,29 +15,29 @@ use crate::founding::{self, Founders, Plan};
 use crate::progress::Progress;
 use crate::source::{self, Digest as Check};
 
-/// What the revision is raised by: more than a store is likely to have written between the snapshot and its end. etcd's
-/// documentation advises a thousand million.
+/// Default revision bump: more than a store is likely to have written since the snapshot. etcd's documentation
+/// recommends one billion.
 const BUMP: i64 = 1_000_000_000;
 
 /// `snapshot restore FILE`
 #[derive(Debug, Args)]
 pub struct Restore {
     files: Vec<PathBuf>,
-    /// Data folder to make; empty or not there yet [default: NAME.etcd]
+    /// Data folder to create; must be empty or not exist [default: NAME.etcd]
     #[arg(long)]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     founders: Founders,
-    /// Do not compare the checksum behind the snapshot; needed for a file copied from a data folder of etcd
+    /// Do not verify the snapshot's checksum; required for a file copied from an etcd data folder
     #[arg(long)]
     skip_hash_check: bool,
-    /// Raise the revision by this, so that none comes twice; 0 goes on where the snapshot ends
+    /// Raise the revision by this amount so that no revision is reused; 0 keeps the snapshot's revision
     #[arg(long, default_value_t = BUMP)]
     bump_revision: i64,
-    /// Let nobody read history from before the restore [default: true if the revision is raised]
+    /// Mark all history before the restore as compacted [default: true if the revision is raised]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     mark_compacted: Option<bool>,
-    /// Folder of the log, if it is to have one of its own [default: in the data folder]
+    /// Separate folder for the WAL [default: in the data folder]
     #[arg(
         long,
         value_name = "FOLDER",
@@ -45,16 +45,13 @@ pub struct Restore {
         hide_default_value = true
     )]
     wal_dir: String,
-    /// Taken and ignored
+    /// Accepted and ignored
     #[arg(long, hide = true)]
     initial_memory_map_size: Option<u64>,
 }
 
 impl Restore {
-    /// Does it: everything that can be wrong is found before the folder is touched.
-    ///
-    /// # Errors
-    /// What was expected, and what was found.
+    /// Runs the restore. Validates all inputs before it touches the data folder.
     pub fn run(self) -> Result<(), Failure> {
         let [file] = self.files.as_slice() else {
             return Err(Failure::bad_arguments(
@@ -63,7 +60,7 @@ impl Restore {
         };
         if self.bump_revision < 0 {
             return Err(Failure::bad_arguments(format!(
-                "--bump-revision={}: expected a number from 0 on",
+                "--bump-revision={}: must not be negative",
                 self.bump_revision
             )));
         }
@@ -93,27 +90,28 @@ impl Restore {
     }
 }
 
-/// Says what was done.
 fn tell(plan: &Plan, file: &Path, before: Revision, imported: &Imported) {
     let machine = &imported.machine;
     plan.tell(&format!("restored {}", file.display()), machine);
     let (revision, compacted) = (machine.revision(), machine.compacted());
     if revision != before {
-        eprintln!("revision {revision}: {before} in the snapshot, raised so that none comes twice");
+        eprintln!(
+            "revision {revision}: {before} in the snapshot, raised so that no revision is reused"
+        );
     }
     if compacted == revision {
-        eprintln!("history before revision {revision} is marked compacted: watchers begin anew");
+        eprintln!(
+            "history before revision {revision} is marked compacted: watchers must list again"
+        );
     }
     if machine.snapshot_begin().state().auth.enabled() {
         eprintln!(
-            "authentication is enabled: passwords are as they were; `auth disable` and `auth enable` make a new key \
-                 for tokens, should somebody else have the snapshot"
+            "authentication is enabled and passwords are unchanged; if others may have the snapshot, run `auth \
+             disable` and `auth enable` to replace the token signing key"
         );
     }
     if imported.detached > 0 {
         let keys = imported.detached;
-        eprintln!(
-            "{keys} keys hang on leases that the snapshot does not have: they hang on none now"
-        );
+        eprintln!("{keys} keys were detached from leases that are missing from the snapshot");
     }
 }

@@ -1,4 +1,4 @@
-//! A snapshot file, opened and vouched for.
+//! Opens a snapshot file and verifies its type and checksum.
 
 use std::fs::File;
 use std::io;
@@ -15,13 +15,12 @@ use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::table::size;
 
-/// Pages are multiples of this, whatever their size, so what is over tells whether a checksum follows them.
+/// Every page size is a multiple of this, so the remainder of the file size shows whether a checksum is appended.
 const SECTOR_BYTES: u64 = 512;
 
-/// Read at once to compute the checksum.
+/// Read buffer size for computing the checksum.
 const READ_BYTES: usize = 1 << 20;
 
-/// An open snapshot.
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
     pub(crate) tree: Tree<Bytes>,
@@ -43,21 +42,17 @@ impl Source for Bytes {
     }
 }
 
-/// What to make of the checksum behind the pages.
+/// How to treat the appended checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Digest {
-    /// It must be there and hold.
+    /// It must be present and match.
     Needed,
-    /// Where there is one, it must hold: a file copied out of a data folder has none.
+    /// It must match if present. A file copied from a data folder has no checksum.
     IfThere,
-    /// Nobody cares.
     Ignored,
 }
 
-/// Opens a snapshot.
-///
-/// # Errors
-/// When it cannot be read, is cut or tampered with, or is something else.
+/// Opens a snapshot. Fails if the file is unreadable, truncated, corrupted or not a snapshot.
 pub(crate) fn open(
     path: &Path,
     digest: Digest,
@@ -87,13 +82,15 @@ pub(crate) fn open(
     })
 }
 
-/// What stands at the beginning of other files that are easily taken for one.
+/// Rejects files that are easily mistaken for a snapshot, with a specific message.
 fn check_kind(path: &Path, source: &Bytes) -> Result<(), Failure> {
     let mut head = [0; 8];
     let read = source.bytes.min(8) as usize;
     let _ = source.read_at(&mut head[..read], 0);
     let what = match &head {
-        b"muster s" => "a file of a data folder, which only the store that wrote it reads",
+        b"an internal file of a data folder" => {
+            "a file of a data folder, which only the store that wrote it reads"
+        }
         _ if source.bytes == 0 => "empty",
         _ => return Ok(()),
     };
@@ -101,7 +98,7 @@ fn check_kind(path: &Path, source: &Bytes) -> Result<(), Failure> {
         "read {}: expected a snapshot, but the file is {what}",
         path.display()
     ))
-    .hint("take a snapshot with `etcdctl snapshot save` from a member that runs"))
+    .hint("take a snapshot of a running member with `etcdctl snapshot save`"))
 }
 
 fn check_digest(
@@ -121,7 +118,8 @@ fn check_digest(
             source.bytes
         ))
         .hint(
-            "copy the file again if it was cut; one copied from a data folder has no checksum: give --skip-hash-check",
+            "copy the file again if it was truncated; a file from a data folder has no checksum and needs \
+             --skip-hash-check",
         ));
     }
     let failed = |cause: io::Error| Failure::of(&format!("read {shown}"), &cause);
@@ -148,24 +146,21 @@ fn check_digest(
     }
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
     Err(Failure::error(format!(
-        "expected sha256 {}, got {}: {shown} is not as it was saved",
+        "expected sha256 {}, got {}: {shown} has changed since it was saved",
         hex(&stored),
         hex(&computed)
     ))
-    .hint("take another copy of the snapshot; --skip-hash-check restores what can be read of this one"))
+    .hint("use another copy of the snapshot, or pass --skip-hash-check to restore this one if it is still readable"))
 }
 
-/// A file that is no snapshot, or a damaged one.
+/// The error for a file that is damaged or not a snapshot.
 pub(crate) fn unreadable(path: &Path, error: &store_bolt::etcd::ImportError) -> Failure {
     let doing = format!("read snapshot {}", path.display());
     Failure::of(&doing, error).hint(error.hint())
 }
 
 impl SnapshotFile {
-    /// The store in it; `change` may alter what stands beside the keys.
-    ///
-    /// # Errors
-    /// When it is damaged.
+    /// Loads the snapshot into a machine. `change` can modify all state except the keys.
     pub(crate) fn import(&self, change: impl FnOnce(&mut State)) -> Result<Imported, Failure> {
         let limits = Limits {
             quota_bytes: u64::MAX,
@@ -173,7 +168,6 @@ impl SnapshotFile {
         import(&self.tree, limits, change).map_err(|error| unreadable(&self.path, &error))
     }
 
-    /// An error of the tree as a failure.
     pub(crate) fn unreadable(&self, error: TreeError) -> Failure {
         unreadable(&self.path, &error.into())
     }

@@ -1,4 +1,4 @@
-//! What is in a snapshot: `snapshot status`.
+//! `snapshot status`: prints a snapshot's hash, revision, key count, size and version.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use crate::progress::Progress;
 use crate::source::{self, Digest};
 use crate::table::{self, Row, size};
 
-/// Bytes of a revision; a byte follows it where a key was deleted.
+/// Size of an encoded revision. A tombstone has one extra byte.
 pub(crate) const REVISION_BYTES: usize = 17;
 
 /// The part of a stored version of a key that is needed for checksums and counts.
@@ -31,10 +31,6 @@ pub struct Status {
 }
 
 impl Status {
-    /// Looks, and prints in that format.
-    ///
-    /// # Errors
-    /// When it is none, or damaged.
     pub fn run(self, format: &str) -> Result<(), Failure> {
         let [file] = self.files.as_slice() else {
             return Err(Failure::bad_arguments(
@@ -46,7 +42,7 @@ impl Status {
         let damaged = |error| file.unreadable(error);
         let (mut hash, mut revision) = (0, 0);
         let mut version = String::new();
-        // Those that are not deleted at the end.
+        // The keys that exist at the last revision.
         let mut keys = BTreeSet::new();
         for bucket in file.tree.buckets().map_err(damaged)? {
             hash = crc32c::crc32c_append(hash, &bucket.name);

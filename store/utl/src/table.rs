@@ -1,24 +1,22 @@
-//! How one row of findings is printed: etcdutl's forms.
+//! Prints one result row in etcdutl's output formats.
 
 use std::io::Write as _;
 
 use crate::failure::Failure;
 
-/// What was found, in each form.
+/// A result, prepared for each format.
 pub(crate) struct Row<'a> {
-    /// Over the columns of the table.
+    /// Column headers for `table`.
     pub(crate) names: &'a [&'a str],
-    /// Before the lines of `fields`.
+    /// Field names for `fields`.
     pub(crate) fields: &'a [&'a str],
-    /// For people.
+    /// Human-readable values for `simple` and `table`.
     pub(crate) cells: &'a [String],
-    /// For scripts.
+    /// Raw values for `fields`.
     pub(crate) values: &'a [String],
-    /// For programs.
     pub(crate) json: serde_json::Value,
 }
 
-/// Prints it.
 pub(crate) fn print(format: &str, row: &Row<'_>) -> Result<(), Failure> {
     let text = match format {
         "simple" => row.cells.join(", ") + "\n",
@@ -47,7 +45,7 @@ pub(crate) fn print(format: &str, row: &Row<'_>) -> Result<(), Failure> {
         .map_err(|cause| Failure::of("write to stdout", &cause))
 }
 
-/// Rows with borders, under their heads.
+/// Renders a table with borders and a header row.
 #[must_use]
 pub fn drawn(head: &[&str], rows: &[Vec<String>]) -> String {
     let widths: Vec<usize> = head

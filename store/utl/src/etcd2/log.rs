@@ -1,11 +1,11 @@
-//! The files below `member/wal`: one row of records, cut into files of 64 MB.
+//! Reads `member/wal`: a sequence of records, split into files of 64 MB.
 //!
 //! ```text
 //! record: length 8 (little-endian) | walpb.Record | padding to 8 bytes
-//! length: 56 bits of it the message's; where the highest bit is set, the lowest three of the highest byte count the padding
+//! length: the low 56 bits are the message size; if the top bit is set, bits 56 to 58 are the padding size
 //! ```
-//! A length of zero ends a file: it was made larger than it is filled. The checksum of a record is over the data of all
-//! records before it too, and each file begins with one that says it.
+//! Files are preallocated, so a zero length marks the end. Checksums are cumulative over the data of all records, and
+//! each file starts with a record that carries the checksum so far.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,9 +17,8 @@ use super::damaged;
 use super::message::{Entry, LogSnapshot, Record};
 use crate::failure::Failure;
 
-/// Bytes of a length.
 const LENGTH_BYTES: usize = 8;
-/// A disk writes whole sectors: one of zeros in the last record was never written.
+/// Disks write whole sectors, so an all-zero sector in the last record indicates a torn write.
 const SECTOR_BYTES: usize = 512;
 
 /// `walpb.Record.type`.
@@ -31,18 +30,18 @@ mod kind {
     pub(super) const SNAPSHOT: i64 = 5;
 }
 
-/// What the log holds behind a snapshot.
+/// The log after a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    /// Without a gap.
+    /// Consecutive entries.
     pub(super) entries: Vec<Entry>,
-    /// It ends in the middle of a record.
+    /// The log ends in a partial record.
     pub(super) torn: bool,
 }
 
-/// Reads what stands behind the entry at `index` of `term`.
+/// Reads the entries after the one with `index` and `term`.
 ///
-/// All entries are taken, whether or not the folder says that they were committed: what a client was told is among them.
+/// Includes entries that are not marked as committed, because they may have been acknowledged to a client.
 pub(super) fn read(dir: &Path, (index, term): (u64, u64)) -> Result<Log, Failure> {
     let files = files(dir, index)?;
     let mut log = Log::default();
@@ -65,7 +64,7 @@ pub(super) fn read(dir: &Path, (index, term): (u64, u64)) -> Result<Log, Failure
                     log.torn = true;
                     break;
                 }
-                Step::Torn => return Err(fault("the file is cut off in the record")),
+                Step::Torn => return Err(fault("truncated record")),
                 Step::Damaged(what) => return Err(fault(what)),
             };
             take(&mut log, record, (index, term)).map_err(|what| fault(&what))?;
@@ -74,7 +73,7 @@ pub(super) fn read(dir: &Path, (index, term): (u64, u64)) -> Result<Log, Failure
     Ok(log)
 }
 
-/// The files that matter, in order: from the last one that begins at or before the index on. Names are
+/// Returns the files in order, starting with the last one that begins at or before `index`. Names are
 /// `<number>-<index>.wal` with 16 hex digits each.
 fn files(dir: &Path, index: u64) -> Result<Vec<PathBuf>, Failure> {
     let failed = |cause: std::io::Error| Failure::of(&format!("read {}", dir.display()), &cause);
@@ -93,7 +92,7 @@ fn files(dir: &Path, index: u64) -> Result<Vec<PathBuf>, Failure> {
     let Some(from) = from else {
         return Err(damaged(
             dir,
-            format_args!("the log behind entry {index} is not there"),
+            format_args!("the log after entry {index} is missing"),
         ));
     };
     let named = named.split_off(from);
@@ -101,10 +100,7 @@ fn files(dir: &Path, index: u64) -> Result<Vec<PathBuf>, Failure> {
         let ((number, _), (next, _)) = (pair[0].0, pair[1].0);
         if number + 1 != next {
             let number = number + 1;
-            return Err(damaged(
-                dir,
-                format_args!("file {number} of the log is not there"),
-            ));
+            return Err(damaged(dir, format_args!("log file {number} is missing")));
         }
     }
     Ok(named.into_iter().map(|(_, path)| path).collect())
@@ -117,7 +113,7 @@ fn take(log: &mut Log, record: Record, (index, term): (u64, u64)) -> Result<(), 
             let Some(place) = entry.index.checked_sub(index + 1) else {
                 return Ok(());
             };
-            // A new leader may have written over what an old one had left.
+            // A new leader may have overwritten entries of its predecessor.
             let place = usize::try_from(place).unwrap_or(usize::MAX);
             if place > log.entries.len() {
                 let missing = index + 1 + log.entries.len() as u64;
@@ -128,7 +124,7 @@ fn take(log: &mut Log, record: Record, (index, term): (u64, u64)) -> Result<(), 
         }
         kind::SNAPSHOT => {
             let mark =
-                LogSnapshot::decode(record.data).map_err(|_| "expected a snapshot's mark")?;
+                LogSnapshot::decode(record.data).map_err(|_| "expected a snapshot marker")?;
             if mark.index == index && mark.term != term {
                 return Err(format!(
                     "entry {index} has term {}, but {term} in the snapshot",
@@ -137,22 +133,21 @@ fn take(log: &mut Log, record: Record, (index, term): (u64, u64)) -> Result<(), 
             }
         }
         kind::METADATA | kind::STATE | kind::CRC => {}
-        other => return Err(format!("a record of unknown kind {other}")),
+        other => return Err(format!("unknown record type {other}")),
     }
     Ok(())
 }
 
-/// One file.
+/// Reads the records of one file.
 struct Reader {
     content: Bytes,
     at: usize,
 }
 
-/// What comes next in it.
 enum Step {
     Record(Record),
     End,
-    /// It was not written to its end.
+    /// A partially written record.
     Torn,
     Damaged(&'static str),
 }
@@ -191,13 +186,13 @@ impl Reader {
         };
         if record.kind == kind::CRC {
             if *crc != 0 && record.crc != *crc {
-                return fault("the checksum of the file before does not hold");
+                return fault("checksum mismatch with the previous file");
             }
             *crc = record.crc;
         } else {
             *crc = crc32c::crc32c_append(*crc, &record.data);
             if record.crc != *crc {
-                return fault("the checksum does not hold");
+                return fault("checksum mismatch");
             }
         }
         self.at = end;
@@ -205,7 +200,7 @@ impl Reader {
     }
 }
 
-/// A sector of it is zeros.
+/// Whether the record's part of any sector is all zeros.
 fn never_written(bytes: &[u8], offset: usize) -> bool {
     let first = SECTOR_BYTES - offset % SECTOR_BYTES;
     let (head, rest) = bytes.split_at(first.min(bytes.len()));

@@ -1,4 +1,4 @@
-//! What is in etcd's files, as protobuf messages; fields nobody needs here are left out.
+//! The protobuf messages in etcd's files, reduced to the fields that the migration needs.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -15,7 +15,7 @@ pub(super) struct Record {
     pub(super) data: Bytes,
 }
 
-/// `walpb.Snapshot`: the log goes on from there.
+/// `walpb.Snapshot`: marks the log position of a snapshot.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct LogSnapshot {
     #[prost(uint64, tag = "1")]
@@ -35,14 +35,13 @@ pub(super) struct Entry {
     pub(super) data: Bytes,
 }
 
-/// What an entry is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EntryKind {
     /// A request.
     Normal,
-    /// A change of one member.
+    /// A membership change.
     ConfChange,
-    /// Nothing that an etcd of these releases writes.
+    /// Not written by the supported etcd releases.
     Other,
 }
 
@@ -84,7 +83,7 @@ pub(super) struct SnapshotMetadata {
     pub(super) term: u64,
 }
 
-/// `etcdserverpb.Request`: a request of version 2. Go's strings may be any bytes.
+/// `etcdserverpb.Request`: a v2 request. Strings are read as bytes, because Go does not require UTF-8.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Request {
     #[prost(bytes = "bytes", tag = "2")]
@@ -108,22 +107,21 @@ pub(super) struct Request {
     pub(super) wait: bool,
     #[prost(bool, tag = "12")]
     pub(super) recursive: bool,
-    /// For SYNC: what was to end until then has ended.
+    /// For SYNC: keys that expire up to this time are deleted.
     #[prost(int64, tag = "15")]
     pub(super) time: i64,
     #[prost(bool, optional, tag = "17")]
     pub(super) refresh: Option<bool>,
 }
 
-/// What a request does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Method {
     Put,
     Post,
     Delete,
-    /// A read that went through the log: nothing.
+    /// A quorum read, which changes nothing.
     Get,
-    /// Ends what was to end.
+    /// Deletes expired keys.
     Sync,
 }
 
@@ -140,26 +138,26 @@ impl Request {
     }
 }
 
-/// `etcdserverpb.InternalRaftRequest`, as far as it is about version 2.
+/// The v2 part of `etcdserverpb.InternalRaftRequest`.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Internal {
     #[prost(message, optional, tag = "2")]
     v2: Option<Request>,
 }
 
-/// What an entry asks for.
+/// The payload of a normal entry.
 pub(super) enum Proposal {
-    /// Nothing: a leader began its reign.
+    /// The empty entry that starts a leader's term.
     None,
-    /// Something of version 2.
+    /// A v2 request.
     Request(Box<Request>),
-    /// Something of version 3.
+    /// A v3 request.
     Foreign,
 }
 
 impl Proposal {
-    /// As etcd does: what cannot be read as the newer message is the older one. The two cannot be taken for each other,
-    /// because the name of a method is no message.
+    /// Like etcd, tries `InternalRaftRequest` first and falls back to `Request`. This is unambiguous, because field 2
+    /// of a `Request` is a method name, which does not decode as a message.
     pub(super) fn decode(data: &Bytes) -> Option<Self> {
         if data.is_empty() {
             return Some(Self::None);
@@ -186,13 +184,11 @@ struct RawConfChange {
     context: Bytes,
 }
 
-/// A change of one member.
 pub(super) struct ConfChange {
     raw: RawConfChange,
     pub(super) member: u64,
 }
 
-/// What is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConfChangeKind {
     Add,
@@ -217,7 +213,7 @@ impl ConfChange {
         }
     }
 
-    /// A learner becomes a voter: the context says so.
+    /// Whether the change promotes a learner.
     pub(super) fn promotes(&self) -> bool {
         let context = serde_json::from_slice::<serde_json::Value>(&self.raw.context);
         context.is_ok_and(|context| context["isPromote"] == true)

@@ -1,4 +1,4 @@
-//! The files below `member/snap`: the tree of keys at some entry of the log.
+//! Reads `member/snap`: snapshots of the key tree at a log index.
 
 use std::fs;
 use std::io;
@@ -10,17 +10,17 @@ use prost::Message as _;
 use super::message::{Snapshot, SnapshotFile};
 use crate::failure::Failure;
 
-/// Where the log goes on, and what there was until then.
+/// The starting point for replaying the log.
 #[derive(Default)]
 pub(super) struct Start {
     pub(super) index: u64,
     pub(super) term: u64,
-    /// The tree as JSON, and the file it is from; nothing where the log begins at its beginning.
+    /// The tree as JSON, and its file. `None` if there is no snapshot.
     pub(super) tree: Option<(Bytes, PathBuf)>,
 }
 
-/// The newest one that is whole, and what is to be said about newer ones. Names are `<term>-<index>.snap` with 16 hex
-/// digits each, so that they sort.
+/// Returns the newest valid snapshot and the errors of any newer ones. Names are `<term>-<index>.snap` with 16 hex
+/// digits each, so they sort by age.
 pub(super) fn newest(dir: &Path) -> Result<(Start, Vec<String>), Failure> {
     let failed = |cause: io::Error| Failure::of(&format!("read {}", dir.display()), &cause);
     let mut passed_over = Vec::new();
@@ -37,7 +37,7 @@ pub(super) fn newest(dir: &Path) -> Result<(Start, Vec<String>), Failure> {
                 }
             }
         }
-        // An etcd that never took one may have no such folder.
+        // The folder may not exist if etcd never took a snapshot.
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
         Err(cause) => return Err(failed(cause)),
     }
@@ -53,15 +53,15 @@ pub(super) fn newest(dir: &Path) -> Result<(Start, Vec<String>), Failure> {
 
 fn opened(path: &Path) -> Result<Start, String> {
     let bytes = fs::read(path).map_err(|cause| cause.to_string())?;
-    let file = SnapshotFile::decode(Bytes::from(bytes)).map_err(|_| "it is no snapshot")?;
+    let file = SnapshotFile::decode(Bytes::from(bytes)).map_err(|_| "not a snapshot file")?;
     let computed = crc32c::crc32c(&file.data);
     if file.data.is_empty() || computed != file.crc {
         return Err(format!(
-            "checksum {:08x} is written, {computed:08x} was found",
+            "checksum mismatch: stored {:08x}, computed {computed:08x}",
             file.crc
         ));
     }
-    let snapshot = Snapshot::decode(file.data).map_err(|_| "it holds no snapshot")?;
+    let snapshot = Snapshot::decode(file.data).map_err(|_| "invalid snapshot data")?;
     let metadata = snapshot.metadata.unwrap_or_default();
     Ok(Start {
         index: metadata.index,

@@ -1,5 +1,5 @@
-//! The tree of keys of an etcd 2, and what requests do to it: the rules of etcd's `v2store`, without watchers. A request
-//! that was refused changes nothing here as it changed nothing there.
+//! The etcd v2 key tree. Replays requests with the rules of etcd's `v2store`, without watchers. A request that etcd
+//! rejected has no effect here either.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::message::{Method, Request};
 
-/// Moments before 2000-01-01 mean never, in nanoseconds since 1970.
+/// 2000-01-01 in nanoseconds since 1970. An earlier expiry time means "never".
 const MOMENT_MIN: i128 = 946_684_800_000_000_000;
 
 /// A file or a directory.
@@ -18,32 +18,29 @@ const MOMENT_MIN: i128 = 946_684_800_000_000_000;
 pub(crate) struct Node {
     pub(crate) created: u64,
     pub(crate) modified: u64,
-    /// Nanoseconds since 1970.
+    /// Expiry time in nanoseconds since 1970.
     pub(crate) ends: Option<i128>,
     pub(crate) content: Content,
 }
 
-/// What a node holds.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     File(Bytes),
     Dir(BTreeMap<Vec<u8>, Node>),
 }
 
-/// The whole tree.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Tree {
     root: Node,
     /// Index of the last change.
     pub(crate) index: u64,
-    /// All nodes that end, the next one first.
+    /// All nodes with an expiry time, earliest first.
     ending: BTreeSet<(i128, Names)>,
 }
 
-/// A path: the names that lead to a node.
+/// The segments of a path.
 type Names = Vec<Vec<u8>>;
 
-/// The request is refused.
 struct Refused;
 
 impl Node {
@@ -60,7 +57,7 @@ impl Node {
         matches!(self.content, Content::Dir(_))
     }
 
-    /// What is in it; nothing in a file.
+    /// Empty for a file.
     pub(crate) fn children(&self) -> impl Iterator<Item = (&Vec<u8>, &Self)> {
         let children = match &self.content {
             Content::Dir(children) => Some(children),
@@ -76,7 +73,7 @@ impl Node {
         }
     }
 
-    /// As etcd compares: what is not given fits.
+    /// Checks `prevIndex` and `prevValue`. As in etcd, an unset condition matches.
     fn fits(&self, request: &Request) -> bool {
         let Content::File(value) = &self.content else {
             return false;
@@ -87,7 +84,6 @@ impl Node {
 }
 
 impl Tree {
-    /// That of an etcd that begins.
     pub(super) fn new() -> Self {
         Self {
             root: Node::dir(0, None),
@@ -96,7 +92,7 @@ impl Tree {
         }
     }
 
-    /// As etcd saves it; the error says what was expected.
+    /// Parses etcd's JSON snapshot. The error names the element that was expected.
     pub(super) fn of_json(bytes: &[u8]) -> Result<Self, &'static str> {
         let saved: Value = serde_json::from_slice(bytes).map_err(|_| "JSON")?;
         let index = saved["CurrentIndex"].as_u64().ok_or("its index")?;
@@ -115,8 +111,10 @@ impl Tree {
 
     fn node(&mut self, saved: &Value, names: &mut Names) -> Result<Node, &'static str> {
         let number = |name: &str| saved[name].as_u64().ok_or("the indexes of a node");
-        let ends = saved["ExpireTime"].as_str().ok_or("the end of a node")?;
-        let ends = OffsetDateTime::parse(ends, &Rfc3339).map_err(|_| "a moment")?;
+        let ends = saved["ExpireTime"]
+            .as_str()
+            .ok_or("the expiry time of a node")?;
+        let ends = OffsetDateTime::parse(ends, &Rfc3339).map_err(|_| "a timestamp")?;
         let ends = Some(ends.unix_timestamp_nanos()).filter(|ends| *ends >= MOMENT_MIN);
         let content = match &saved["Children"] {
             Value::Object(children) => {
@@ -132,7 +130,7 @@ impl Tree {
                 let value = saved["Value"].as_str().ok_or("the value of a file")?;
                 Content::File(Bytes::copy_from_slice(value.as_bytes()))
             }
-            _ => return Err("what a directory holds"),
+            _ => return Err("the children of a directory"),
         };
         if let Some(ends) = ends {
             self.ending.insert((ends, names.clone()));
@@ -145,7 +143,6 @@ impl Tree {
         })
     }
 
-    /// The node at that path.
     pub(crate) fn get(&self, path: &str) -> Option<&Node> {
         let mut node = &self.root;
         for name in names(path.as_bytes()) {
@@ -165,17 +162,17 @@ impl Tree {
         Some(node)
     }
 
-    /// A file that is not there yet, empty.
+    /// Creates an empty file if the path does not exist.
     pub(super) fn make(&mut self, path: &str) {
         let _ = self.create(names(path.as_bytes()), &Request::default(), false);
     }
 
-    /// A file that is there, changed.
+    /// Marks an existing file as modified.
     pub(super) fn touch(&mut self, path: &str) {
         let _ = self.update(names(path.as_bytes()), &Request::default());
     }
 
-    /// Whatever is there, gone.
+    /// Deletes a path recursively.
     pub(super) fn drop_all(&mut self, path: &str) {
         let request = Request {
             recursive: true,
@@ -184,11 +181,11 @@ impl Tree {
         let _ = self.delete(&names(path.as_bytes()), &request);
     }
 
-    /// Does what a request says.
+    /// Applies a request.
     pub(super) fn perform(&mut self, method: Method, request: &Request) {
         let path = names(&request.path);
         let conditional = request.prev_index > 0 || !request.prev_value.is_empty();
-        // What was refused then is refused now.
+        // Ignore errors: etcd rejected the same requests.
         let _ = match (method, request.prev_exist) {
             (Method::Get, _) => Ok(()),
             (Method::Sync, _) => {
@@ -209,7 +206,7 @@ impl Tree {
         };
     }
 
-    /// Makes the node, and the directories that lead to it; `replace` takes a file's place.
+    /// Creates a node and its parent directories. `replace` allows overwriting a file.
     fn create(&mut self, path: Names, request: &Request, replace: bool) -> Result<(), Refused> {
         changeable(&path)?;
         let next = self.index + 1;
@@ -271,7 +268,7 @@ impl Tree {
         let next = self.index + 1;
         let node = self.find(&path).ok_or(Refused)?;
         match &mut node.content {
-            // A directory's index stays.
+            // A directory keeps its modified index.
             Content::Dir(_) if request.value.is_empty() => {}
             Content::Dir(_) => return Err(Refused),
             Content::File(value) => {
@@ -356,7 +353,7 @@ impl Tree {
         }
     }
 
-    /// Each node that ends is a change, and takes all with it that is below.
+    /// Deletes expired nodes with their children. Each expired node advances the index.
     fn end_until(&mut self, moment: i128) {
         while let Some((ends, _)) = self.ending.first()
             && *ends <= moment
@@ -372,7 +369,7 @@ fn ends(request: &Request) -> Option<i128> {
     (request.expiration != 0).then(|| i128::from(request.expiration))
 }
 
-/// The root, that of the cluster's own keys and that of all others stay as they are.
+/// The root, `/0` (cluster metadata) and `/1` (user keys) are read-only.
 fn changeable(path: &[Vec<u8>]) -> Result<(), Refused> {
     match path {
         [] => Err(Refused),
@@ -381,7 +378,7 @@ fn changeable(path: &[Vec<u8>]) -> Result<(), Refused> {
     }
 }
 
-/// As Go's `path.Clean` takes it apart.
+/// Splits a path, normalized like Go's `path.Clean`.
 fn names(path: &[u8]) -> Names {
     let mut names = Names::new();
     for name in path.split(|byte| *byte == b'/') {
