@@ -1,31 +1,28 @@
-//! Barriers. A plain one is a key: while it is there, those that come wait. A double one lets a number of participants
-//! begin together and end together:
+//! Barriers. A simple barrier blocks clients while its key exists. A double barrier makes a fixed number of
+//! participants start and finish together.
 //! ```text
-//!   <prefix>/<name>                      a plain barrier
-//!   <prefix>/<name>/participants/<id>    one that takes part, under its lease
-//!   <prefix>/<name>/ready                that all are there
+//!   <prefix>/<name>                      a simple barrier
+//!   <prefix>/<name>/participants/<id>    a participant, under its lease
+//!   <prefix>/<name>/ready                exists once all participants have entered
 //! ```
 
-/// Where one stands that wants in.
+/// The state of a participant that is entering a double barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// Not all are there.
-    Wait {
-        /// How many are.
-        present: usize,
-    },
-    /// All are there, which nobody has written down yet.
+    /// Some participants are still missing.
+    Wait { present: usize },
+    /// All participants are present, but the `ready` key is not written yet.
     Complete,
-    /// All begin.
+    /// The participant may proceed.
     Open,
-    /// All that were to take part are in already.
+    /// Earlier participants have filled the barrier.
     Full,
-    /// One's own key is gone.
+    /// The participant's own key was deleted.
     Gone,
 }
 
-/// Where one stands, given the create revisions of all participants, one's own, whether the mark of readiness is there,
-/// and how many are wanted. Who comes when all are there is turned away: the first `wanted` in order of arrival take part.
+/// Decides whether a participant may enter. `participants` and `mine` are create revisions, and `ready` is whether that
+/// key exists. Only the first `wanted` arrivals are admitted.
 #[must_use]
 pub fn entry(participants: &[i64], mine: i64, ready: bool, wanted: usize) -> Entry {
     if !participants.contains(&mine) {

@@ -1,20 +1,20 @@
-//! Choosing one of several: in turn, in turn by weight, or by a random point. Numbers and points come from the caller.
+//! Selection strategies: round-robin, weighted round-robin and weighted random. The caller supplies the counter or the
+//! random number.
 
-/// 65535: the largest weight a person may give an instance.
+/// The largest weight that a user can assign to an instance.
 pub const WEIGHT_MAX: u32 = 65_535;
 
-/// The index that the `number`-th choice falls on when each has its turn; `None` when there is nothing to choose from.
+/// Returns the index for pick `number`, or `None` if `count` is 0.
 #[must_use]
 pub fn round_robin(number: u64, count: usize) -> Option<usize> {
     let count = u64::try_from(count).ok().filter(|count| *count > 0)?;
     usize::try_from(number % count).ok()
 }
 
-/// The index that the `number`-th choice falls on when each has its turns in proportion to its weight, spread as evenly
-/// as can be (the smooth weighted round robin of nginx). `None` when no weight is above 0.
+/// Returns the index for pick `number` under nginx's smooth weighted round-robin, or `None` if all weights are 0.
 ///
-/// Costs the number's rest by the sum of the weights (reduced by what all have in common), times their count; so a weight
-/// counts for at most [`WEIGHT_MAX`].
+/// Takes `(number % sum) * weights.len()` steps, where `sum` is the total weight divided by the weights' GCD. Weights
+/// are capped at [`WEIGHT_MAX`] to bound this.
 #[must_use]
 pub fn weighted_round_robin(number: u64, weights: &[u32]) -> Option<usize> {
     let weights = weights.iter().map(|weight| (*weight).min(WEIGHT_MAX));
@@ -30,19 +30,18 @@ pub fn weighted_round_robin(number: u64, weights: &[u32]) -> Option<usize> {
         for (due, weight) in due.iter_mut().zip(&weights) {
             *due += weight;
         }
-        // The first of the most overdue.
+        // On a tie the first index wins.
         chosen = (0..due.len()).rev().max_by_key(|at| due[*at])?;
         due[chosen] -= sum;
     }
     Some(chosen)
 }
 
-/// The index that a random point falls on when each has a share in proportion to its weight. `None` when no weight is
-/// above 0.
+/// Maps a random `point` to an index with probability proportional to its weight. Returns `None` if all weights are 0.
 #[must_use]
 pub fn weighted(point: u64, weights: &[u32]) -> Option<usize> {
     let sum: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
-    // The point as a share of all points, so that each weight has the same number of them but for one.
+    // Scale the point to `0..sum`. Each result gets the same number of points, give or take one.
     let scaled = (u128::from(point) * u128::from(sum)) >> 64;
     let mut rest = u64::try_from(scaled).ok()?;
     weights.iter().position(|weight| {

@@ -1,23 +1,23 @@
-//! When a queue may begin: its condition node says so, and once it was fulfilled it stays so until another is set.
+//! The start condition of a queue. Once met, it stays met until a new condition is set.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::name::{Name, NameError};
 
-/// What must be true before anything is taken.
+/// The condition that must be met before any item is taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// So many items are there. At least 1.
+    /// The queue has at least this many items. Never 0.
     Count(u64),
-    /// An item of that name is there.
+    /// The queue has an item with this name.
     Item(Name),
-    /// Somebody says so.
+    /// A client runs `queue start`.
     Told,
 }
 
 impl Condition {
-    /// Whether items of these names (`None` for one without) fulfil it. What somebody has said does not show there.
+    /// Evaluates the condition on the item names (`None` for unnamed items). Always false for a manual start.
     pub fn is_fulfilled<'a>(&self, items: impl IntoIterator<Item = Option<&'a str>>) -> bool {
         let mut items = items.into_iter();
         match self {
@@ -54,16 +54,12 @@ impl FromStr for Condition {
     }
 }
 
-/// A text that is no condition.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConditionError {
-    /// None of the three.
-    #[error("condition {0:?} is none of count=N, item=NAME and told")]
+    #[error("unknown condition {0:?}: expected count=N, item=NAME or told")]
     Unknown(String),
-    /// Not a number of items.
     #[error("condition count={0:?} is not a number above 0")]
     Count(String),
-    /// Not a name of an item.
     #[error("condition item=NAME: {0}")]
     Item(#[source] NameError),
 }

@@ -1,7 +1,7 @@
-//! What the classic uses of a store decide, given what it holds: whose turn it is (`turn.rs`), which item is next
-//! (`queue.rs`) and whether a queue may begin (`condition.rs`), what a barrier asks for (`barrier.rs`), which instance is
-//! chosen (`choice.rs`, `table.rs`), who came and who went (`membership.rs`), how a task stands (`progress.rs`); and the
-//! keys each of them uses. The layouts are told in `docs/recipes.md`. Never knows how a store is asked.
+//! Decision logic and key layouts of the coordination recipes: lock order (`turn.rs`), queues (`queue.rs`) and their
+//! start conditions (`condition.rs`), barriers (`barrier.rs`), load balancing (`choice.rs`, `table.rs`), group
+//! membership (`membership.rs`) and task progress (`progress.rs`). `docs/recipes.md` documents the layouts. This crate
+//! never contacts a store.
 
 pub mod barrier;
 pub mod choice;

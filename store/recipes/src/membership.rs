@@ -1,17 +1,14 @@
-//! Who came and who went between two looks at a group. The keys of a group: `<prefix>/<group>/<id>`, each under the lease
-//! of the one it stands for, so that it ends with its heartbeat.
+//! Derives joins and leaves from two states of a group. Each member has the key `<prefix>/<group>/<id>` under its own
+//! lease, so the key expires when its heartbeats stop.
 
-/// What happened to one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Happening {
-    /// It is there now.
     Joined,
-    /// It is not there any more.
     Left,
 }
 
 impl Happening {
-    /// The word for people and scripts.
+    /// The event's name in the output.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -21,8 +18,8 @@ impl Happening {
     }
 }
 
-/// What happened to one whose key had that create revision before and has this one after; `None` for no key. Another
-/// create revision is another life: it went and came again, however short the time between.
+/// Returns a member's events from the old and new create revision of its key (`None` if absent). A different create
+/// revision means that the member left and joined again.
 #[must_use]
 pub fn happened(before: Option<i64>, after: Option<i64>) -> &'static [Happening] {
     match (before, after) {

@@ -1,18 +1,17 @@
-//! Names that become one part of a key: of a queue, a barrier, a task, a group and who is in it.
+//! Validated names of queues, barriers, tasks, groups and group members. Each becomes one segment of a key.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Longest name: long enough for every DNS name, as the registry's names of services.
+/// Long enough for any DNS name, like the registry's limit for service names.
 pub const BYTES_MAX: usize = 253;
 
-/// A part of a key. Invariant: not empty, at most [`BYTES_MAX`] bytes, no slash, no blank and no control character; and
-/// neither `.` nor `..` nor a leading `_`, which paths of etcd 2 give a meaning of their own.
+/// A key segment. Invariant: 1 to [`BYTES_MAX`] bytes, with no slash, whitespace or control character. `.`, `..` and a
+/// leading `_` are excluded because they are special in etcd v2 paths.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name(String);
 
 impl Name {
-    /// The name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -37,9 +36,9 @@ impl FromStr for Name {
         } else if text.contains('/') {
             "contains a slash"
         } else if text.chars().any(odd) {
-            "contains blanks or control characters"
+            "contains whitespace or control characters"
         } else if text == "." || text == ".." || text.starts_with('_') {
-            "has a meaning of its own in paths"
+            "is reserved: `.`, `..` and a leading `_` are not allowed"
         } else {
             return Ok(Self(text.to_owned()));
         };
@@ -50,11 +49,10 @@ impl FromStr for Name {
     }
 }
 
-/// A text that cannot be part of a key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("name {text:?} {why}")]
 pub struct NameError {
-    /// The text, cut to 80 characters.
+    /// The invalid name, truncated to 80 characters.
     text: String,
     why: &'static str,
 }

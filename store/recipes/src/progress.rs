@@ -1,53 +1,47 @@
-//! How a task stands. The keys of a task:
+//! Task progress. The keys of a task:
 //! ```text
-//!   <prefix>/<task>/worker    who works on it, under the worker's lease: gone when it is
-//!   <prefix>/<task>/report    what it said last, which outlives it
+//!   <prefix>/<task>/worker    the current worker, under its lease
+//!   <prefix>/<task>/report    the latest report, which outlives the worker
 //! ```
 
 use serde::{Deserialize, Serialize};
 
-/// What a worker said last. Its JSON form is the value of the report.
+/// A worker's latest report, stored as JSON in the `report` key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// What it has said of its end, if it has come to one.
     pub state: Said,
-    /// How far it is, in its own words.
+    /// Free-form progress text.
     pub progress: String,
-    /// Who it is.
     pub worker: String,
-    /// Create revision of its worker key: what tells one life of a worker from the next, and fences what it writes.
+    /// Create revision of the `worker` key. Distinguishes successive workers and fences their writes.
     pub token: i64,
 }
 
-/// What a worker says of itself.
+/// The state that a worker reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Said {
-    /// It works.
     Running,
-    /// It came to a good end.
     Done,
-    /// It came to a bad one.
     Failed,
 }
 
-/// How a task stands.
+/// The state of a task, derived from its report and its worker's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Nobody has begun.
+    /// No worker has started it.
     Waiting,
     /// Its worker is alive.
     Running,
-    /// Done.
     Done,
-    /// Its worker gave up.
+    /// Its worker reported a failure.
     Failed,
-    /// Its worker said that it works and is gone.
+    /// Its worker disappeared while running.
     Lost,
 }
 
 impl Stage {
-    /// The word for people and scripts.
+    /// The stage's name in the output.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -61,25 +55,23 @@ impl Stage {
 }
 
 impl Report {
-    /// The JSON form.
     #[must_use]
     pub fn to_json(&self) -> String {
-        // A struct of texts and numbers always has one.
+        // Serializing strings and numbers cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// Reads one; `None` when it is none.
     #[must_use]
     pub fn from_json(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
     }
 }
 
-/// How a task stands, given what was said last, and the create revision of the worker key if there is one.
+/// Derives the stage from the latest report and the create revision of the `worker` key, if they exist.
 #[must_use]
 pub fn stage(report: Option<&Report>, worker: Option<i64>) -> Stage {
     match (report, worker) {
-        // Somebody works on it, whatever the one before has said.
+        // A new worker has not reported yet. Ignore its predecessor's report.
         (None, Some(_)) => Stage::Running,
         (Some(report), Some(token)) if report.token != token => Stage::Running,
         (None, None) => Stage::Waiting,

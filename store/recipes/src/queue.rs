@@ -1,17 +1,17 @@
-//! A queue: items in the order of their numbers, and the claims of those that work on one. The keys of a queue:
+//! A queue: items ordered by number, and the consumers' claims on them. The keys of a queue:
 //! ```text
-//!   <root>/items/<20 digits>[-<name>]    an item; the number is the next revision when it was put, as names made by a
-//!                                        POST of etcd 2 are
-//!   <root>/claims/<20 digits>[-<name>]   who works on that item, under the lease of the worker
-//!   <root>/condition                     what must be true before the first item is taken
-//!   <root>/started                       that it was
+//!   <root>/items/<20 digits>[-<name>]    an item; numbered with the next revision at the time of the push,
+//!                                        like the in-order keys of etcd v2
+//!   <root>/claims/<20 digits>[-<name>]   the item's consumer, under its lease
+//!   <root>/condition                     the start condition
+//!   <root>/started                       exists once the condition was met
 //! ```
 
 use std::collections::BTreeSet;
 
 use crate::name::Name;
 
-/// 20: digits of the largest number of 64 bits, so that text order is the order of numbers.
+/// 20 digits fit any 64-bit number, so zero-padded keys sort numerically.
 const DIGITS: usize = 20;
 
 /// The keys of one queue.
@@ -21,7 +21,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// The queue of that name below a prefix, whose slashes at the end do not matter.
+    /// Trailing slashes of `prefix` are ignored.
     #[must_use]
     pub fn new(prefix: &str, name: &Name) -> Self {
         Self {
@@ -29,25 +29,25 @@ impl Queue {
         }
     }
 
-    /// What all keys of the queue begin with.
+    /// The prefix of all keys of the queue.
     #[must_use]
     pub fn root(&self) -> String {
         format!("{}/", self.root)
     }
 
-    /// What all items begin with.
+    /// The prefix of the item keys.
     #[must_use]
     pub fn items(&self) -> String {
         format!("{}/items/", self.root)
     }
 
-    /// The key of an item: what its id is behind [`Queue::items`].
+    /// The key of an item.
     #[must_use]
     pub fn item(&self, id: &str) -> String {
         format!("{}/items/{id}", self.root)
     }
 
-    /// What all claims begin with.
+    /// The prefix of the claim keys.
     #[must_use]
     pub fn claims(&self) -> String {
         format!("{}/claims/", self.root)
@@ -59,13 +59,13 @@ impl Queue {
         format!("{}/claims/{id}", self.root)
     }
 
-    /// The condition node.
+    /// The key of the start condition.
     #[must_use]
     pub fn condition(&self) -> String {
         format!("{}/condition", self.root)
     }
 
-    /// The mark that the condition was fulfilled.
+    /// The key that records that the condition was met.
     #[must_use]
     pub fn started(&self) -> String {
         format!("{}/started", self.root)
@@ -82,8 +82,7 @@ pub fn id(number: i64, name: Option<&Name>) -> String {
     }
 }
 
-/// Whether this is an id: other keys may stand beside the items, such as the one by which version 2 of etcd's API knows the
-/// directory.
+/// Whether `text` is an item ID. Other keys may share the prefix, such as the directory marker of the v2 API.
 #[must_use]
 pub fn is_id(text: &str) -> bool {
     let digits = text.get(..DIGITS).unwrap_or_default();
@@ -93,13 +92,13 @@ pub fn is_id(text: &str) -> bool {
         && (rest.is_empty() || rest.starts_with('-'))
 }
 
-/// The name in an id; `None` for one without.
+/// Returns the name part of an item ID, if any.
 #[must_use]
 pub fn name(id: &str) -> Option<&str> {
     id.get(DIGITS..)?.strip_prefix('-')
 }
 
-/// What is to be taken next: the first item that nobody has claimed. Items are in order, claims in any.
+/// Returns the first unclaimed item. `items` must be sorted.
 #[must_use]
 pub fn next<'a>(
     items: impl IntoIterator<Item = &'a str>,

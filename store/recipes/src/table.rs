@@ -1,9 +1,9 @@
-//! The instances of a service that take traffic: what a balancer chooses from.
+//! Selects the instances of a service that are eligible for load balancing.
 
 use registrator_catalog::record::{Record, State};
 
-/// Those to choose from: up, with a weight above 0, and of the lowest priority there is. In order of their names, so that
-/// all who look see the same table.
+/// Of the instances that are up with a weight above 0, returns those with the lowest priority number. Sorts them by
+/// name, so that all clients get the same table.
 #[must_use]
 pub fn takers(records: impl IntoIterator<Item = Record>) -> Vec<Record> {
     let mut takers: Vec<Record> = records

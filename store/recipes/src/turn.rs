@@ -1,19 +1,19 @@
-//! Whose turn it is among those that stand in line: each has a key below one prefix, under a lease of its own, and the
-//! store's order of their creation is the line. So etcd's `lock` and `elect` do it, and all may stand in one line.
+//! The order of waiters for a lock or election. Each waiter has a leased key under a common prefix, ordered by create
+//! revision. etcd's `lock` and `elect` use the same scheme, so both kinds of client can share a queue.
 
-/// Where one stands.
+/// A waiter's position in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn<'a> {
-    /// At the head: nobody came earlier.
+    /// The waiter is first.
     Mine,
-    /// Behind this one, the last that came earlier. Waiting for it alone wakes one at a time.
+    /// The key of the direct predecessor. Watching only that key wakes one waiter at a time.
     Behind(&'a [u8]),
-    /// No longer in line: the key is gone, or somebody else's.
+    /// The waiter's key was deleted or recreated.
     Gone,
 }
 
-/// Where the one with the key `mine`, created at `created`, stands among all keys with their create revisions, which may
-/// come in any order.
+/// Returns the position of the key `mine` with create revision `created`. `line` lists all keys with their create
+/// revisions, in any order.
 #[must_use]
 pub fn turn<'a>(
     mine: &[u8],
