@@ -1,26 +1,25 @@
-//! [pure] Answers to serializable ranges, kept while nothing in the range changes. An entry belongs to whoever was allowed to
-//! read it, is good for a while at most, and counts only once a watcher vouches for it.
+//! [pure] Caches responses to serializable range requests until a key in the range changes. An entry is private to the
+//! identity that read it, has a maximum age, and is served only once a watcher covers its range.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-/// 2048: a watcher upstream each at worst.
+/// 2048: in the worst case each entry needs one upstream watcher.
 const ENTRIES_MAX: usize = 2048;
 /// 64 MiB over all entries.
 const BYTES_MAX: usize = 64 << 20;
-/// 1 MiB: larger answers cost more memory than they save.
+/// 1 MiB: larger responses are not worth their memory.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// 10 s: as long may somebody go on reading whose right to it was taken away.
+/// 10 s: bounds how long a user can still read after losing the permission.
 const AGE_MAX: Duration = Duration::from_secs(10);
 
-/// What was asked, and on whose behalf.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Question {
-    /// Whose; the token as it came.
+    /// The caller's token, as received.
     pub(crate) identity: Bytes,
-    /// The request as it came.
+    /// The encoded request.
     pub(crate) request: Bytes,
 }
 
@@ -29,33 +28,30 @@ struct Entry {
     answer: Bytes,
     key: Bytes,
     end: Bytes,
-    /// Number of the entry, by which its watcher knows it.
+    /// ID of the entry, also used as its watch ID.
     number: u64,
-    /// A watcher follows the range from the answer's revision on.
+    /// Whether a watcher covers the range from the response's revision.
     vouched: bool,
     good_until: Duration,
 }
 
-/// The answers.
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     entries: BTreeMap<Question, Entry>,
     by_number: BTreeMap<u64, Question>,
-    /// Oldest first; may name entries that are gone.
+    /// Entry IDs, oldest first. May include removed entries.
     order: VecDeque<u64>,
     bytes: usize,
     next: u64,
-    /// Writes that went through here.
+    /// Number of writes that have passed through the proxy.
     writes: u64,
-    /// Answers given from here.
     pub(crate) hits: u64,
-    /// Questions that had to go upstream.
     pub(crate) misses: u64,
 }
 
-/// Whether two ranges, as etcd writes them, have a key in common.
+/// Whether two ranges in etcd's `(key, range_end)` form share a key.
 fn overlap(one: (&[u8], &[u8]), other: (&[u8], &[u8])) -> bool {
-    // Whether the range ends behind the key.
+    // Whether the range extends to `other` or beyond.
     let reaches = |(key, end): (&[u8], &[u8]), other: &[u8]| match end {
         b"" => key >= other,
         b"\0" => true,
@@ -65,7 +61,7 @@ fn overlap(one: (&[u8], &[u8]), other: (&[u8], &[u8])) -> bool {
 }
 
 impl Cache {
-    /// The answer, if there is one that is good.
+    /// Returns the cached response if it is watched and not expired.
     pub(crate) fn get(&mut self, now: Duration, question: &Question) -> Option<Bytes> {
         let good = self.entries.get(question);
         let good = good.filter(|entry| entry.vouched && now < entry.good_until);
@@ -77,14 +73,14 @@ impl Cache {
         answer
     }
 
-    /// To be noted before a question goes upstream.
+    /// The write counter. Read it before sending a request upstream, and pass it to [`Cache::keep`].
     pub(crate) fn asked(&self) -> u64 {
         self.writes
     }
 
-    /// Keeps an answer; gives the number under which it is to be vouched for, and those of entries that had to go.
-    /// Nothing if it is not worth it, or kept already, or if somebody wrote since it was `asked` for: the answer may be
-    /// from before, and who wrote is to read what it wrote.
+    /// Stores a response. Returns the new entry's ID and the IDs of evicted entries. Stores nothing if the response is
+    /// too large or already cached, or if there was a write since the request was sent: the response may predate that
+    /// write, and clients must read their own writes.
     pub(crate) fn keep(
         &mut self,
         (now, asked): (Duration, u64),
@@ -130,7 +126,7 @@ impl Cache {
         (Some(number), gone)
     }
 
-    /// A watcher follows the range of this entry now, from the revision behind its answer.
+    /// Marks an entry as covered by a watcher, which allows serving it.
     pub(crate) fn vouch(&mut self, number: u64) {
         let question = self.by_number.get(&number);
         if let Some(entry) = question.and_then(|question| self.entries.get_mut(question)) {
@@ -138,7 +134,7 @@ impl Cache {
         }
     }
 
-    /// Something in the range of this entry has changed, or nobody follows it any more. Says whether it was there.
+    /// Removes an entry whose range has changed or is no longer watched. Returns whether it existed.
     pub(crate) fn drop_number(&mut self, number: u64) -> bool {
         let Some(question) = self.by_number.remove(&number) else {
             return false;
@@ -149,7 +145,7 @@ impl Cache {
         true
     }
 
-    /// Somebody wrote to a range through here and may read it next. Gives the numbers of the entries that go.
+    /// Invalidates the entries that overlap a range written through the proxy. Returns their IDs.
     pub(crate) fn written(&mut self, key: &[u8], end: &[u8]) -> Vec<u64> {
         self.wrote();
         let touched = self
@@ -164,12 +160,12 @@ impl Cache {
         touched
     }
 
-    /// Somebody wrote, wherever.
+    /// Counts a write, so that responses in flight are not cached.
     pub(crate) fn wrote(&mut self) {
         self.writes += 1;
     }
 
-    /// Those whose time is up.
+    /// Removes the expired entries and returns their IDs.
     pub(crate) fn expire(&mut self, now: Duration) -> Vec<u64> {
         let old = self
             .entries
@@ -184,7 +180,6 @@ impl Cache {
         old
     }
 
-    /// Entries there are.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }

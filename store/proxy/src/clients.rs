@@ -1,4 +1,4 @@
-//! Where clients come in, and how: by a port or a socket file, whatever is done for them.
+//! The listener for client connections, on a TCP port or a Unix socket. Shared by the gateway and the gRPC proxy.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,19 +8,18 @@ use tokio::net::TcpListener;
 
 use crate::outcome::Outcome;
 
-/// Pause after a failed accept, which is nearly always "too many open files": connections that end meanwhile make room.
+/// Pause after a failed accept. The usual cause is "too many open files", which clears as connections close.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// What is listened on.
 pub(crate) struct Entrance {
     listener: Listener,
-    /// Its address as people write it, with the port that was found if none was named.
+    /// The address for logs, with the port that was actually bound.
     pub(crate) name: String,
 }
 
 impl Entrance {
-    /// Listens on `host:port`, or on a socket file: `unix:///run/proxy.sock`, and `unix://localhost:2379` for a file of
-    /// that name in the working folder, as etcd has it.
+    /// Listens on `host:port` or a Unix socket such as `unix:///run/proxy.sock`. As in etcd, `unix://localhost:2379` is
+    /// a file of that name in the working directory.
     pub(crate) async fn open(address: &str) -> Result<Self, Outcome> {
         let failed = |cause| Outcome::listen(address, &cause);
         if let Some(path) = address.strip_prefix("unix:") {
@@ -28,7 +27,7 @@ impl Entrance {
             if path.is_empty() {
                 return Err(
                     Outcome::failed(format!("failed to listen on {address}: no path"))
-                        .hint("write unix:///run/proxy.sock"),
+                        .hint("use an address such as unix:///run/proxy.sock"),
                 );
             }
             let listener = Bound::unix(Path::new(path)).and_then(Bound::listen);
@@ -45,13 +44,13 @@ impl Entrance {
         })
     }
 
-    /// Waits for the next client, whatever goes wrong before. Safe to cancel: who was not handed out waits on.
+    /// Accepts the next connection, retrying on errors. Safe to cancel: pending connections stay in the backlog.
     pub(crate) async fn next(&self) -> (Socket, Remote) {
         loop {
             match self.listener.accept().await {
                 Ok((socket, from)) => {
                     if let Socket::Tcp(stream) = &socket {
-                        // Whoever fails to set it only waits a little longer.
+                        // A failure only adds latency.
                         let _ = stream.set_nodelay(true);
                     }
                     return (socket, from);

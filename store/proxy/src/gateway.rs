@@ -1,5 +1,5 @@
-//! `etcd gateway start`: forwards connections to members, byte by byte, and knows nothing of what is in them. It follows
-//! the member list and the records of a domain; `choice.rs` decides where a connection goes.
+//! `etcd gateway start`: a TCP proxy that forwards connections to members without inspecting them. It tracks the member
+//! list and SRV records; `choice.rs` picks the endpoint for each connection.
 
 pub(crate) mod choice;
 
@@ -24,16 +24,16 @@ use crate::clients::Entrance;
 use crate::outcome::{Outcome, go_duration, stopped};
 use crate::upstream::{self, Trust, UpstreamArgs};
 
-/// 512: two files each, and room for the rest within the 1,024 files that are often all there may be.
+/// 512: each connection needs two file descriptors, and the limit is often 1,024.
 const CONNECTIONS_MAX: usize = 512;
-/// How long a member may take to say who the others are.
+/// Timeout of a member list request.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The command line of the gateway.
 #[derive(Debug, Parser)]
 #[command(
     name = "gateway",
-    about = "Forwards connections to the members of a cluster",
+    about = "Forward TCP connections to the members of a cluster",
     arg_required_else_help = true,
     max_term_width = 100
 )]
@@ -52,20 +52,19 @@ enum Command {
 struct Start {
     #[command(flatten)]
     upstream: UpstreamArgs,
-    /// Where to listen: host:port, or unix:///path of a socket file
+    /// Listen address: host:port, or unix:///path for a Unix socket
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:23790")]
     listen_addr: String,
-    /// Longest rest of an endpoint that cannot be reached; the first is half a second
+    /// Maximum backoff for an unreachable endpoint; the backoff starts at 500ms
     #[arg(long, value_name = "TIME", default_value = "1m0s", value_parser = go_duration)]
     retry_delay: Duration,
-    /// Authorities that the members' certificates must be signed by: endpoints of records are checked once, and the
-    /// member list is read
+    /// CA certificates for verifying members, used to check endpoints from SRV records and to read the member list
     #[arg(long, value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
-    /// Between two looks at the member list and the records; 0 = the endpoints stay as they are
+    /// Interval for refreshing the endpoints from the member list and SRV records; 0 = never
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = go_duration)]
     endpoints_auto_sync_interval: Duration,
-    /// Connections at a time; more wait until one ends
+    /// Maximum number of concurrent connections; further clients wait
     #[arg(long, value_name = "COUNT", default_value_t = CONNECTIONS_MAX)]
     max_connections: usize,
 }
@@ -77,9 +76,9 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
     let entrance = Entrance::open(&gateway.start.listen_addr).await?;
     tracing::info!(address = entrance.name, endpoints = ?gateway.urls(), "ready to proxy client requests");
     tokio::select! {
-        // Safe to cancel: connections are cut off, as by a member that goes.
+        // Safe to cancel: clients see the same disconnect as when a member stops.
         () = gateway.accept(&entrance) => {}
-        // Safe to cancel: it only asks.
+        // Safe to cancel: it only reads.
         () = gateway.follow() => {}
         // Safe to cancel: the program ends.
         () = stopped() => {}
@@ -130,7 +129,7 @@ impl Gateway {
         all.into_iter().map(|one| one.url).collect()
     }
 
-    /// Of what records name, those that show a certificate of the authorities, if these are given.
+    /// With SRV discovery and `--trusted-ca-file`, drops the TLS endpoints that fail verification.
     async fn proven(&self, candidates: Vec<Candidate>) -> Result<Vec<Candidate>, Outcome> {
         if self.start.upstream.discovery_srv.is_none() || self.trust.authorities.is_none() {
             return Ok(candidates);
@@ -146,25 +145,22 @@ impl Gateway {
             match self.trust.open(&target, config.clone()).await {
                 Ok(_) => proven.push(candidate),
                 Err(error) => {
-                    tracing::warn!(endpoint = candidate.url, %error, "an endpoint of the records is not used");
+                    tracing::warn!(endpoint = candidate.url, %error, "ignoring an SRV endpoint that failed verification");
                 }
             }
         }
         if proven.is_empty() {
-            return Err(
-                Outcome::failed("find an endpoint whose certificate is good")
-                    .hint("look at the warnings above, and at --trusted-ca-file"),
-            );
+            return Err(Outcome::failed("no endpoint has a valid certificate")
+                .hint("check the warnings above and --trusted-ca-file"));
         }
         Ok(proven)
     }
 
-    /// Accepts for ever.
     async fn accept(self: &Arc<Self>, entrance: &Entrance) {
         let places = Arc::new(Semaphore::new(self.start.max_connections.max(1)));
         let mut connections = JoinSet::new();
         loop {
-            // Above the limit clients wait in the system's queue.
+            // Above the limit, clients wait in the listen backlog.
             let Ok(place) = Arc::clone(&places).acquire_owned().await else {
                 return;
             };
@@ -180,41 +176,41 @@ impl Gateway {
 
     async fn forward(&self, mut client: Socket) {
         if let Some(mut member) = self.connect().await {
-            // Either end broke: the other learns it by the end of its stream.
+            // If one side fails, the other sees its connection close.
             let _ = tokio::io::copy_bidirectional(&mut client, &mut member).await;
         }
     }
 
-    /// The first endpoint that can be reached.
+    /// Connects to the first reachable endpoint.
     async fn connect(&self) -> Option<Socket> {
         let mut tried = BTreeSet::new();
         while let Some(url) = self.with(|endpoints| endpoints.pick(self.now(), &tried)) {
             match upstream::plain(&url).await {
                 Ok(socket) => {
                     if self.with(|endpoints| endpoints.worked(&url)) {
-                        tracing::info!(endpoint = url, "reached again");
+                        tracing::info!(endpoint = url, "endpoint is reachable again");
                     }
                     return Some(socket);
                 }
                 Err(error) => {
                     let rest = self.with(|endpoints| endpoints.failed(&url, self.now()));
-                    tracing::warn!(endpoint = url, %error, ?rest, "not reached, it rests");
+                    tracing::warn!(endpoint = url, %error, ?rest, "endpoint is unreachable; backing off");
                     tried.insert(url);
                 }
             }
         }
-        tracing::warn!("no endpoint can be reached: a client is turned away");
+        tracing::warn!("no endpoint can be reached; closing the client connection");
         None
     }
 
-    /// Keeps the endpoints in step with the records and the member list.
+    /// Periodically refreshes the endpoints from the SRV records and the member list.
     async fn follow(&self) {
         let interval = self.start.endpoints_auto_sync_interval;
         if interval.is_zero() {
             return std::future::pending().await;
         }
         let mut said = false;
-        // The first look is soon: what was given may be one member of many.
+        // Refresh soon after the start, because the flags may name only one of the members.
         let mut pause = interval.min(Duration::from_secs(1));
         loop {
             tokio::time::sleep(pause).await;
@@ -222,7 +218,7 @@ impl Gateway {
             let mut candidates = match self.start.upstream.candidates().await {
                 Ok(given) => self.proven(given).await.unwrap_or_default(),
                 Err(error) => {
-                    tracing::warn!(error = %chain(&error), "the records are not read, all stays");
+                    tracing::warn!(error = %chain(&error), "failed to read the SRV records; keeping the current endpoints");
                     continue;
                 }
             };
@@ -230,7 +226,7 @@ impl Gateway {
                 Ok(members) => candidates.extend(members),
                 Err(why) if !said => {
                     said = true;
-                    tracing::warn!(%why, "the member list is not read, the endpoints are those given");
+                    tracing::warn!(%why, "failed to read the member list; using the configured endpoints");
                 }
                 Err(_) => continue,
             }
@@ -240,9 +236,9 @@ impl Gateway {
         }
     }
 
-    /// Where the members say they are; behind those that were given, as a person knows best.
+    /// Returns the members' client URLs. The caller lists them after the configured endpoints, which take precedence.
     async fn members(&self) -> Result<Vec<Candidate>, String> {
-        let mut why = String::from("no endpoint is awake");
+        let mut why = String::from("no endpoint is available");
         for url in self.urls() {
             let asked = async {
                 let channel = self.trust.channel(&url).await;
@@ -253,7 +249,7 @@ impl Gateway {
                 let list = ClusterClient::new(channel).member_list(request).await;
                 list.map_err(|status| format!("{url}: {}", status.message()))
             };
-            // Safe to cancel: nothing but reading.
+            // Safe to cancel: it only reads.
             match tokio::time::timeout(LIST_TIMEOUT, asked).await {
                 Ok(Ok(list)) => {
                     let members = list.into_inner().members.into_iter();

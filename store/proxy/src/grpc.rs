@@ -1,4 +1,4 @@
-//! `etcd grpc-proxy start`: flags, ports, connections. What becomes of a call stands in `grpc/proxy.rs`.
+//! `etcd grpc-proxy start`: startup, listeners and connections. `grpc/proxy.rs` handles the calls.
 
 mod counters;
 mod frames;
@@ -37,17 +37,17 @@ use crate::outcome::{Outcome, stopped};
 
 /// Time a client has to finish a TLS handshake.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(30);
-/// As the store's own: a request of the default largest size fits.
+/// The same as in the store: large enough for a request of the default maximum size.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
-/// Between two looks for answers whose time is up.
+/// Interval for removing expired cache entries.
 const EXPIRE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The command line of the proxy.
 #[derive(Debug, Parser)]
 #[command(
     name = "grpc-proxy",
-    about = "Serves clients on behalf of a cluster, and asks it for many of them at once",
+    about = "Proxy gRPC requests to a cluster, caching reads and coalescing watches and lease renewals",
     arg_required_else_help = true,
     max_term_width = 100
 )]
@@ -124,7 +124,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
         }
     };
     tokio::select! {
-        // Safe to cancel, all of them: connections are cut off, as by a member that goes.
+        // All are safe to cancel: clients see the same disconnect as when a member stops.
         () = clients.accept(&proxy) => {}
         () = watched => {}
         () = files => {}
@@ -137,7 +137,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Keeps the endpoints in step with the records of a domain, if one is named, else with the member list.
+/// Periodically refreshes the endpoints from SRV records if configured, or else from the member list.
 async fn follow(start: &Start, proxy: &Proxy) {
     let interval = start.endpoints_auto_sync_interval;
     if interval.is_zero() {
@@ -153,7 +153,7 @@ async fn follow(start: &Start, proxy: &Proxy) {
             None => proxy.pool.members().await,
         };
         match found {
-            // Members that name no address are no reason to let go of those that are known.
+            // Keep the current endpoints if the new list is empty.
             Ok(candidates) if candidates.is_empty() => {}
             Ok(candidates) => {
                 let urls: Vec<String> = candidates.iter().map(|one| one.url.clone()).collect();
@@ -162,13 +162,16 @@ async fn follow(start: &Start, proxy: &Proxy) {
                 }
             }
             Err(error) => {
-                tracing::warn!(error, "failed to look for endpoints, those known stay");
+                tracing::warn!(
+                    error,
+                    "failed to refresh the endpoints; keeping the current ones"
+                );
             }
         }
     }
 }
 
-/// Lets go of answers that were kept long enough, and of the watchers that vouch for them.
+/// Periodically removes expired cache entries and their watchers.
 async fn expire(proxy: &Proxy) {
     loop {
         tokio::time::sleep(EXPIRE_INTERVAL).await;
@@ -176,14 +179,14 @@ async fn expire(proxy: &Proxy) {
     }
 }
 
-/// Where clients come in.
+/// A listener with its TLS settings and limits.
 struct Door {
     entrance: Entrance,
     keeper: Option<Arc<Keeper>>,
     limits: Limits,
 }
 
-/// What one connection may do.
+/// Per-connection limits.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
     streams_max: u32,
@@ -200,7 +203,6 @@ impl Limits {
 }
 
 impl Door {
-    /// Accepts for ever.
     async fn accept(&self, proxy: &Arc<Proxy>) {
         loop {
             let (socket, from) = self.entrance.next().await;
@@ -211,9 +213,9 @@ impl Door {
                 match tokio::time::timeout(OPENING_TIMEOUT, opened).await {
                     Ok(Ok(stream)) => serve(stream, proxy, limits).await,
                     Ok(Err(error)) => {
-                        tracing::info!(%from, error = %chain(&error), "not let in");
+                        tracing::info!(%from, error = %chain(&error), "rejected a client connection");
                     }
-                    Err(_) => tracing::debug!(%from, "said nothing in time"),
+                    Err(_) => tracing::debug!(%from, "TLS handshake timed out"),
                 }
             });
         }
@@ -264,15 +266,15 @@ async fn serve(stream: Stream, proxy: Arc<Proxy>, limits: Limits) {
         )
         .await
     {
-        // Clients come and go; what they break is theirs.
+        // Broken client connections are routine.
         tracing::debug!(%error, "connection ended");
     }
 }
 
-/// What is answered that is not gRPC.
+/// The HTTP routes besides gRPC.
 const PATHS: [&str; 4] = ["/metrics", "/proxy/metrics", "/health", "/proxy/health"];
 
-/// Its routes and metrics, for `muster reference`.
+/// The proxy's routes and metrics, for `muster reference`.
 pub(crate) fn entries() -> Vec<(&'static str, String)> {
     let page = Counters::default().page(&Cache::default());
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
@@ -282,7 +284,7 @@ pub(crate) fn entries() -> Vec<(&'static str, String)> {
     routes.into_iter().chain(metrics).collect()
 }
 
-/// What is not gRPC: how the proxy is.
+/// Serves the metrics and health routes.
 async fn plain(proxy: &Proxy, request: &Request<Incoming>) -> Response<Body> {
     let (status, kind, text) = match request.uri().path() {
         "/metrics" | "/proxy/metrics" => {

@@ -1,39 +1,37 @@
-//! [pure] Renewals of many clients on one stream upstream: who asks for a lease that is being asked for already gets the same
-//! answer.
+//! [pure] Coalesces the lease renewals of many clients onto one upstream stream. A renewal of a lease that already has
+//! one in flight shares its response.
 
 use std::collections::BTreeMap;
 
 use store_proto::etcdserverpb::LeaseKeepAliveResponse;
 
-/// A client's stream.
+/// ID of a client stream.
 pub(crate) type Client = u64;
 
-/// What is to be done.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Effect {
-    /// Ask upstream for this lease.
+    /// Send a renewal of this lease upstream.
     Upstream(i64),
     /// Send to a client.
     Client(Client, LeaseKeepAliveResponse),
 }
 
-/// The renewals under way of one identity.
+/// The in-flight renewals of one identity.
 #[derive(Debug, Default)]
 pub(crate) struct KeepAlives {
-    /// Who waits for which lease, in the order of asking; the same client once for each of its messages.
+    /// The waiting clients per lease, in request order. A client appears once per request.
     waiting: BTreeMap<i64, Vec<Client>>,
     effects: Vec<Effect>,
-    /// Renewals that joined one under way.
+    /// Number of renewals that joined one in flight.
     coalesced: u64,
 }
 
 impl KeepAlives {
-    /// What is to be done since the last call.
+    /// Takes the pending effects.
     pub(crate) fn take(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
-    /// How often one joined another.
     pub(crate) fn coalesced(&self) -> u64 {
         self.coalesced
     }
@@ -57,20 +55,18 @@ impl KeepAlives {
         });
     }
 
-    /// An answer from upstream.
     pub(crate) fn upstream_said(&mut self, response: &LeaseKeepAliveResponse) {
         for client in self.waiting.remove(&response.id).unwrap_or_default() {
             self.effects.push(Effect::Client(client, *response));
         }
     }
 
-    /// There is a new stream upstream: what was not answered is asked for again.
+    /// Resends all unanswered renewals on a new upstream stream.
     pub(crate) fn upstream_came(&mut self) {
         let again = self.waiting.keys().map(|lease| Effect::Upstream(*lease));
         self.effects.extend(again);
     }
 
-    /// Nobody waits for anything.
     pub(crate) fn is_idle(&self) -> bool {
         self.waiting.is_empty()
     }

@@ -1,6 +1,7 @@
-//! What stands between clients and a cluster on a host. `gateway.rs` forwards connections and knows nothing of what is in
-//! them; `grpc.rs` speaks the protocol: `watch.rs`, `keep_alive.rs`, `cache.rs` and `namespace.rs` decide, and know no task and
-//! no socket. `clients.rs` is who comes in; flags are etcd's (`upstream.rs`, `outcome.rs`).
+//! Two proxies between clients and a cluster, with etcd's flags. `gateway.rs` forwards TCP connections without
+//! inspecting them. `grpc.rs` proxies gRPC calls, using the pure modules `watch.rs`, `keep_alive.rs`, `cache.rs` and
+//! `namespace.rs`. Both share `clients.rs` (listener), `upstream.rs` (endpoints and TLS) and `outcome.rs` (errors and
+//! signals).
 
 mod cache;
 mod clients;
@@ -20,29 +21,29 @@ use clap::{CommandFactory as _, Parser};
 
 use crate::outcome::Outcome;
 
-/// `etcd gateway`: `words` are those after it. Needs a runtime with network and time; gives the exit status.
+/// Runs `etcd gateway` with the remaining arguments. Needs a runtime with I/O and timers.
 pub async fn gateway(words: Vec<OsString>) -> ExitCode {
     run(words, gateway::run).await
 }
 
-/// The same for `etcd grpc-proxy`.
+/// Like [`gateway()`], for `etcd grpc-proxy`.
 pub async fn grpc_proxy(words: Vec<OsString>) -> ExitCode {
     run(words, grpc::run).await
 }
 
-/// The command line of the gateway, as clap knows it.
+/// Returns the clap definition of the gateway.
 #[must_use]
 pub fn gateway_declared() -> clap::Command {
     gateway::Cli::command()
 }
 
-/// The same of the proxy.
+/// Returns the clap definition of the gRPC proxy.
 #[must_use]
 pub fn grpc_proxy_declared() -> clap::Command {
     grpc::Cli::command()
 }
 
-/// What the proxy answers itself, as kinds and texts for `muster reference`.
+/// The gRPC proxy's routes and metrics, for `muster reference`.
 #[must_use]
 pub fn entries() -> Vec<(&'static str, String)> {
     grpc::entries()
@@ -55,7 +56,7 @@ async fn run<C: Parser, F: Future<Output = Result<ExitCode, Outcome>>>(
     let cli: C = match store_flags::read(words, C::command(), &[]) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help goes to standard output and is no failure; clap knows which is which.
+            // clap reports `--help` as an error too, and picks the right stream and exit status.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1));
         }

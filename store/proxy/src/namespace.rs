@@ -1,5 +1,5 @@
-//! [pure] A prefix before every key: added to what clients say, taken away from what they are shown. Message by message, as
-//! bytes, for each method that has keys in it.
+//! [pure] Key namespaces: adds a prefix to the keys in requests and strips it from responses. Works on encoded
+//! messages, for every method that carries keys.
 
 use bytes::Bytes;
 use prost::Message;
@@ -8,14 +8,13 @@ use store_proto::mvccpb::KeyValue;
 use store_proto::v3electionpb as election;
 use store_proto::v3lockpb as lock;
 
-/// The prefix; empty = none.
+/// The prefix; empty means no namespace.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Namespace(Bytes);
 
-/// A message that cannot be read.
 pub(crate) type Damaged = prost::DecodeError;
 
-/// What has keys to be moved, one way.
+/// A message whose keys are prefixed (requests) or stripped (responses).
 trait Keys {
     fn keys(&mut self, namespace: &Namespace);
 }
@@ -33,7 +32,7 @@ impl Namespace {
         [self.0.as_ref(), key].concat().into()
     }
 
-    /// Both ends of a range. One without an end ends with the prefix.
+    /// Prefixes both ends of a range. An open-ended range stops at the end of the namespace.
     pub(crate) fn range(&self, key: &mut Bytes, end: &mut Bytes) {
         if self.is_none() {
             return;
@@ -68,7 +67,7 @@ impl Namespace {
         Ok(message.encode_to_vec().into())
     }
 
-    /// Whether a method's messages have keys in them.
+    /// Whether the messages of this method must be rewritten.
     pub(crate) fn concerns(&self, path: &str) -> bool {
         const METHODS: [&str; 13] = [
             "/etcdserverpb.KV/Range",
@@ -88,7 +87,7 @@ impl Namespace {
         !self.is_none() && METHODS.contains(&path)
     }
 
-    /// A client's message as the cluster is to have it.
+    /// Adds the prefix to the keys in a request.
     pub(crate) fn request(&self, path: &str, message: &Bytes) -> Result<Bytes, Damaged> {
         match path {
             "/etcdserverpb.KV/Range" | "/etcdserverpb.KV/RangeStream" => {
@@ -109,7 +108,7 @@ impl Namespace {
         }
     }
 
-    /// The cluster's message as a client is to have it.
+    /// Strips the prefix from the keys in a response.
     pub(crate) fn response(&self, path: &str, message: &Bytes) -> Result<Bytes, Damaged> {
         match path {
             "/etcdserverpb.KV/Range" => self.mapped::<pb::RangeResponse>(message),
@@ -130,7 +129,7 @@ impl Namespace {
     }
 }
 
-/// The first key that does not begin with the prefix; one zero byte if there is none.
+/// Returns the range end for `prefix`, or one zero byte if no key follows it.
 fn after(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -144,7 +143,7 @@ fn after(prefix: &[u8]) -> Bytes {
 
 impl Keys for pb::RangeRequest {
     fn keys(&mut self, namespace: &Namespace) {
-        // What is wrong without a prefix is wrong with it: an empty key is refused upstream.
+        // Leave an empty key empty, so that the member still rejects it.
         if !self.key.is_empty() {
             namespace.range(&mut self.key, &mut self.range_end);
         }

@@ -1,4 +1,4 @@
-//! How the proxies end: the error line, a hint, the exit status; the signals that end them; and times as Go writes them.
+//! Startup errors with their hints, shutdown signals, and the parser for duration flags.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Outcome {
 
     pub(crate) fn listen(address: &str, cause: &std::io::Error) -> Self {
         Self::failed(format!("failed to listen on {address}: {cause}"))
-            .hint("another program may use it: choose another with --listen-addr")
+            .hint("another program may be using the address: choose another with --listen-addr")
     }
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
@@ -33,7 +33,7 @@ impl Outcome {
         self
     }
 
-    /// Prints it and gives the exit status.
+    /// Prints the error and returns the exit status.
     pub(crate) fn report(&self) -> ExitCode {
         eprintln!("error: {}", self.line);
         if let Some(hint) = &self.hint {
@@ -49,22 +49,23 @@ impl From<UpstreamError> for Outcome {
     }
 }
 
-/// Waits for Ctrl-C or SIGTERM. Where signals cannot be heard, for ever: the system's own way ends the program then.
+/// Waits for SIGINT or SIGTERM. If the handlers cannot be installed, never completes, and the signals keep their
+/// default action.
 pub(crate) async fn stopped() {
     let heard = [SignalKind::interrupt(), SignalKind::terminate()].map(signal);
     let [Ok(mut interrupt), Ok(mut terminate)] = heard else {
         return std::future::pending().await;
     };
     tokio::select! {
-        // Safe to cancel, both: a signal that came stays pending.
+        // Both are safe to cancel: a received signal stays pending.
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
     }
 }
 
-/// A length of time as Go writes it: `1m30s`, `500ms`; 0 needs no unit.
+/// Parses a duration in Go's syntax: `1m30s`, `500ms`, `0`.
 pub(crate) fn go_duration(text: &str) -> Result<Duration, String> {
-    let invalid = |_| format!("{text:?} is no length of time, such as 30s or 1m30s");
+    let invalid = |_| format!("invalid duration {text:?}: expected a value such as 30s or 1m30s");
     store_duration::parse(text).map_err(invalid)
 }
 

@@ -1,4 +1,4 @@
-//! The flags that say where the cluster is, and what comes of them: a list of endpoints, or what a domain's records name.
+//! The upstream cluster: its endpoints, from flags or SRV records, and how to connect to them.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,10 +17,10 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::gateway::choice::Candidate;
 
-/// How long connecting may take, handshake included.
+/// Includes the TLS handshake.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Where the cluster is.
+/// Location of the cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct UpstreamArgs {
     /// Members to forward to, separated by commas
@@ -31,22 +31,22 @@ pub(crate) struct UpstreamArgs {
         default_value = "127.0.0.1:2379"
     )]
     pub(crate) endpoints: Vec<String>,
-    /// Domain whose records name the endpoints
+    /// Domain to query for SRV records of the endpoints
     #[arg(long, value_name = "DOMAIN")]
     pub(crate) discovery_srv: Option<String>,
-    /// Name of the service in these records
+    /// Service name suffix for the SRV query
     #[arg(long, value_name = "NAME")]
     pub(crate) discovery_srv_name: Option<String>,
-    /// Name server to ask for them, as address:port [default: the system's]
+    /// DNS server for the SRV query, as address:port [default: the system's]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) discovery_dns_server: Option<SocketAddr>,
-    /// Take endpoints in the clear from these records
+    /// Accept endpoints without TLS from SRV records
     #[arg(long, value_name = "BOOL", default_value_t = false, num_args = 0..=1, require_equals = true,
           default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) insecure_discovery: bool,
 }
 
-/// How TLS is spoken to the cluster.
+/// TLS settings for connections to members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trust {
     pub(crate) authorities: Option<PathBuf>,
@@ -54,20 +54,19 @@ pub(crate) struct Trust {
     pub(crate) anybody: bool,
 }
 
-/// Why the cluster cannot be found.
 #[derive(Debug, Error)]
 pub(crate) enum UpstreamError {
     #[error("find the cluster")]
     Srv(#[from] SrvError),
-    #[error("take endpoints in the clear from records of {domain}")]
+    #[error("find a TLS endpoint in the SRV records of {domain}")]
     Insecure { domain: String },
-    #[error("read endpoint {url:?}")]
+    #[error("parse endpoint {url:?}")]
     Url {
         url: String,
         #[source]
         source: BadUrl,
     },
-    #[error("speak TLS to the cluster")]
+    #[error("set up TLS to the cluster")]
     Tls(#[from] TlsError),
     #[error("connect to {url}")]
     Connect {
@@ -78,12 +77,11 @@ pub(crate) enum UpstreamError {
 }
 
 impl UpstreamError {
-    /// What to do.
     pub(crate) fn hint(&self) -> String {
         match self {
             Self::Srv(error) => error.hint().to_owned(),
             Self::Insecure { .. } => {
-                "add _etcd-client-ssl._tcp records, or allow it with --insecure-discovery"
+                "add _etcd-client-ssl._tcp records, or allow endpoints without TLS with --insecure-discovery"
                     .to_owned()
             }
             Self::Url { .. } => {
@@ -96,7 +94,7 @@ impl UpstreamError {
 }
 
 impl UpstreamArgs {
-    /// The endpoints there are now.
+    /// Returns the current endpoints, from SRV records if configured.
     pub(crate) async fn candidates(&self) -> Result<Vec<Candidate>, UpstreamError> {
         let Some(domain) = &self.discovery_srv else {
             let all = self.endpoints.iter().map(|url| Candidate {
@@ -132,7 +130,6 @@ impl UpstreamArgs {
     }
 }
 
-/// What a URL leads to.
 pub(crate) fn target(url: &str) -> Result<Target, UpstreamError> {
     Target::parse(url).map_err(|source| UpstreamError::Url {
         url: url.to_owned(),
@@ -141,7 +138,7 @@ pub(crate) fn target(url: &str) -> Result<Target, UpstreamError> {
 }
 
 impl Trust {
-    /// What the library needs for it.
+    /// Builds the rustls client configuration.
     pub(crate) fn client(&self) -> Result<Option<Arc<ClientConfig>>, UpstreamError> {
         let settings = Settings {
             own_as_client: self.certificate.clone(),
@@ -153,17 +150,17 @@ impl Trust {
         Ok(Material::load(&settings)?.client)
     }
 
-    /// Whether an endpoint without a scheme is spoken to over TLS.
+    /// Whether endpoints without a scheme use TLS.
     fn is_given(&self) -> bool {
         self.authorities.is_some() || self.certificate.is_some()
     }
 
-    /// Whether TLS is spoken to it.
+    /// Whether connections to `target` use TLS.
     pub(crate) fn secures(&self, target: &Target) -> bool {
         target.secure.unwrap_or_else(|| self.is_given())
     }
 
-    /// Opens a stream that the bytes of HTTP/2 go over.
+    /// Opens the transport stream for an HTTP/2 connection.
     pub(crate) async fn open(
         &self,
         target: &Target,
@@ -175,12 +172,12 @@ impl Trust {
                 None => Ok(Stream::Plain(dial::plain(&target.place, None).await?)),
             }
         };
-        // Safe to cancel: a stream that is not open yet is dropped.
+        // Safe to cancel: the pending connection is dropped.
         let opened = tokio::time::timeout(DIAL_TIMEOUT, opened).await;
         opened.map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))?
     }
 
-    /// Opens a channel for calls of our own.
+    /// Opens a gRPC channel for the proxy's own requests.
     pub(crate) async fn channel(&self, url: &str) -> Result<Channel, UpstreamError> {
         let target = target(url)?;
         let config = match self.secures(&target) {
@@ -191,7 +188,7 @@ impl Trust {
             url: url.to_owned(),
             source,
         };
-        // TLS is spoken below; to the client above all is in the clear.
+        // Our connector handles TLS, so tonic always sees plain HTTP.
         let endpoint =
             Endpoint::from_shared(format!("http://{}", target.authority)).map_err(failed)?;
         let trust = self.clone();
@@ -208,12 +205,12 @@ impl Trust {
     }
 }
 
-/// Opens a stream in the clear, for bytes that are nobody's business here.
+/// Opens a raw socket for the gateway, which passes any TLS through untouched.
 pub(crate) async fn plain(url: &str) -> std::io::Result<Socket> {
     let target = Target::parse(url)
         .map_err(|error| std::io::Error::new(std::io::ErrorKind::InvalidInput, error))?;
     let opened = dial::plain(&target.place, None);
-    // Safe to cancel: a stream that is not open yet is dropped.
+    // Safe to cancel: the pending connection is dropped.
     let opened = tokio::time::timeout(DIAL_TIMEOUT, opened).await;
     opened.map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))?
 }

@@ -1,12 +1,9 @@
-//! [pure] Many watchers of clients on few watchers of the cluster. A **feed** is a watcher upstream; the watchers of clients ride
-//! on feeds. For each range there is one main feed; a new watcher that cannot be sure to miss nothing on it starts on a
-//! feed of its own (a scout), and moves over once that has come as far.
+//! [pure] Coalesces many client watchers onto few upstream watchers, called **feeds**. Each range has one main feed. A
+//! new watcher that might miss events there starts on a catch-up feed and moves over once that has caught up.
 //!
-//! What a client sees is what it would see of a stream of its own: each revision once, in order, from where it asked, with
-//! its filters. The position of a feed (`next`) and of a watcher (`from`) is the next revision it is to be shown.
-//!
-//! All feeds here share one stream upstream, so its answers are in one order: created in the order of the requests, and a
-//! progress answer behind every event it speaks of.
+//! A client sees the same as on a direct stream: each revision once, in order, from its start revision, with its
+//! filters. All feeds share one upstream stream, so create responses arrive in request order, and a progress response
+//! arrives after all events that it covers.
 
 mod range;
 mod rider;
@@ -22,15 +19,14 @@ use store_proto::etcdserverpb::{
 pub(crate) use self::range::Range;
 use self::rider::Rider;
 
-/// A client's stream.
+/// ID of a client stream.
 pub(crate) type Client = u64;
 
-/// What etcd's servers say of an id that is taken.
+/// etcd's error for a watch ID that is in use.
 const DUPLICATE: &str = "mvcc: duplicate watch ID provided on the WatchStream";
-/// Whose answer it is when it is nobody's.
+/// The watch ID of a response that belongs to no watcher.
 const NOBODY: i64 = -1;
 
-/// What is to be done.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Effect {
     /// Send upstream.
@@ -39,15 +35,15 @@ pub(crate) enum Effect {
     Client(Client, WatchResponse),
 }
 
-/// A watcher upstream.
+/// An upstream watcher.
 #[derive(Debug)]
 struct Feed {
     range: Range,
-    /// The next revision it will show; 0 until that is known.
+    /// The next revision that it will deliver; 0 until known.
     next: i64,
-    /// It was asked for with this start, and is asked for again with it until it is confirmed.
+    /// The requested start revision. Reused after a reconnect until `next` is known.
     start: i64,
-    /// It was created upstream.
+    /// Whether the member has confirmed its creation.
     confirmed: bool,
     riders: BTreeSet<(Client, i64)>,
 }
@@ -56,9 +52,9 @@ struct Feed {
 #[derive(Debug, Default)]
 struct Stream {
     riders: BTreeMap<i64, Rider>,
-    /// It waits for an answer about progress.
+    /// Whether a progress request is pending.
     asks: bool,
-    /// It takes nothing for now.
+    /// Whether the client's buffer is full.
     slow: bool,
     next_id: i64,
 }
@@ -69,34 +65,34 @@ pub(crate) struct Coalescer {
     feeds: BTreeMap<i64, Feed>,
     /// The main feed of each range.
     mains: BTreeMap<Range, i64>,
-    /// Feeds that were asked for and not confirmed, in the order of asking.
+    /// Feeds that await their create response, in request order.
     asked: VecDeque<i64>,
     streams: BTreeMap<Client, Stream>,
-    /// The newest header, for answers of our own.
+    /// The latest upstream header, used in locally generated responses.
     header: ResponseHeader,
     next_feed: i64,
     effects: Vec<Effect>,
-    /// Riders that joined a feed of others.
+    /// Number of times a watcher joined an existing feed.
     coalesced: u64,
 }
 
 impl Coalescer {
-    /// What is to be done since the last call.
+    /// Takes the pending effects.
     pub(crate) fn take(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
-    /// Nothing is wanted of upstream.
+    /// Whether the upstream stream can be closed.
     pub(crate) fn is_idle(&self) -> bool {
         self.feeds.is_empty() && !self.streams.values().any(|stream| stream.asks)
     }
 
-    /// Watchers upstream.
+    /// Number of upstream watchers.
     pub(crate) fn feeds(&self) -> usize {
         self.feeds.len()
     }
 
-    /// Watchers of clients.
+    /// Number of client watchers.
     pub(crate) fn riders(&self) -> usize {
         self.streams
             .values()
@@ -104,12 +100,10 @@ impl Coalescer {
             .sum()
     }
 
-    /// How often a watcher joined a feed that was there.
     pub(crate) fn coalesced(&self) -> u64 {
         self.coalesced
     }
 
-    /// A client's message.
     pub(crate) fn client_said(&mut self, client: Client, request: WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(client, &create),
@@ -132,13 +126,13 @@ impl Coalescer {
         }
     }
 
-    /// A client takes nothing for now: its watchers get off, and on again from where they are once it takes more.
+    /// Detaches a slow client's watchers from their feeds. They keep their positions and resume later.
     pub(crate) fn client_is_slow(&mut self, client: Client) {
         let Some(stream) = self.streams.get_mut(&client) else {
             return;
         };
         stream.slow = true;
-        // One that is not created yet has nothing to wait with.
+        // A watcher that is not created yet has no position to resume from.
         let parked = stream.riders.iter_mut().filter(|(_, rider)| rider.created);
         let parked: Vec<(i64, Option<i64>)> =
             parked.map(|(id, rider)| (*id, rider.feed.take())).collect();
@@ -147,7 +141,7 @@ impl Coalescer {
         }
     }
 
-    /// It takes more.
+    /// Reattaches the watchers of a client that has caught up.
     pub(crate) fn client_is_fast(&mut self, client: Client) {
         let Some(stream) = self.streams.get_mut(&client) else {
             return;
@@ -163,7 +157,6 @@ impl Coalescer {
         }
     }
 
-    /// The stream upstream is gone.
     pub(crate) fn upstream_lost(&mut self) {
         self.asked.clear();
         for feed in self.feeds.values_mut() {
@@ -171,9 +164,9 @@ impl Coalescer {
         }
     }
 
-    /// There is a new one: everything is asked for again, from where it was.
+    /// Recreates all feeds at their current positions on a new upstream stream.
     pub(crate) fn upstream_came(&mut self) {
-        // What was asked for while there was none has gone nowhere.
+        // Requests made while disconnected were dropped.
         self.asked.clear();
         let all: Vec<i64> = self.feeds.keys().copied().collect();
         for feed in all {
@@ -184,7 +177,6 @@ impl Coalescer {
         }
     }
 
-    /// A message from upstream.
     pub(crate) fn upstream_said(&mut self, response: &WatchResponse) {
         if let Some(header) = &response.header
             && header.revision >= self.header.revision
@@ -228,7 +220,7 @@ impl Coalescer {
         self.get_on(client, id);
     }
 
-    /// Puts a watcher on a feed: the main one if it will miss nothing there, else one of its own.
+    /// Attaches a watcher to the main feed if it would miss nothing there, or else to a new feed.
     fn get_on(&mut self, client: Client, id: i64) {
         let Some(rider) = self.rider(client, id) else {
             return;
@@ -307,7 +299,7 @@ impl Coalescer {
         self.get_off(client, id, rider.feed);
     }
 
-    /// A watcher leaves a feed, which ends with its last one.
+    /// Detaches a watcher, and cancels the feed if that was its last one.
     fn get_off(&mut self, client: Client, id: i64, feed: Option<i64>) {
         let Some(feed) = feed else {
             return;
@@ -323,7 +315,7 @@ impl Coalescer {
         }
     }
 
-    /// A feed is no more; a scout of its range that is left becomes the main one.
+    /// Removes a feed. If it was the main feed, promotes a remaining catch-up feed of its range.
     fn end(&mut self, feed: i64) -> Option<Feed> {
         let ended = self.feeds.remove(&feed)?;
         if self.mains.get(&ended.range) == Some(&feed) {
@@ -358,7 +350,7 @@ impl Coalescer {
             .push(Effect::Upstream(WatchRequest { request_union }));
     }
 
-    /// The answer to the oldest request; refused if it is canceled, too.
+    /// Handles the response to the oldest create request. `canceled` means that it was rejected.
     fn created(&mut self, response: &WatchResponse) {
         let Some(id) = self.asked.pop_front() else {
             return;
@@ -368,7 +360,7 @@ impl Coalescer {
         }
         let header = response.header.unwrap_or(self.header);
         let Some(feed) = self.feeds.get_mut(&id) else {
-            // Its watcher left meanwhile, and the end of it is on its way.
+            // The feed's watcher has left, and the cancel request is already sent.
             return;
         };
         feed.confirmed = true;
@@ -389,7 +381,7 @@ impl Coalescer {
         self.merge(&range);
     }
 
-    /// Scouts that have come as far as the main feed, or farther, hand their watchers over.
+    /// Moves the watchers of catch-up feeds that have reached the main feed onto it.
     fn merge(&mut self, range: &Range) {
         let Some(main) = self.mains.get(range).copied() else {
             return;
@@ -414,7 +406,7 @@ impl Coalescer {
         }
     }
 
-    /// A feed was ended upstream, and its watchers with it.
+    /// Cancels the watchers of a feed that the member has cancelled.
     fn canceled(&mut self, feed: i64, response: &WatchResponse) {
         let Some(ended) = self.end(feed) else {
             return;
@@ -461,7 +453,7 @@ impl Coalescer {
         self.merge(&range);
     }
 
-    /// All up to a revision was shown: on one feed, or on all of them when a client asked.
+    /// Handles a progress notification for one feed, or for all feeds after a client's progress request.
     fn progressed(&mut self, response: &WatchResponse) {
         let revision = response.header.map_or(0, |header| header.revision);
         if response.watch_id == NOBODY {

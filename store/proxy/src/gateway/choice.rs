@@ -1,20 +1,18 @@
-//! [pure] Which endpoint the next connection goes to: the lowest priority that is not at rest, shared out by weight. One that
-//! failed rests, each time twice as long, and is used all the same when nobody else is left.
+//! [pure] Picks the endpoint for the next connection: weighted round-robin among the available endpoints with the
+//! lowest priority number. A failed endpoint backs off exponentially, but is still tried if no other is available.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The first rest: a member that is being restarted is back within some of these.
+/// Initial backoff. A member restart takes a small multiple of this.
 const FIRST_REST: Duration = Duration::from_millis(500);
 
-/// Where connections may lead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// Its URL.
     pub(crate) url: String,
-    /// Lower ones first, as in RFC 2782.
+    /// Lower values are preferred, as in RFC 2782.
     pub(crate) priority: u16,
-    /// Share among those of one priority; 0 counts as the smallest.
+    /// Relative share among endpoints of the same priority; 0 counts as 1.
     pub(crate) weight: u16,
 }
 
@@ -23,17 +21,16 @@ struct Entry {
     candidate: Candidate,
     /// Failures since the last success.
     failures: u32,
-    /// When it may be used again, if it failed. Time since some moment of the owner's.
+    /// End of the backoff after a failure, on the caller's clock.
     rests_until: Option<Duration>,
-    /// Smooth weighted round robin: what it is owed.
+    /// The current weight in smooth weighted round-robin.
     credit: i64,
 }
 
-/// All endpoints, with what is known of them.
+/// All endpoints with their backoff state.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
     entries: Vec<Entry>,
-    /// The longest rest.
     rest_max: Duration,
 }
 
@@ -47,8 +44,8 @@ impl Endpoints {
         endpoints
     }
 
-    /// The endpoints are these from now on; what is known of those that stay is kept. An empty list changes nothing:
-    /// nobody runs a gateway to nowhere. Says whether anything changed.
+    /// Replaces the endpoints and keeps the state of those that remain. Ignores an empty list, which would make the
+    /// gateway useless. Returns whether the list changed.
     pub(crate) fn replace(&mut self, candidates: Vec<Candidate>) -> bool {
         let known = |entries: &[Entry], url: &str| {
             entries.iter().position(|entry| entry.candidate.url == url)
@@ -79,13 +76,12 @@ impl Endpoints {
         self.candidates() != before
     }
 
-    /// All of them.
     pub(crate) fn candidates(&self) -> Vec<Candidate> {
         let all = self.entries.iter().map(|entry| entry.candidate.clone());
         all.collect()
     }
 
-    /// Where the next connection is to go, other than where it was tried already.
+    /// Picks the next endpoint that is not in `tried`.
     pub(crate) fn pick(&mut self, now: Duration, tried: &BTreeSet<String>) -> Option<String> {
         let untried = |entry: &&mut Entry| !tried.contains(&entry.candidate.url);
         let first = self
@@ -95,7 +91,7 @@ impl Endpoints {
             .map(|entry| entry.candidate.priority)
             .min();
         let Some(priority) = first else {
-            // All rest: the one that has rested nearly long enough is the best guess there is.
+            // All are backing off: try the one whose backoff ends first.
             let all = self.entries.iter_mut().filter(untried);
             let soonest = all.min_by_key(|entry| entry.rests_until)?;
             return Some(soonest.candidate.url.clone());
@@ -110,18 +106,18 @@ impl Endpoints {
         let group = self.entries.iter_mut().filter(untried);
         let group =
             group.filter(|entry| entry.candidate.priority == priority && entry.is_awake(now));
-        // The first of those that are owed most.
+        // The highest credit wins; on a tie, the first endpoint.
         let chosen = group.rev().max_by_key(|entry| entry.credit)?;
         chosen.credit -= owed;
         Some(chosen.candidate.url.clone())
     }
 
-    /// Nobody could be reached there. Gives its rest.
+    /// Records a failed connection and returns the backoff.
     pub(crate) fn failed(&mut self, url: &str, now: Duration) -> Duration {
         let Some(entry) = self.find(url) else {
             return Duration::ZERO;
         };
-        // 2^20 times the first is six days: above every bound.
+        // 2^20 times the initial backoff is six days, above any sensible maximum.
         let factor = 1_u32 << entry.failures.min(20);
         entry.failures = entry.failures.saturating_add(1);
         let rest = FIRST_REST.saturating_mul(factor);
@@ -133,7 +129,7 @@ impl Endpoints {
         rest
     }
 
-    /// Somebody is there. Says whether it was at rest before.
+    /// Records a successful connection. Returns whether the endpoint had failed before.
     pub(crate) fn worked(&mut self, url: &str) -> bool {
         self.find(url).is_some_and(|entry| {
             entry.failures = 0;

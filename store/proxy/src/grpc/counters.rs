@@ -1,4 +1,4 @@
-//! What the proxy counts, and the page it is shown on; etcd's names where etcd has one.
+//! The proxy's Prometheus metrics. They use etcd's names where etcd has an equivalent.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
@@ -6,7 +6,6 @@ use diagnostics::metrics::{Exposition, Kind};
 
 use crate::cache::Cache;
 
-/// Counted while it runs.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     watchers_coalesced: AtomicU64,
@@ -16,16 +15,16 @@ pub(crate) struct Counters {
     watchers: AtomicUsize,
 }
 
-/// Watchers and renewals that joined others so far; watchers upstream and of clients now.
+/// Total coalesced watchers, total coalesced renewals, current upstream watchers, current client watchers.
 type Levels = (u64, u64, usize, usize);
 
 impl Counters {
-    /// Events that went to one client.
+    /// Counts events sent to a client.
     pub(crate) fn events(&self, events: usize) {
         self.events.fetch_add(events as u64, Relaxed);
     }
 
-    /// The levels of one identity have changed. Levels may fall: what is added wraps, and so does the sum.
+    /// Applies the change in one identity's values. Gauges decrease through wrapping addition.
     pub(crate) fn moved(&self, before: Levels, now: Levels) {
         self.watchers_coalesced.fetch_add(now.0 - before.0, Relaxed);
         self.renewals_coalesced.fetch_add(now.1 - before.1, Relaxed);
@@ -35,38 +34,38 @@ impl Counters {
             .fetch_add(now.3.wrapping_sub(before.3), Relaxed);
     }
 
-    /// The page, as Prometheus reads it.
+    /// Renders the Prometheus text format.
     pub(crate) fn page(&self, cache: &Cache) -> String {
         let mut page = Exposition::default();
         for (name, kind, help, value) in [
             (
                 "etcd_grpc_proxy_cache_hits_total",
                 Kind::Counter,
-                "Serializable ranges answered from the cache.",
+                "Serializable range requests served from the cache.",
                 cache.hits,
             ),
             (
                 "etcd_grpc_proxy_cache_misses_total",
                 Kind::Counter,
-                "Serializable ranges that went to a member.",
+                "Serializable range requests forwarded to a member.",
                 cache.misses,
             ),
             (
                 "etcd_grpc_proxy_cache_keys_total",
                 Kind::Gauge,
-                "Answers in the cache.",
+                "Responses in the cache.",
                 cache.len() as u64,
             ),
             (
                 "etcd_grpc_proxy_events_coalescing_total",
                 Kind::Counter,
-                "Events sent to watchers of clients.",
+                "Events sent to client watchers.",
                 self.events.load(Relaxed),
             ),
             (
                 "etcd_grpc_proxy_watchers_coalescing_total",
                 Kind::Gauge,
-                "Watchers of clients that share one upstream with others.",
+                "Client watchers that share an upstream watcher with another.",
                 self.watchers
                     .load(Relaxed)
                     .saturating_sub(self.watchers_upstream.load(Relaxed)) as u64,
@@ -74,25 +73,25 @@ impl Counters {
             (
                 "muster_grpc_proxy_watchers",
                 Kind::Gauge,
-                "Watchers of clients.",
+                "Current client watchers.",
                 self.watchers.load(Relaxed) as u64,
             ),
             (
                 "muster_grpc_proxy_upstream_watchers",
                 Kind::Gauge,
-                "Watchers at members, for clients and for the cache.",
+                "Current upstream watchers, for clients and for the cache.",
                 self.watchers_upstream.load(Relaxed) as u64,
             ),
             (
                 "muster_grpc_proxy_watchers_joined_total",
                 Kind::Counter,
-                "How often a watcher joined one that was there.",
+                "Times a watcher joined an existing upstream watcher.",
                 self.watchers_coalesced.load(Relaxed),
             ),
             (
                 "muster_grpc_proxy_renewals_joined_total",
                 Kind::Counter,
-                "Renewals of leases that were answered by another's.",
+                "Lease renewals coalesced with one already in flight.",
                 self.renewals_coalesced.load(Relaxed),
             ),
         ] {

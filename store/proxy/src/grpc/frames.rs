@@ -1,4 +1,4 @@
-//! gRPC's frames: one byte that says whether the message is compressed, four of its length, the message.
+//! gRPC message framing: a one-byte compression flag, a four-byte length, then the message.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,7 +13,6 @@ use tonic::body::Body;
 const PREFIX_BYTES: usize = 5;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// A message in its frame.
 pub(super) fn framed(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(PREFIX_BYTES + message.len());
     frame.put_u8(0);
@@ -22,7 +21,7 @@ pub(super) fn framed(message: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// The next message in a buffer, if it is there whole.
+/// Takes the next message from the buffer if it is complete.
 fn next(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
     let Some((prefix, _)) = buffer.split_first_chunk::<PREFIX_BYTES>() else {
         return Ok(None);
@@ -41,7 +40,7 @@ fn next(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
     Ok(Some(buffer.split_to(length).freeze()))
 }
 
-/// The one message of a body, and its trailers.
+/// Reads a unary body. Returns its message and trailers.
 pub(super) async fn collect(
     mut body: Body,
     bytes_max: usize,
@@ -63,12 +62,12 @@ pub(super) async fn collect(
     Ok((next(&mut buffer)?, trailers))
 }
 
-/// A body with one message, for a request.
+/// Builds a unary request body.
 pub(super) fn one(message: &[u8]) -> Body {
     Body::new(http_body_util::Full::new(framed(message)))
 }
 
-/// A successful answer of one message.
+/// Builds a successful unary response.
 pub(super) fn answer(frame: Bytes) -> Response<Body> {
     let mut trailers = HeaderMap::new();
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
@@ -81,7 +80,7 @@ pub(super) fn answer(frame: Bytes) -> Response<Body> {
     response
 }
 
-/// A body whose messages are changed on their way.
+/// A streaming body that transforms each message.
 pub(super) struct Mapped<F> {
     inner: Body,
     buffer: BytesMut,

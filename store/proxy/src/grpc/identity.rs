@@ -1,5 +1,5 @@
-//! The streams of all clients that show the same token, on one stream upstream for watches and one for renewals. What is on
-//! them is decided by `watch.rs` and `keep_alive.rs`; here it is carried.
+//! Multiplexes the streams of all clients with the same token onto one upstream watch stream and one upstream
+//! keep-alive stream. `watch.rs` and `keep_alive.rs` make the decisions; this file does the I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,20 +27,19 @@ use super::proxy::Proxy;
 use crate::keep_alive::{self, KeepAlives};
 use crate::watch::{self, Coalescer};
 
-/// 4 MiB: what may wait in memory for a client that does not read.
+/// Maximum bytes buffered for a client before it counts as slow.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// Before the stream upstream is opened again; doubles up to the second one.
+/// Initial delay before reopening an upstream stream. It doubles up to the maximum below.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// The cache, as a client of the coalescer.
+/// The cache's client ID in the coalescer.
 const CACHE: u64 = 0;
-/// Metadata that decides what a call may do and when it ends.
+/// The metadata that determines a call's permissions and whether it fails without a leader.
 pub(crate) const SHOWN: [&str; 3] = ["token", "authorization", "hasleader"];
 
-/// Who calls: the metadata that the cluster looks at, as it came.
+/// The concatenated [`SHOWN`] values of a call.
 pub(crate) type Identity = Bytes;
 
-/// The identity of a call.
 pub(crate) fn identity(headers: &http::HeaderMap) -> Identity {
     let mut shown = Vec::new();
     for name in SHOWN {
@@ -54,29 +53,29 @@ pub(crate) fn identity(headers: &http::HeaderMap) -> Identity {
     shown.into()
 }
 
-/// What happens to an identity.
+/// An event for an identity's task.
 pub(crate) enum Input {
-    /// A watch stream of a client.
+    /// A client opened a watch stream.
     Watches(u64, Outbox),
-    /// A message on it.
+    /// A client sent a watch request.
     Said(u64, WatchRequest),
-    /// It has taken what waited for it.
+    /// A slow client has read all buffered responses.
     Drained(u64),
-    /// It ended.
+    /// A client's watch stream ended.
     Left(u64),
-    /// The cache wants to know when this range changes.
+    /// Watch a range for a cache entry: entry ID, key, range end, start revision.
     Follow(u64, Bytes, Bytes, i64),
-    /// It does not any more.
+    /// Stop watching for a cache entry.
     Unfollow(u64),
-    /// A renewal stream of a client.
+    /// A client opened a keep-alive stream.
     Renews(u64, UnboundedSender<Result<LeaseKeepAliveResponse, Status>>),
-    /// A message on it.
+    /// A client renews a lease.
     Renew(u64, i64),
-    /// It ended.
+    /// A client's keep-alive stream ended.
     Renewed(u64),
 }
 
-/// What waits for a client.
+/// The queue of watch responses for a client.
 #[derive(Clone)]
 pub(crate) struct Outbox {
     sender: UnboundedSender<Result<WatchResponse, Status>>,
@@ -95,16 +94,16 @@ impl Outbox {
         (outbox, receiver)
     }
 
-    /// Says whether too much waits.
+    /// Queues a response. Returns true if the client has just become slow.
     fn push(&self, response: WatchResponse) -> bool {
         let bytes = response.encoded_len();
         let waiting = self.waiting.fetch_add(bytes, SeqCst) + bytes;
-        // A client that is gone says so itself.
+        // A disconnect arrives as a separate input.
         let _ = self.sender.send(Ok(response));
         waiting > WAITING_BYTES_MAX && !self.slow.swap(true, SeqCst)
     }
 
-    /// A message was taken; says whether the client was too slow and is not any more.
+    /// Records that a response was read. Returns true if a slow client has now caught up.
     pub(crate) fn taken(&self, response: &WatchResponse) -> bool {
         let bytes = response.encoded_len();
         let before = self.waiting.fetch_sub(bytes, SeqCst);
@@ -112,16 +111,15 @@ impl Outbox {
     }
 }
 
-/// A stream upstream.
 enum Line<T> {
     Closed,
-    /// Its first answer is waited for: a server says nothing before.
+    /// Waiting for the response headers, which the server sends only with its first message.
     Opening(BoxFuture<'static, Result<Response<Streaming<T>>, Status>>),
     Open(Box<Streaming<T>>),
 }
 
 impl<T> Line<T> {
-    /// The next message. Safe to cancel: what is under way is kept.
+    /// Returns the next message. Safe to cancel: a pending open stays in `self`.
     async fn next(&mut self) -> Result<T, Status> {
         loop {
             let ended = match self {
@@ -145,7 +143,7 @@ impl<T> Line<T> {
     }
 }
 
-/// When a stream upstream is opened again, and how it is written to.
+/// The request side of an upstream stream, and its reconnect backoff.
 struct Retry<Q> {
     requests: Option<UnboundedSender<Q>>,
     at: Option<Instant>,
@@ -189,7 +187,7 @@ pub(crate) struct Streams {
     renewers: BTreeMap<u64, UnboundedSender<Result<LeaseKeepAliveResponse, Status>>>,
     renewing: Line<LeaseKeepAliveResponse>,
     renew_again: Retry<LeaseKeepAliveRequest>,
-    /// What was told to the counters.
+    /// The values last reported to the metrics.
     told: (u64, u64, usize, usize),
 }
 
@@ -212,7 +210,7 @@ impl Streams {
         }
     }
 
-    /// Carries until nobody is left.
+    /// Runs until no client or cache entry needs this identity.
     pub(crate) async fn run(mut self, mut inbox: UnboundedReceiver<Input>) {
         loop {
             tokio::select! {
@@ -221,7 +219,7 @@ impl Streams {
                     Some(input) => self.input(input),
                     None => return,
                 },
-                // Safe to cancel: see `Line::next`, both.
+                // Both are safe to cancel: see `Line::next`.
                 message = self.watching.next() => match message {
                     Ok(response) => {
                         self.watch_again.pause = FIRST_PAUSE;
@@ -236,7 +234,7 @@ impl Streams {
                     }
                     Err(status) => self.renew_lost(&status),
                 },
-                // Safe to cancel: it only waits, both.
+                // Both are safe to cancel: they only wait.
                 () = self.watch_again.due() => {
                     self.watch_again.at = None;
                     self.open_watch();
@@ -303,7 +301,7 @@ impl Streams {
         }
     }
 
-    /// Does what the machines say until they say nothing more.
+    /// Executes the effects of both state machines until there are no more.
     fn perform(&mut self) {
         loop {
             let effects = self.coalescer.take();
@@ -329,7 +327,7 @@ impl Streams {
                 keep_alive::Effect::Upstream(lease) => self.ask_renewal(lease),
                 keep_alive::Effect::Client(client, response) => {
                     if let Some(outbox) = self.renewers.get(&client) {
-                        // A client that is gone says so itself.
+                        // A disconnect arrives as a separate input.
                         let _ = outbox.send(Ok(response));
                     }
                 }
@@ -345,7 +343,7 @@ impl Streams {
         }
     }
 
-    /// While the stream upstream is away nothing is lost: it is asked for again when there is a new one.
+    /// Drops the request while reconnecting. The coalescer sends it again on the new stream.
     fn ask_watch(&mut self, request: WatchRequest) {
         if self.watch_again.requests.is_none() && self.watch_again.at.is_none() {
             self.open_watch();
@@ -390,7 +388,7 @@ impl Streams {
     }
 
     fn watch_lost(&mut self, status: &Status) {
-        // What changed meanwhile nobody heard.
+        // Invalidate the cache entries, because changes may be missed from now on.
         for number in std::mem::take(&mut self.followed) {
             self.proxy.with_cache(|cache| cache.drop_number(number));
         }
@@ -404,7 +402,7 @@ impl Streams {
             self.watch_again = Retry::new();
             return;
         }
-        tracing::info!(%status, "a watch stream to a member ended, it is opened again");
+        tracing::info!(%status, "upstream watch stream ended; reconnecting");
         self.watch_again.lost();
     }
 
@@ -417,11 +415,11 @@ impl Streams {
             self.renew_again = Retry::new();
             return;
         }
-        tracing::info!(%status, "a renewal stream to a member ended, it is opened again");
+        tracing::info!(%status, "upstream keep-alive stream ended; reconnecting");
         self.renew_again.lost();
     }
 
-    /// The clients themselves have to hear it: another stream would end the same way, or they asked to be told.
+    /// Whether the error must go to the clients: a retry would fail too, or they required a leader.
     fn is_for_good(&self, status: &Status) -> bool {
         match status.code() {
             Code::Unavailable => {
@@ -451,7 +449,7 @@ impl Streams {
         }
     }
 
-    /// Tells the counters what has changed.
+    /// Updates the metrics.
     fn count(&mut self) {
         let now = (
             self.coalescer.coalesced(),

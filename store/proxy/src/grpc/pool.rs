@@ -1,5 +1,5 @@
-//! The way to the cluster: one connection to one member at a time, which all calls share; another member when it breaks or
-//! says that it cannot serve.
+//! The upstream connection. All calls share one connection to one member. The pool switches members when the connection
+//! breaks or the member returns `UNAVAILABLE`.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -22,17 +22,16 @@ use tonic::body::Body;
 use crate::gateway::choice::{Candidate, Endpoints};
 use crate::upstream::{self, Trust, UpstreamError};
 
-/// As the store's own: a request of the default largest size fits.
+/// The same as in the store: large enough for a request of the default maximum size.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
-/// The longest rest of a member that cannot be reached: clients wait for nothing else.
+/// Maximum backoff for an unreachable member. Short, because clients are waiting.
 const REST_MAX: Duration = Duration::from_secs(5);
-/// How long the member list may take.
+/// Timeout of a member list request.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
-/// gRPC's code for "not now, not here".
+/// A gRPC status code, as it appears in the header.
 const UNAVAILABLE: &[u8] = b"14";
 
-/// The connection of the moment.
 #[derive(Clone)]
 struct Connection {
     url: String,
@@ -46,7 +45,7 @@ pub(crate) struct Pool {
     config: Option<Arc<ClientConfig>>,
     endpoints: Mutex<Endpoints>,
     current: tokio::sync::Mutex<Option<Connection>>,
-    /// Silence after which a member is asked for a sign of life, and how long that may take.
+    /// Keepalive ping interval and timeout.
     keep_alive: (Duration, Duration),
     began: Instant,
 }
@@ -85,16 +84,16 @@ impl Pool {
         )
     }
 
-    /// Where the voting members say they are. Those that this pool cannot speak to are left out: it has no certificates
-    /// when all endpoints at its start were in the clear.
+    /// Returns the client URLs of the voting members. Omits TLS URLs if the pool has no TLS configuration, which is the
+    /// case when no initial endpoint used TLS.
     pub(crate) async fn members(self: &Arc<Self>) -> Result<Vec<Candidate>, String> {
         let request = MemberListRequest {
             linearizable: false,
         };
         let mut client = ClusterClient::new(Calls(Arc::clone(self)));
-        // Safe to cancel: nothing but reading.
+        // Safe to cancel: it only reads.
         let list = tokio::time::timeout(LIST_TIMEOUT, client.member_list(request)).await;
-        let list = list.map_err(|_| "no member answers".to_owned())?;
+        let list = list.map_err(|_| "member list request timed out".to_owned())?;
         let list = list.map_err(|status| status.message().to_owned())?;
         let members = list.into_inner().members.into_iter();
         let urls = members
@@ -130,7 +129,7 @@ impl Pool {
                 }
                 Err(error) => {
                     let rest = self.with(|all| all.failed(&url, self.began.elapsed()));
-                    tracing::warn!(endpoint = url, %error, ?rest, "a member is not reached, it rests");
+                    tracing::warn!(endpoint = url, %error, ?rest, "member is unreachable; backing off");
                     why = format!("{url}: {error}");
                     tried.insert(url);
                 }
@@ -156,10 +155,10 @@ impl Pool {
             .keep_alive_interval(Some(self.keep_alive.0).filter(|time| !time.is_zero()))
             .keep_alive_timeout(self.keep_alive.1);
         let shaking = builder.handshake(TokioIo::new(stream));
-        // Safe to cancel: a connection that is not made yet is dropped.
+        // Safe to cancel: the pending connection is dropped.
         let (sender, connection) = tokio::time::timeout(upstream::DIAL_TIMEOUT, shaking).await??;
         let name = url.to_owned();
-        // Ends when its last call and this pool have let go of it.
+        // The task ends once the pool and all calls have dropped the connection.
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::info!(endpoint = name, %error, "the connection to a member ended");
@@ -172,7 +171,7 @@ impl Pool {
         })
     }
 
-    /// Sends a call to the member of the moment.
+    /// Sends a call to the current member.
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let mut connection = self.connection().await?;
         let (mut parts, body) = request.into_parts();
@@ -201,7 +200,7 @@ impl Pool {
         Ok(response.map(Body::new))
     }
 
-    /// New calls go elsewhere; those under way stay where they are.
+    /// Marks a member as failed, so that new calls go elsewhere. Calls in flight continue.
     async fn distrust(&self, url: &str) {
         self.with(|all| all.failed(url, self.began.elapsed()));
         let mut current = self.current.lock().await;
@@ -214,7 +213,7 @@ impl Pool {
     }
 }
 
-/// The pool as the library's clients take it.
+/// Adapts the pool for tonic's generated clients.
 #[derive(Clone)]
 pub(crate) struct Calls(pub(crate) Arc<Pool>);
 

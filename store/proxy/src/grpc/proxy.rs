@@ -1,5 +1,5 @@
-//! What all connections share, and what becomes of each call: kept (`cache.rs`), joined with others (`identity.rs`), or
-//! passed through as it is.
+//! The state shared by all connections, and the dispatch of calls. A call is served from the cache (`cache.rs`),
+//! coalesced with others (`identity.rs`) or forwarded.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -39,21 +39,20 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const MEMBERS: &str = "/etcdserverpb.Cluster/MemberList";
 
-/// How long a question about health may take.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whom clients are told of that ask for the members.
+/// The content of the member list that clients receive.
 pub(crate) enum Advertised {
-    /// The members.
+    /// The cluster's real members.
     Members,
-    /// This proxy, at that URL.
+    /// Only this proxy, with the given URL.
     This(String),
-    /// All proxies in a register.
+    /// All registered proxies.
     All(Register),
 }
 
 impl Advertised {
-    /// Stands in the register, if there is one, for as long as it is polled.
+    /// Keeps this proxy registered, if configured. Never completes.
     pub(crate) async fn stay(&self) {
         match self {
             Self::All(register) => register.stay().await,
@@ -61,7 +60,7 @@ impl Advertised {
         }
     }
 
-    /// Leaves it.
+    /// Deregisters this proxy.
     pub(crate) async fn leave(&self) {
         if let Self::All(register) = self {
             register.leave().await;
@@ -69,13 +68,12 @@ impl Advertised {
     }
 }
 
-/// See the module.
 pub(crate) struct Proxy {
     pub(crate) pool: Arc<Pool>,
     pub(crate) counters: Counters,
     namespace: Namespace,
     pub(crate) advertised: Advertised,
-    /// Largest message that is read whole.
+    /// Size limit for requests that the proxy buffers.
     message_bytes_max: usize,
     cache: Mutex<Cache>,
     identities: Mutex<BTreeMap<Identity, UnboundedSender<Input>>>,
@@ -98,7 +96,7 @@ impl Proxy {
             message_bytes_max,
             cache: Mutex::default(),
             identities: Mutex::default(),
-            // The first is the cache.
+            // ID 0 is reserved for the cache.
             next_client: AtomicU64::new(1),
             began: Instant::now(),
         }
@@ -108,7 +106,7 @@ impl Proxy {
         look(&mut self.cache.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Says something to the streams of an identity, which are begun where there are none.
+    /// Sends an input to an identity's task, starting the task if necessary.
     fn tell(
         self: &Arc<Self>,
         identity: &Identity,
@@ -132,12 +130,12 @@ impl Proxy {
             tokio::spawn(streams.run(inbox));
             sender
         });
-        // It is retired under the same lock, so somebody takes it.
+        // Cannot fail: tasks retire under the same lock.
         let _ = sender.send(input);
         sender.clone()
     }
 
-    /// Nobody is left of an identity: it goes, unless somebody has come meanwhile.
+    /// Removes an idle identity unless new input has arrived. Returns whether it was removed.
     pub(crate) fn retire(&self, identity: &Identity, inbox: &UnboundedReceiver<Input>) -> bool {
         let mut identities = self
             .identities
@@ -150,7 +148,6 @@ impl Proxy {
         goes
     }
 
-    /// Answers one call.
     pub(crate) async fn answer(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
         let path = request.uri().path().to_owned();
         let answered = match path.as_str() {
@@ -164,7 +161,7 @@ impl Proxy {
         answered.unwrap_or_else(|status| status.into_http())
     }
 
-    /// As it is, but for the namespace.
+    /// Forwards a call, applying only the namespace.
     async fn forward(&self, path: &str, request: Request<Body>) -> Result<Response<Body>, Status> {
         if !self.namespace.concerns(path) {
             return self.pool.send(request).await;
@@ -192,7 +189,7 @@ impl Proxy {
         response.map(|body| Mapped::body(body, outside))
     }
 
-    /// Serializable ranges of the newest state may be answered from the cache.
+    /// Serializable reads of the latest revision may be served from the cache.
     async fn range(self: &Arc<Self>, request: Request<Body>) -> Result<Response<Body>, Status> {
         let (parts, body) = request.into_parts();
         let (message, _) = frames::collect(body, self.message_bytes_max).await?;
@@ -229,7 +226,11 @@ impl Proxy {
         let message = match (message, status) {
             (_, Some(status)) if status.code() != tonic::Code::Ok => return Err(status),
             (Some(message), Some(_)) => message,
-            _ => return Err(Status::unavailable("the member broke off its answer")),
+            _ => {
+                return Err(Status::unavailable(
+                    "the member sent an incomplete response",
+                ));
+            }
         };
         let frame = frames::framed(&message);
         if let Ok(answer) = RangeResponse::decode(message)
@@ -241,7 +242,7 @@ impl Proxy {
         Ok(frames::answer(frame))
     }
 
-    /// Keeps an answer, and watches its range from then on.
+    /// Caches a response and starts watching its range.
     fn keep(
         self: &Arc<Self>,
         headers: &HeaderMap,
@@ -260,14 +261,14 @@ impl Proxy {
         self.unfollow(&gone);
     }
 
-    /// Lets go of answers whose time is up.
+    /// Removes expired cache entries.
     pub(crate) fn expire(&self) {
         let now = self.began.elapsed();
         let gone = self.with_cache(|cache| cache.expire(now));
         self.unfollow(&gone);
     }
 
-    /// Nobody needs to follow these any more; whoever does, stops.
+    /// Cancels the watchers of removed cache entries. Broadcasts, because their identity is not known here.
     fn unfollow(&self, numbers: &[u64]) {
         if numbers.is_empty() {
             return;
@@ -283,7 +284,8 @@ impl Proxy {
         }
     }
 
-    /// Who writes here reads here what was written: answers about it go before the writer hears that it is done.
+    /// Forwards a write and invalidates the affected cache entries before responding, so that clients read their own
+    /// writes.
     async fn write(&self, path: &str, request: Request<Body>) -> Result<Response<Body>, Status> {
         if self.with_cache(|cache| cache.len()) == 0 {
             let answer = self.forward(path, request).await;
@@ -311,7 +313,7 @@ impl Proxy {
         Ok(self.outside(path, response?))
     }
 
-    /// The members clients are to know of, where those are proxies.
+    /// Responds to `MemberList` with the advertised proxies.
     async fn members(&self) -> Response<Body> {
         let list = MemberListResponse {
             members: match &self.advertised {
@@ -347,7 +349,7 @@ impl Proxy {
         let stay = Stay(sender.clone(), Some(Input::Left(client)));
         let (namespace, saying) = (self.namespace.clone(), sender.clone());
         tokio::spawn(async move {
-            // Half closed or broken, the client says no more; it leaves when its answers end.
+            // The end of the requests does not end the watch. The client leaves when its response stream is dropped.
             while let Ok(Some(mut request)) = requests.message().await {
                 if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union
                     && !namespace.is_none()
@@ -420,26 +422,26 @@ impl Proxy {
         })
     }
 
-    /// Whether a read goes through, with a majority behind it.
+    /// Checks that a linearizable read succeeds.
     pub(crate) async fn health(&self) -> Result<(), String> {
         let mut client = KvClient::new(Calls(Arc::clone(&self.pool)));
         let request = RangeRequest {
             key: "health".into(),
             ..RangeRequest::default()
         };
-        // Safe to cancel: nothing but reading.
+        // Safe to cancel: it only reads.
         match tokio::time::timeout(HEALTH_TIMEOUT, client.range(request)).await {
             Ok(Ok(_)) => Ok(()),
-            // The cluster is well, and does not know who asks.
+            // An authentication error also proves that the cluster works.
             Ok(Err(status)) if status.message().contains("user name is empty") => Ok(()),
             Ok(Err(status)) if status.code() == tonic::Code::PermissionDenied => Ok(()),
             Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_) => Err("no member answers in time".to_owned()),
+            Err(_) => Err("health check timed out".to_owned()),
         }
     }
 }
 
-/// Says that a client has left when its answers are dropped.
+/// Reports that a client has left when its response stream is dropped.
 struct Stay(UnboundedSender<Input>, Option<Input>);
 
 impl Drop for Stay {
@@ -472,7 +474,7 @@ fn written(path: &str, message: &Bytes) -> Result<Vec<(Bytes, Bytes)>, Damaged> 
     })
 }
 
-/// Of both branches: which ran is for the cluster to know.
+/// Collects the writes of both branches, because the proxy does not know which one will run.
 fn of_txn(txn: TxnRequest, all: &mut Vec<(Bytes, Bytes)>) {
     for operation in txn.success.into_iter().chain(txn.failure) {
         match operation.request {

@@ -1,5 +1,5 @@
-//! The register of proxies: each stands below a prefix for as long as it keeps its lease, and clients that ask one for the
-//! members are told of all. Keys and values are those of etcd's proxy, so both kinds can stand in one register.
+//! The proxy registry (`--resolver-prefix`). Each proxy registers under a prefix with a lease and returns all
+//! registered proxies as the member list. Keys and values match etcd's proxy, so both can share a registry.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,23 +20,21 @@ use tonic::Status;
 
 use super::pool::{Calls, Pool};
 
-/// How long one question to the cluster may take: who asks for the members waits for it.
+/// Short, because a client's `MemberList` call waits for the request.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Between two tries to stand in the register: etcd's.
+/// Delay between registration attempts, as in etcd.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A lease is renewed so many times in its life.
+/// Renewals per TTL.
 const RENEWALS: u32 = 3;
 
-/// See the module.
 pub(crate) struct Register {
     pool: Arc<Pool>,
-    /// Below it stand the proxies; ends with a slash.
+    /// Ends with a slash.
     prefix: String,
-    /// Seconds that one which is gone stands there still.
     ttl_seconds: u32,
-    /// What clients are told of this one: its URL and the host it is on.
+    /// This proxy's URL and host name.
     own: (String, String),
-    /// What it stands there under; 0 = it does not.
+    /// The registration's lease, or 0 if not registered.
     lease: AtomicI64,
 }
 
@@ -51,7 +49,7 @@ impl Register {
         }
     }
 
-    /// All that stand there. Nobody can be none, because somebody was asked.
+    /// Lists the registered proxies. Falls back to this proxy, so the result is never empty.
     pub(crate) async fn members(&self) -> Vec<Member> {
         let mut end = self.prefix.clone().into_bytes();
         if let Some(last) = end.last_mut() {
@@ -63,14 +61,14 @@ impl Register {
             ..RangeRequest::default()
         };
         let mut client = KvClient::new(Calls(Arc::clone(&self.pool)));
-        // Safe to cancel: nothing but reading.
+        // Safe to cancel: it only reads.
         let listed = match tokio::time::timeout(PATIENCE, client.range(request)).await {
             Ok(Ok(response)) => {
                 let pairs = response.into_inner().kvs;
                 pairs.iter().filter_map(entry).collect()
             }
             Ok(Err(status)) => {
-                tracing::warn!(%status, "the register of proxies is not read");
+                tracing::warn!(%status, "failed to list the registered proxies");
                 Vec::new()
             }
             Err(_) => Vec::new(),
@@ -81,16 +79,16 @@ impl Register {
         }
     }
 
-    /// Stands in the register for as long as it is polled.
+    /// Keeps this proxy registered. Never completes.
     pub(crate) async fn stay(&self) {
         loop {
             let Err(status) = self.stand().await;
-            tracing::warn!(%status, "not in the register of proxies, tries again");
+            tracing::warn!(%status, "proxy registration failed or was lost; retrying");
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Goes in and stays until the lease is lost.
+    /// Registers and renews the lease until an error occurs.
     async fn stand(&self) -> Result<Infallible, Status> {
         let mut leases = LeaseClient::new(Calls(Arc::clone(&self.pool)));
         let granted = leases.lease_grant(LeaseGrantRequest {
@@ -109,7 +107,7 @@ impl Register {
         KvClient::new(Calls(Arc::clone(&self.pool)))
             .put(put)
             .await?;
-        tracing::info!(url, prefix = self.prefix, "in the register of proxies");
+        tracing::info!(url, prefix = self.prefix, "registered this proxy");
         let seconds = u64::try_from(granted.ttl).unwrap_or(1);
         let period = Duration::from_secs(seconds) / RENEWALS;
         let id = granted.id;
@@ -118,19 +116,21 @@ impl Register {
         let mut answers = leases.lease_keep_alive(renewals).await?.into_inner();
         while let Some(answer) = answers.message().await? {
             if answer.ttl <= 0 {
-                return Err(Status::not_found("the lease has ended"));
+                return Err(Status::not_found("the lease has expired"));
             }
         }
-        Err(Status::unavailable("the member ended the renewals"))
+        Err(Status::unavailable(
+            "the member closed the keep-alive stream",
+        ))
     }
 
-    /// Is in it no more.
+    /// Deregisters by revoking the lease.
     pub(crate) async fn leave(&self) {
         let id = self.lease.swap(0, Relaxed);
         if id != 0 {
             let mut leases = LeaseClient::new(Calls(Arc::clone(&self.pool)));
             let revoked = leases.lease_revoke(LeaseRevokeRequest { id });
-            // If it fails, the lease ends by itself.
+            // If this fails, the lease expires after its TTL.
             let _ = tokio::time::timeout(PATIENCE, revoked).await;
         }
     }
@@ -142,7 +142,7 @@ pub(crate) fn host() -> String {
     system.nodename().to_string_lossy().into_owned()
 }
 
-/// What clients are told of a proxy: that it is a member.
+/// Represents a proxy as a cluster member.
 pub(crate) fn member(url: &str, name: &str) -> Member {
     Member {
         name: name.to_owned(),
@@ -151,14 +151,14 @@ pub(crate) fn member(url: &str, name: &str) -> Member {
     }
 }
 
-/// A proxy as etcd writes it, for its resolver of names.
+/// Encodes a registration in the format of etcd's name resolver.
 fn written(url: &str, host: &str) -> Bytes {
     let metadata = json!({ "name": host }).to_string();
     let entry = json!({ "Op": 0, "Addr": url, "Metadata": metadata });
     entry.to_string().into()
 }
 
-/// Reads it back; `None` for what is no proxy.
+/// Decodes a registration. Returns `None` for other values.
 fn entry(pair: &KeyValue) -> Option<Member> {
     let entry: Value = serde_json::from_slice(&pair.value).ok()?;
     let metadata: Value = serde_json::from_str(entry["Metadata"].as_str()?).ok()?;

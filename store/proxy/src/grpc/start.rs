@@ -1,4 +1,4 @@
-//! The flags of `etcd grpc-proxy start`, and how TLS is spoken by what they say.
+//! The flags of `etcd grpc-proxy start`, and the TLS settings derived from them.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,26 +12,26 @@ use store_transport::tls::{CertificateFiles, Keeper, OwnCertificate, Policy, Set
 use crate::outcome::{Outcome, go_duration};
 use crate::upstream::{Trust, UpstreamArgs};
 
-/// 2 MiB: the store's default for a request, with what the call itself needs.
+/// 2 MiB: the store's default request limit plus gRPC overhead.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// Years that a certificate of the proxy's own making lasts.
+/// Validity of the self-signed certificate for `--auto-tls`.
 const OWN_YEARS: u32 = 1;
 
-/// See the module.
+/// Flags of `grpc-proxy start`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Start {
     #[command(flatten)]
     pub(super) upstream: UpstreamArgs,
-    /// Where to listen for clients: host:port, or unix:///path of a socket file
+    /// Listen address: host:port, or unix:///path for a Unix socket
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:23790")]
     pub(super) listen_addr: String,
-    /// Where to listen for those who watch over the proxy, too; /proxy/metrics and /proxy/health
+    /// Additional listen URL for /proxy/metrics and /proxy/health
     #[arg(long, value_name = "URL")]
     pub(super) metrics_addr: Option<String>,
-    /// What clients are told as the only member: the URL of this proxy
+    /// URL of this proxy, returned to clients as the only member
     #[arg(long, value_name = "URL")]
     pub(super) advertise_client_url: Option<String>,
-    /// Register of proxies: each stands below this prefix, and clients that ask for the members are told of all
+    /// Register this proxy under this prefix, and return all registered proxies as the member list
     #[arg(
         long,
         value_name = "PREFIX",
@@ -39,90 +39,90 @@ pub(super) struct Start {
         requires = "advertise_client_url"
     )]
     pub(super) resolver_prefix: String,
-    /// Seconds that a proxy which is gone stands there still
+    /// TTL of the registration, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     pub(super) resolver_ttl: u32,
-    /// Prefix of all keys: clients see what is below it, and nothing else
+    /// Prefix added to all keys; clients see only the keys under it
     #[arg(long, value_name = "PREFIX", default_value = "")]
     pub(super) namespace: String,
-    /// Between two looks at the member list, or at the records of --discovery-srv; 0 = the endpoints stay as they are
+    /// Interval for refreshing the endpoints from the member list, or from --discovery-srv; 0 = never
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = go_duration)]
     pub(super) endpoints_auto_sync_interval: Duration,
-    /// Silence of a member after which it is asked for a sign of life; 0 = never
+    /// Idle time before a keepalive ping to a member; 0 = never
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = go_duration)]
     pub(super) dial_keepalive_time: Duration,
-    /// How long that sign may take
+    /// Timeout for keepalive pings to a member
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = go_duration)]
     pub(super) dial_keepalive_timeout: Duration,
-    /// Silence of a client after which it is asked for a sign of life; 0 = never
+    /// Idle time before a keepalive ping to a client; 0 = never
     #[arg(long, value_name = "TIME", default_value = "2h", value_parser = go_duration)]
     pub(super) grpc_keepalive_interval: Duration,
-    /// How long that sign may take
+    /// Timeout for keepalive pings to a client
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = go_duration)]
     pub(super) grpc_keepalive_timeout: Duration,
-    /// Largest message of a client, in bytes
+    /// Maximum size of a client message, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = MESSAGE_BYTES_MAX)]
     pub(super) max_recv_bytes: usize,
-    /// Calls one connection may have open
+    /// Maximum number of concurrent calls per connection
     #[arg(long, value_name = "COUNT", default_value_t = u32::MAX)]
     pub(super) max_concurrent_streams: u32,
-    /// Certificate to show to members; its name must be nobody's, as all clients come with it
+    /// Client certificate for connecting to members; must have no common name, because all clients share it
     #[arg(long, value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
-    /// Its key
+    /// Private key for --cert
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// Authorities that the members' certificates must be signed by
+    /// CA certificates for verifying members
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
-    /// Believe whoever answers (only for tests)
+    /// Skip verification of the members' certificates (for testing only)
     #[arg(long, value_name = "BOOL", default_value_t = false, num_args = 0..=1, require_equals = true,
           default_missing_value = "true", action = ArgAction::Set)]
     insecure_skip_tls_verify: bool,
-    /// Certificate to show to clients
+    /// Server certificate for client connections
     #[arg(long, value_name = "FILE", requires = "key_file")]
     cert_file: Option<PathBuf>,
-    /// Its key
+    /// Private key for --cert-file
     #[arg(long, value_name = "FILE", requires = "cert_file")]
     key_file: Option<PathBuf>,
-    /// Authorities that clients' certificates must be signed by; with it they must show one
+    /// CA certificates for verifying clients; makes client certificates mandatory
     #[arg(long, value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
-    /// Certificates of clients that do not count any more
+    /// Revocation list for client certificates
     #[arg(long, value_name = "FILE", requires = "trusted_ca_file")]
     client_crl_file: Option<PathBuf>,
-    /// Make a certificate to show to clients, if none is given; it is kept in the data folder
+    /// Generate a self-signed certificate in the data folder if --cert-file is not set
     #[arg(long, value_name = "BOOL", default_value_t = false, num_args = 0..=1, require_equals = true,
           default_missing_value = "true", action = ArgAction::Set)]
     auto_tls: bool,
-    /// Ciphers of TLS 1.2 for clients, separated by commas
+    /// Comma-separated TLS 1.2 cipher suites for client connections
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     listen_cipher_suites: Vec<String>,
-    /// Lowest version of TLS for clients
+    /// Minimum TLS version for client connections
     #[arg(long, value_name = "VERSION", default_value = "TLS1.2")]
     tls_min_version: String,
-    /// Highest version of TLS for clients
+    /// Maximum TLS version for client connections
     #[arg(long, value_name = "VERSION", default_value = "")]
     tls_max_version: String,
-    /// Where a certificate of its own is kept; nothing else is
+    /// Data folder, used only for the --auto-tls certificate
     #[arg(long, value_name = "FOLDER", default_value = "default.proxy")]
     data_dir: PathBuf,
-    /// Accepted; members are asked for a sign of life whether calls are open or not
+    /// Ignored; see --dial-keepalive-time
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     permit_without_stream: Option<String>,
-    /// Accepted; any number of questions after a sign of life is answered
+    /// Ignored; clients may send keepalive pings at any rate
     #[arg(long, value_name = "TIME")]
     grpc_keepalive_min_time: Option<String>,
-    /// Accepted; members bound what they take
+    /// Ignored; members enforce their own request limit
     #[arg(long, value_name = "BYTES")]
     max_send_bytes: Option<String>,
-    /// Accepted; see --log-level
+    /// Ignored; see --log-level
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     debug: Option<String>,
-    /// Accepted; it shows the profile of a Go program, which this is not
+    /// Ignored; pprof exists only for Go programs
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     enable_pprof: Option<String>,
-    /// Accepted; see --log-level
+    /// Ignored; see --log-level
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     experimental_enable_grpc_logging: Option<String>,
 }
@@ -135,24 +135,25 @@ fn pair(certificate: Option<&PathBuf>, key: Option<&PathBuf>) -> Option<Certific
 }
 
 impl Start {
-    /// The prefix and seconds of the register of proxies, if there is to be one.
+    /// Returns the registry prefix and TTL, if registration is configured.
     pub(super) fn register(&self) -> Result<Option<(String, u32)>, Outcome> {
         match (self.resolver_prefix.is_empty(), self.resolver_ttl) {
             (true, 0) => Ok(None),
             (false, 1..) => Ok(Some((
-                // With a namespace its clients are in it, and so are those they are told of.
+                // The registry is inside the namespace, so clients learn only of proxies for the same namespace.
                 format!("{}{}", self.namespace, self.resolver_prefix),
                 self.resolver_ttl,
             ))),
             _ => Err(
-                Outcome::failed("--resolver-prefix and --resolver-ttl go together")
-                    .hint("give both, as in --resolver-prefix=proxies --resolver-ttl=60, or none"),
+                Outcome::failed("--resolver-prefix and --resolver-ttl must be used together").hint(
+                    "set both, as in --resolver-prefix=proxies --resolver-ttl=60, or neither",
+                ),
             ),
         }
     }
 
-    /// How TLS is spoken to members. A certificate with a common name is refused, as in etcd: a store that takes users
-    /// from certificates would take every client of the proxy for that user, without a login.
+    /// Returns the TLS settings for members. Like etcd, rejects a certificate with a common name: a store with
+    /// certificate authentication would treat every client of the proxy as that user, without a login.
     pub(super) fn trust(&self) -> Result<Trust, Outcome> {
         let certificate = pair(self.cert.as_ref(), self.key.as_ref());
         if let Some(files) = &certificate {
@@ -179,7 +180,7 @@ impl Start {
         })
     }
 
-    /// The certificates shown to clients, if TLS is spoken to them.
+    /// Loads the server certificates, if client connections use TLS.
     pub(super) fn keeper(&self) -> Result<Option<Arc<Keeper>>, Outcome> {
         let given = pair(self.cert_file.as_ref(), self.key_file.as_ref());
         let own = (self.auto_tls && given.is_none()).then(|| OwnCertificate {
@@ -210,7 +211,7 @@ impl Start {
             .map_err(failed)
     }
 
-    /// The host that is listened on.
+    /// The host part of the listen address.
     fn host(&self) -> String {
         if self.listen_addr.starts_with("unix:") {
             return "localhost".to_owned();

@@ -1,9 +1,8 @@
-//! [pure] What makes two watchers one upstream: the range, and whether the pair before each change is shown.
+//! [pure] The coalescing key: watchers can share a feed if their range and `prev_kv` setting are equal.
 
 use bytes::Bytes;
 use store_proto::etcdserverpb::WatchCreateRequest;
 
-/// A range of keys as a watcher names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Range {
     key: Bytes,
@@ -20,8 +19,9 @@ impl Range {
         }
     }
 
-    /// The request for a feed. Without filters, because those of its watchers differ; with progress, because it tells how
-    /// far a quiet feed is; whole revisions, because a piece says nothing of how far it is.
+    /// Builds the create request for a feed. It has no filters, because each watcher applies its own. Progress
+    /// notifications advance an idle feed. Fragments are off, because a partial revision gives no position to resume
+    /// from.
     pub(super) fn create(&self, id: i64, start_revision: i64) -> WatchCreateRequest {
         WatchCreateRequest {
             key: self.key.clone(),

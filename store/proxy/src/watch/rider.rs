@@ -1,4 +1,4 @@
-//! [pure] A client's watcher: where it is, and what it wants to see of a feed.
+//! [pure] A client's watcher: its position and its event filters.
 
 use store_proto::etcdserverpb::watch_create_request::FilterType;
 use store_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
@@ -10,13 +10,13 @@ use super::range::Range;
 #[derive(Debug)]
 pub(super) struct Rider {
     pub(super) range: Range,
-    /// The next revision it is to be shown; 0 = whatever comes after it is created.
+    /// The next revision to deliver; 0 means from its creation.
     pub(super) from: i64,
-    /// Its client was told that it exists.
+    /// Whether the create response has been sent to the client.
     pub(super) created: bool,
-    /// It wants to hear how far it is.
+    /// Whether it requested progress notifications.
     pub(super) progress: bool,
-    /// What it rides on; nothing while its client takes nothing.
+    /// Its feed; `None` while its client is slow.
     pub(super) feed: Option<i64>,
     without_puts: bool,
     without_deletes: bool,
@@ -36,7 +36,7 @@ impl Rider {
         }
     }
 
-    /// What of a feed's events it is shown; nothing if that is none of them.
+    /// Returns the events to deliver to this watcher, or `None` if all are filtered out.
     pub(super) fn show(&self, response: &WatchResponse) -> Option<Vec<Event>> {
         let wanted = |event: &&Event| {
             let revision = event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
