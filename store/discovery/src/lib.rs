@@ -1,7 +1,7 @@
-//! Where the members of a cluster are, when no list says so: `srv.rs` asks the domain name system, `registry.rs`
-//! another cluster, `service.rs` one below a URL, as etcd 2 does.
+//! Finds cluster members without a static list: through DNS SRV records (`srv.rs`), etcd's v3 discovery protocol
+//! (`registry.rs`) or its v2 discovery URL (`service.rs`).
 //!
-//! It knows names and addresses, and nothing of what is said to whom it finds.
+//! It returns names and addresses, and never contacts the members that it finds.
 
 pub mod registry;
 pub mod service;

@@ -1,6 +1,6 @@
-//! The discovery protocol: members that are to begin a cluster together find each other over another cluster, under the
-//! keys etcd uses. Somebody has put the size there; each member adds itself, in the order of their revisions the first
-//! ones are the members, and all wait until there are as many.
+//! etcd's v3 discovery protocol: the initial members of a cluster find each other through keys in another cluster. The
+//! operator stores the cluster size there. Each member registers and waits until that many have registered. The first
+//! ones by create revision form the cluster.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -24,117 +24,91 @@ use tokio_stream::StreamExt as _;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-/// Where etcd keeps clusters that are being formed.
+/// etcd's prefix for discovery keys.
 const PREFIX: &str = "/_etcd/registry";
-/// Between two tries; doubles up to the second one.
+/// Initial retry delay. It doubles up to the maximum below.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(8);
-/// While nothing is heard of others the list is read anew: who waits for a watch alone waits for ever where one is lost.
+/// The member list is also polled at this interval, so that a lost watch cannot block discovery forever.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(10);
 /// 1,000: far above any cluster; a larger number is a mistake.
 pub(crate) const SIZE_MAX: usize = 1000;
 
-/// Where and how members find each other.
+/// Settings for v3 discovery.
 #[derive(Clone)]
 pub struct Registry {
     /// Name of the cluster to form.
     pub token: String,
-    /// Members of the cluster that helps.
+    /// Endpoints of the discovery cluster.
     pub endpoints: Vec<String>,
-    /// How TLS is spoken to them, where it is.
     pub tls: Option<Arc<ClientConfig>>,
-    /// Endpoints without a scheme are spoken to in the clear.
+    /// Connect without TLS to endpoints that have no scheme.
     pub insecure: bool,
-    /// How long connecting may take.
     pub dial_timeout: Duration,
-    /// How long a question may take.
     pub request_timeout: Duration,
-    /// Silence on a connection after which the other side is asked whether it is there, and how long for.
+    /// Keepalive ping interval and timeout.
     pub keep_alive: (Duration, Duration),
-    /// User and password; none without a user.
+    /// User name and password.
     pub user: Option<(String, String)>,
 }
 
-/// A member to be.
+/// A member's registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newcomer {
-    /// Its id.
     pub id: u64,
-    /// As in `--initial-cluster`: name=url, and again for each URL.
+    /// In `--initial-cluster` syntax: one `name=url` per peer URL.
     pub entry: String,
 }
 
-/// Why the others were not found.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum RegistryError {
-    /// An endpoint is none.
-    #[error("read endpoint {url:?}")]
+    #[error("parse endpoint {url:?}")]
     Url {
-        /// The endpoint.
         url: String,
-        /// What is wrong with it.
         #[source]
         source: BadUrl,
     },
-    /// Nobody said how many.
     #[error("discovery: size key not found: {key} has no value")]
-    NoSize {
-        /// Where it should stand.
-        key: String,
-    },
-    /// What was said is no number of members.
+    NoSize { key: String },
     #[error("discovery: size key is bad: {key} is {value:?}")]
-    BadSize {
-        /// Where it stands.
-        key: String,
-        /// What stands there.
-        value: String,
-    },
-    /// As many have come already.
+    BadSize { key: String, value: String },
     #[error("discovery: cluster is full: {token} has its {size} members")]
-    Full {
-        /// The cluster.
-        token: String,
-        /// How many there are.
-        size: usize,
-    },
-    /// Somebody else has come under this id.
+    Full { token: String, size: usize },
+    /// The ID is already registered with a different name or URLs.
     #[error("discovery: member {id:x} is already registered as {found}")]
     Registered {
-        /// The id.
         id: u64,
-        /// Who has it.
+        /// The existing registration.
         found: String,
     },
-    /// The cluster that helps refuses.
+    /// The discovery cluster rejected a request.
     #[error("discovery: {0}")]
     Refused(String),
 }
 
 impl RegistryError {
-    /// What to do.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
             Self::Url { .. } => "write --discovery-endpoints as host:port or URLs".to_owned(),
             Self::NoSize { key } => {
-                format!("say how many members there are to be: etcdctl put {key} 3")
+                format!("set the cluster size first: etcdctl put {key} 3")
             }
-            Self::BadSize { .. } => "put a number from 1 on there".to_owned(),
+            Self::BadSize { .. } => "set it to a number from 1 to 1000".to_owned(),
             Self::Full { .. } => {
                 "start it with --initial-cluster-state=existing after `member add`, or choose another token"
                     .to_owned()
             }
             Self::Registered { .. } => {
-                "give each member a peer URL of its own, and each cluster a token of its own".to_owned()
+                "use a unique peer URL for each member and a unique token for each cluster".to_owned()
             }
             Self::Refused(_) => "check --discovery-user, --discovery-password and the certificates".to_owned(),
         }
     }
 }
 
-/// What went wrong, and whether trying again may help.
+/// The error of one attempt, classified by whether a retry may help.
 enum Trouble {
     Passing(String),
     Lasting(RegistryError),
@@ -168,11 +142,8 @@ impl Registry {
         format!("{PREFIX}/{}/members/", self.token)
     }
 
-    /// Adds a member and waits for the others: gives what `--initial-cluster` would say. Tries for as long as the cluster
-    /// that helps cannot be reached; `say` hears why.
-    ///
-    /// # Errors
-    /// What does not pass by itself.
+    /// Registers a member, waits for the others and returns the value for `--initial-cluster`. Retries transient errors
+    /// indefinitely, and reports them and its progress through the callback.
     pub async fn join(
         &self,
         newcomer: &Newcomer,
@@ -215,12 +186,15 @@ impl Registry {
                     found.into_iter().take(size).map(|one| one.entry).collect();
                 return Ok(entries.join(","));
             }
-            say(&format!("{} of {size} members are there", found.len()));
+            say(&format!(
+                "{} of {size} members have registered",
+                found.len()
+            ));
             self.wait(&calls, revision + 1).await?;
         }
     }
 
-    /// Until another member comes, or for a while.
+    /// Waits until another member registers or the poll interval passes.
     async fn wait(&self, calls: &Calls, start_revision: i64) -> Result<(), Trouble> {
         let key = self.members_prefix();
         let create = WatchCreateRequest {
@@ -232,7 +206,7 @@ impl Registry {
         let request = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
-        // It goes on for as long as answers are waited for.
+        // Keep the request stream open while waiting for responses.
         let requests = tokio_stream::once(request).chain(tokio_stream::pending());
         let mut client = WatchClient::new(calls.channel.clone());
         let watched = async {
@@ -244,7 +218,7 @@ impl Registry {
             }
             Ok(())
         };
-        // Safe to cancel: the list is read anew.
+        // Safe to cancel: the caller reads the list again.
         timeout(LOOK_AGAIN, watched).await.unwrap_or(Ok(()))
     }
 
@@ -261,7 +235,7 @@ impl Registry {
         }
     }
 
-    /// Those who have come, the first one first, and the revision of the list.
+    /// Returns the members in registration order, and the store revision.
     async fn members(&self, calls: &Calls) -> Result<(Vec<Newcomer>, i64), Trouble> {
         let prefix = self.members_prefix();
         let answer = self.range(calls, prefix.clone(), end_of(&prefix)).await?;
@@ -299,15 +273,15 @@ impl Registry {
         &self,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, Trouble> {
-        // Safe to cancel: reading again changes nothing, and writing again writes the same.
+        // Safe to cancel: all requests are idempotent.
         match timeout(self.request_timeout, call).await {
             Ok(answer) => Ok(answer?.into_inner()),
-            Err(_) => Err(Trouble::Passing("no answer in time".to_owned())),
+            Err(_) => Err(Trouble::Passing("request timed out".to_owned())),
         }
     }
 
     async fn connect(&self) -> Result<Calls, Trouble> {
-        let mut why = String::from("no endpoint is given");
+        let mut why = String::from("no endpoint given");
         for url in &self.endpoints {
             match self.channel(url).await? {
                 Ok(channel) => {
@@ -343,7 +317,7 @@ impl Registry {
         let target = Target::parse(url).map_err(bad)?;
         let secure = target.secure.unwrap_or(!self.insecure);
         let tls = self.tls.clone().filter(|_| secure);
-        // TLS is spoken below; to the client above all is in the clear.
+        // Our connector handles TLS, so tonic always sees plain HTTP.
         let endpoint = match Endpoint::from_shared(format!("http://{}", target.authority)) {
             Ok(endpoint) => endpoint,
             Err(error) => return Ok(Err(error)),
@@ -366,34 +340,34 @@ impl Registry {
     }
 }
 
-/// A way to the cluster that helps.
+/// A connection to the discovery cluster.
 struct Calls {
     channel: Channel,
     token: Option<String>,
 }
 
 impl Calls {
-    /// A call with the user's token.
+    /// Builds a request with the auth token.
     fn with<M>(&self, message: M) -> Result<Request<M>, Trouble> {
         let mut request = Request::new(message);
         if let Some(token) = &self.token {
-            let token = token
-                .parse()
-                .map_err(|_| Trouble::Passing("its token cannot be sent".to_owned()))?;
+            let token = token.parse().map_err(|_| {
+                Trouble::Passing("the discovery cluster returned an invalid auth token".to_owned())
+            })?;
             request.metadata_mut().insert("token", token);
         }
         Ok(request)
     }
 }
 
-/// Whether the list has a member already.
+/// Whether a member is already registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Member,
     Unknown,
 }
 
-/// Whether there is a place for it among the first.
+/// Checks that the member is, or can still become, one of the first `size` registrations.
 pub(crate) fn admitted(
     found: &[Newcomer],
     size: usize,
@@ -415,7 +389,7 @@ pub(crate) fn admitted(
     }
 }
 
-/// The end of all keys with a prefix that ends in `/`.
+/// The range end for a prefix that ends in `/`.
 fn end_of(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {

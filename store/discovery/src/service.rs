@@ -1,7 +1,6 @@
-//! The discovery protocol of etcd 2: members that are to begin a cluster together find each other below a URL, in keys of
-//! version 2 that another store has (discovery.etcd.io was one). Somebody has put the size at `_config/size` there; each
-//! member puts itself beside it under its id, the first ones by their indexes are the members, and all wait until there
-//! are as many.
+//! etcd's v2 discovery protocol: the initial members of a cluster find each other through v2 keys under a URL, such as
+//! one from discovery.etcd.io. The operator stores the cluster size at `_config/size`. Each member registers under its
+//! ID and waits until that many have registered. The first ones by created index form the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,79 +21,62 @@ use crate::registry::{
     FIRST_PAUSE, LONGEST_PAUSE, LOOK_AGAIN, Newcomer, RegistryError, SIZE_MAX, Standing, admitted,
 };
 
-/// 1 MiB: an answer lists a thousand members at most, with their URLs.
+/// 1 MiB: a response lists at most a thousand members with their URLs.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// 10 s to connect and ask. Waiting for others takes longer.
+/// Covers connecting and one request, but not the wait for other members.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// etcd's code for a key that is not there.
+/// etcd's error code for "key not found".
 const NOT_FOUND: u64 = 100;
-/// And for one that is there already.
+/// etcd's error code for "key already exists".
 const THERE_ALREADY: u64 = 105;
 
-/// Where the keys are.
+/// A v2 discovery service.
 #[derive(Clone)]
 pub struct Service {
     url: String,
     target: Target,
-    /// The directory of this cluster, without a slash at its end.
+    /// This cluster's directory, without a trailing slash.
     path: String,
     tls: Option<Arc<ClientConfig>>,
 }
 
-/// Why the others were not found.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ServiceError {
-    /// The URL leads nowhere.
     #[error("discovery: invalid URL {url}: {reason}")]
-    Url {
-        /// As it was given.
-        url: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// Nobody said how many.
+    Url { url: String, reason: String },
     #[error("discovery: size key not found at {url}/_config/size")]
-    NoSize {
-        /// The URL.
-        url: String,
-    },
-    /// What is there is no store that has keys of version 2.
+    NoSize { url: String },
+    /// The server does not implement the v2 keys API.
     #[error("discovery: bad discovery endpoint {url}: {answer}")]
-    Foreign {
-        /// The URL.
-        url: String,
-        /// What it said.
-        answer: String,
-    },
-    /// As with a registry.
+    Foreign { url: String, answer: String },
+    /// An error shared with v3 discovery.
     #[error(transparent)]
     Members(#[from] RegistryError),
 }
 
 impl ServiceError {
-    /// What to do.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
             Self::Url { .. } => {
-                "write --discovery as http://HOST:PORT/v2/keys/TOKEN, or as the service gave it"
+                "set --discovery to http://HOST:PORT/v2/keys/TOKEN, or to the URL that the service issued"
                     .to_owned()
             }
             Self::NoSize { url } => format!(
-                "say how many members there are to be: curl -X PUT {url}/_config/size -d value=3"
+                "set the cluster size first: curl -X PUT {url}/_config/size -d value=3"
             ),
             Self::Foreign { .. } => {
-                "the URL must lead to keys of version 2 (an etcd with --enable-v2, or a store of ours)"
+                "the URL must point to a v2 keys API (etcd with --enable-v2, or muster)"
                     .to_owned()
             }
-            Self::Members(RegistryError::BadSize { .. }) => "put a number from 1 on there".to_owned(),
+            Self::Members(RegistryError::BadSize { .. }) => "set it to a number from 1 to 1000".to_owned(),
             Self::Members(error) => error.hint(),
         }
     }
 }
 
-/// What went wrong, and whether trying again may help.
+/// The error of one attempt, classified by whether a retry may help.
 enum Trouble {
     Passing(String),
     Lasting(ServiceError),
@@ -113,10 +95,7 @@ impl From<RegistryError> for Trouble {
 }
 
 impl Service {
-    /// The cluster that is formed below this URL; `tls` is for `https`.
-    ///
-    /// # Errors
-    /// The URL leads nowhere.
+    /// Parses a discovery URL. `tls` is used for `https`.
     pub fn new(url: &str, tls: Option<Arc<ClientConfig>>) -> Result<Self, ServiceError> {
         let wrong = |reason: &str| ServiceError::Url {
             url: url.to_owned(),
@@ -131,7 +110,7 @@ impl Service {
         let (place, path) = rest.split_once('/').unwrap_or((rest, ""));
         let path = path.trim_matches('/');
         if path.is_empty() {
-            return Err(wrong("no token behind the host"));
+            return Err(wrong("no token after the host"));
         }
         let has_port = place
             .rsplit(']')
@@ -150,11 +129,8 @@ impl Service {
         })
     }
 
-    /// Adds a member and waits for the others: gives what `--initial-cluster` would say. Tries for as long as the service
-    /// cannot be reached; `say` hears why.
-    ///
-    /// # Errors
-    /// What does not pass by itself.
+    /// Registers a member, waits for the others and returns the value for `--initial-cluster`. Retries transient errors
+    /// indefinitely, and reports them and its progress through the callback.
     pub async fn join(
         &self,
         newcomer: &Newcomer,
@@ -189,9 +165,12 @@ impl Service {
                 let entries = found.into_iter().take(size).map(|one| one.entry);
                 return Ok(entries.collect::<Vec<_>>().join(","));
             }
-            say(&format!("{} of {size} members are there", found.len()));
+            say(&format!(
+                "{} of {size} members have registered",
+                found.len()
+            ));
             let wait = format!("?wait=true&recursive=true&waitIndex={}", index + 1);
-            // Safe to cancel, and whatever comes back: the list is read anew.
+            // Safe to cancel. The response is ignored, because the list is read again.
             let waited = timeout(LOOK_AGAIN, self.ask(Method::GET, &wait, String::new()));
             if let Ok(Err(why)) = waited.await {
                 return Err(why);
@@ -221,7 +200,7 @@ impl Service {
         }
     }
 
-    /// Those who have come, the first one first, and the index of the list.
+    /// Returns the members in registration order, and the store's index.
     async fn members(&self) -> Result<(Vec<Newcomer>, u64), Trouble> {
         let (answer, index) = self.in_time(Method::GET, "", String::new()).await?;
         if answer["node"]["dir"] != true {
@@ -243,7 +222,8 @@ impl Service {
         Ok((found.into_iter().map(|(_, one)| one).collect(), index))
     }
 
-    /// Puts it there. One that is there already was put by a try whose answer was lost, or is told from the list.
+    /// Registers the member. An existing key is accepted: it is either from an attempt whose response was lost, or a
+    /// conflict that the next listing detects.
     async fn add(&self, newcomer: &Newcomer) -> Result<(), Trouble> {
         let key = format!("/{:x}?prevExist=false", newcomer.id);
         let form = format!("value={}", escaped(&newcomer.entry));
@@ -255,7 +235,7 @@ impl Service {
         }
     }
 
-    /// An answer that makes no sense here. What a store says that has no leader passes.
+    /// Classifies an unexpected response. Codes from 300 up, such as "no leader", are transient.
     fn strange(&self, answer: &Value) -> Trouble {
         let said = match answer["message"].as_str() {
             Some(message) => message.to_owned(),
@@ -276,12 +256,12 @@ impl Service {
         key: &str,
         form: String,
     ) -> Result<(Value, u64), Trouble> {
-        // Safe to cancel: reading again changes nothing, and writing again finds what was written.
+        // Safe to cancel: reads are idempotent, and a repeated write finds the existing key.
         let asked = timeout(PATIENCE, self.ask(method, key, form)).await;
         asked.unwrap_or_else(|_| Err(Trouble::Passing(format!("{} does not answer", self.url))))
     }
 
-    /// One request on a connection of its own: the answer, and the store's index.
+    /// Sends one request on a new connection. Returns the body and the store's index.
     async fn ask(&self, method: Method, key: &str, form: String) -> Result<(Value, u64), Trouble> {
         let failed = |cause: &dyn std::fmt::Display| {
             Trouble::Passing(format!("{} cannot be reached: {cause}", self.url))
@@ -304,7 +284,7 @@ impl Service {
         })?;
         let shaken = hyper::client::conn::http1::handshake(stream).await;
         let (mut sender, connection) = shaken.map_err(|cause| failed(&cause))?;
-        // Ends with the answer's body, or when nobody reads it any more.
+        // The task ends when the response body is fully read or dropped.
         tokio::spawn(connection);
         let answer = sender.send_request(request).await;
         let answer = answer.map_err(|cause| failed(&cause))?;
@@ -328,7 +308,7 @@ impl Service {
     }
 }
 
-/// Text as forms have it.
+/// Percent-encodes a form value.
 fn escaped(text: &str) -> String {
     text.bytes()
         .map(|byte| match byte {

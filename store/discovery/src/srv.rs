@@ -1,5 +1,5 @@
-//! SRV records (RFC 2782) under etcd's names: `_etcd-client._tcp`, `_etcd-client-ssl._tcp` for clients, `_etcd-server…` for
-//! members that begin together. Records of the `ssl` names are spoken to over TLS.
+//! Looks up SRV records (RFC 2782) with etcd's names: `_etcd-client._tcp` and `_etcd-client-ssl._tcp` for clients,
+//! `_etcd-server…` for the initial members. Targets of the `ssl` names use TLS.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,54 +13,51 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::RData;
 use thiserror::Error;
 
-/// How long a name server may take. A system's own default of 5 s is for people who wait for a page.
+/// DNS query timeout. The usual system default of 5 s is too long here.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Tries beside the first: a lost datagram is no reason to give up.
+/// One retry, in case a datagram is lost.
 const ATTEMPTS: usize = 1;
 
-/// Who is asked for.
+/// The kind of endpoint to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Where clients go.
+    /// Client endpoints.
     Client,
-    /// Where the other members go.
+    /// Peer endpoints.
     Server,
 }
 
-/// Whose records are asked for.
+/// The domain to query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Domain {
-    /// The domain.
     pub name: String,
-    /// Told apart within the domain by this word, if there are several clusters.
+    /// Service name suffix that distinguishes clusters in one domain.
     pub service: Option<String>,
-    /// The name server to ask; none = those of the system.
+    /// The DNS server to query; `None` uses the system's.
     pub server: Option<SocketAddr>,
 }
 
-/// One record, made into a place to go.
+/// An endpoint from an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Over TLS.
+    /// Whether it uses TLS.
     pub secure: bool,
-    /// The host, without a dot at its end.
+    /// Host name without the trailing dot.
     pub host: String,
-    /// The port.
     pub port: u16,
-    /// Lower ones first.
+    /// Lower values are preferred.
     pub priority: u16,
-    /// Share among those of one priority.
+    /// Relative share among records of the same priority.
     pub weight: u16,
 }
 
 impl Found {
-    /// Host and port.
+    /// Returns `host:port`.
     #[must_use]
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// As a URL.
     #[must_use]
     pub fn url(&self) -> String {
         let scheme = if self.secure { "https" } else { "http" };
@@ -68,38 +65,28 @@ impl Found {
     }
 }
 
-/// Why nothing was found.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SrvError {
-    /// No name server is known.
     #[error("find the system's name servers")]
     Servers(#[source] NetError),
-    /// The question failed.
     #[error("look up {name}")]
     Lookup {
-        /// What was asked for.
         name: String,
-        /// Why.
         #[source]
         source: NetError,
     },
-    /// There is no such record.
     #[error("neither {names} has a record")]
-    Nothing {
-        /// What was asked for.
-        names: String,
-    },
+    Nothing { names: String },
 }
 
 impl SrvError {
-    /// What to do.
     #[must_use]
     pub fn hint(&self) -> &'static str {
         match self {
-            Self::Servers(_) => "look at /etc/resolv.conf, or name one with --discovery-dns-server",
+            Self::Servers(_) => "check /etc/resolv.conf, or set --discovery-dns-server",
             Self::Lookup { .. } => {
-                "look at the name server, or name another with --discovery-dns-server"
+                "check the name server, or choose another with --discovery-dns-server"
             }
             Self::Nothing { .. } => {
                 "add SRV records for the members, or check --discovery-srv and --discovery-srv-name"
@@ -109,7 +96,7 @@ impl SrvError {
 }
 
 impl Domain {
-    /// The name of the records.
+    /// Returns the DNS name to query.
     #[must_use]
     pub fn record(&self, role: Role, secure: bool) -> String {
         let role = match role {
@@ -122,10 +109,7 @@ impl Domain {
         format!("_etcd-{role}{secure}{service}._tcp.{}", self.name)
     }
 
-    /// All records, those over TLS first, each kind by priority, host and port.
-    ///
-    /// # Errors
-    /// When there is none, or nobody could say.
+    /// Returns the TLS records, then the others, each sorted by priority, host and port. Fails if it finds no record.
     pub async fn find(&self, role: Role) -> Result<Vec<Found>, SrvError> {
         let resolver = resolver(self.server)?;
         let mut all = Vec::new();
@@ -137,7 +121,7 @@ impl Domain {
             }
         }
         match failed {
-            // One kind is enough, whatever became of the other.
+            // One successful lookup is enough, even if the other failed.
             _ if !all.is_empty() => Ok(all),
             Some(error) => Err(error),
             None => Err(SrvError::Nothing {
@@ -149,10 +133,8 @@ impl Domain {
     }
 }
 
-/// The records of one name, whoever it belongs to, by priority, host and port; `secure` is what is said of all of them.
-///
-/// # Errors
-/// When nobody could say. That there is none is an answer.
+/// Looks up an arbitrary SRV name and marks all results with `secure`. The result is sorted by priority, host and port,
+/// and may be empty.
 pub async fn named(
     record: &str,
     secure: bool,
@@ -161,7 +143,7 @@ pub async fn named(
     look_up(&resolver(server)?, record.to_owned(), secure).await
 }
 
-/// What asks a name server, or those of the system.
+/// Builds a resolver for `server`, or for the system's name servers.
 fn resolver(server: Option<SocketAddr>) -> Result<TokioResolver, SrvError> {
     let mut builder = match server {
         None => TokioResolver::builder_tokio().map_err(SrvError::Servers)?,
@@ -178,12 +160,12 @@ fn resolver(server: Option<SocketAddr>) -> Result<TokioResolver, SrvError> {
     let options = builder.options_mut();
     options.timeout = ANSWER_TIMEOUT;
     options.attempts = ATTEMPTS;
-    // In the order of the system's file, as every other program asks.
+    // Query the servers in `resolv.conf` order, as other programs do.
     options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
     builder.build().map_err(SrvError::Servers)
 }
 
-/// The records of one name; none is no failure.
+/// Returns an empty list if the name has no records.
 async fn look_up(
     resolver: &TokioResolver,
     name: String,
