@@ -1,8 +1,8 @@
-//! Command lines as etcd's tools take them, which read theirs with Go's cobra and pflag: flags stand before or after their
-//! command, the last of several counts, `--switch=false` is a word, values may begin with a dash, and the beginning of a
-//! command is enough. [`spelled_out`] rewrites such words into the one spelling that clap reads, so that commands stay plain
-//! declarations, and [`read`] has clap read them. `value.rs` reads numbers and booleans.
-//! Never knows what a command does, and reads no environment.
+//! Parses command lines like Go's cobra and pflag, which etcd's tools use: flags may come before or after their
+//! command, the last repeated flag wins, `--switch=false` is valid, values may start with a dash, and commands may be
+//! abbreviated. [`spelled_out`] rewrites the arguments into a form that clap accepts, so commands stay plain clap
+//! declarations, and [`read`] parses them. `value.rs` parses integers and booleans. This crate knows nothing about
+//! individual commands and reads no environment variables.
 
 mod value;
 
@@ -15,54 +15,47 @@ use clap::{Arg, ArgAction, Command, Parser};
 
 pub use crate::value::{NotAValue, boolean, integer};
 
-/// The command that shows the help of the one named behind it.
+/// `help COMMAND` shows the help of `COMMAND`.
 const HELP: &str = "help";
 
-/// A command line that cannot be read. The texts are those of cobra and pflag.
+/// An invalid command line. The messages are those of cobra and pflag.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadLine {
-    /// No command begins with this word, or several do.
+    /// The argument matches no command, or is ambiguous.
     #[error("unknown command {word:?} for {program:?}")]
     Command {
-        /// The word.
         word: String,
-        /// The program, and the family of commands if it is one of those.
+        /// The program name and any parent commands.
         program: String,
     },
-    /// The command has no flag of this name.
     #[error("unknown flag: --{0}")]
     Flag(String),
-    /// The command has no flag of this letter.
     #[error("unknown shorthand flag: {letter:?} in -{word}")]
     Letter {
-        /// The letter.
         letter: char,
-        /// What stands behind the dash, from that letter on.
+        /// The rest of the argument, starting at that letter.
         word: String,
     },
-    /// The command line ends where the flag's value should be.
     #[error("flag needs an argument: {0}")]
     NoValue(String),
     /// `--=value`, `---flag`
     #[error("bad flag syntax: {0}")]
     Syntax(String),
-    /// A switch that is neither true nor false.
+    /// A boolean flag with an invalid value.
     #[error("invalid argument {value:?} for {flag:?} flag: {reason}")]
     Switch {
-        /// What it is said to be.
         value: String,
-        /// The switch, with its letter if it has one.
+        /// The flag's name, including its shorthand.
         flag: String,
-        /// What is wrong with the value.
         reason: NotAValue,
     },
 }
 
-/// Reads the words after the program's name. `program` is the declaration of `P`; `giving_way` is explained at
-/// [`spelled_out`].
+/// Parses the arguments after the program name. `program` is the clap definition of `P`; see [`spelled_out`] for
+/// `giving_way`.
 ///
 /// # Errors
-/// The line is wrong, or asks for help: clap's error tells which ([`clap::Error::exit_code`]).
+/// The command line is invalid or requests help. [`clap::Error::exit_code`] distinguishes the two.
 pub fn read<P: Parser>(
     words: impl IntoIterator<Item = OsString>,
     mut program: Command,
@@ -81,7 +74,7 @@ pub fn read<P: Parser>(
     P::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut program))
 }
 
-/// What is wrong with a command line, in one line and without how it should be.
+/// Formats a parse error as one line, without the usage text.
 #[must_use]
 pub fn first_line(error: &clap::Error) -> String {
     let context = |kind| match error.get(kind) {
@@ -93,9 +86,9 @@ pub fn first_line(error: &clap::Error) -> String {
         && let Some(value) = context(ContextKind::InvalidValue)
         && let Some(reason) = std::error::Error::source(error)
     {
-        // Without the name of its value.
+        // Strip the value placeholder.
         let flag = flag.split([' ', '=', '[']).next().unwrap_or(flag);
-        // clap calls an operand by its name in angle brackets.
+        // clap names positional arguments in angle brackets.
         if flag.starts_with('<') {
             return format!("invalid argument {value:?} for {flag}: {reason}");
         }
@@ -108,7 +101,7 @@ pub fn first_line(error: &clap::Error) -> String {
     if !line.ends_with(':') {
         return line.to_owned();
     }
-    // A list follows, one below the other.
+    // Join the indented list that follows.
     let list = lines.map_while(|line| line.strip_prefix("  "));
     format!(
         "{line} {}",
@@ -116,14 +109,12 @@ pub fn first_line(error: &clap::Error) -> String {
     )
 }
 
-/// The words after the program's name, as clap reads them: the commands in full, each flag once as `--flag=value`, then the
-/// other words behind `--`. Several values stay only where a flag collects them. A flag with an empty value counts as not
-/// given: scripts write `--cacert="$CA"` whether there is one or not. A family of commands alone becomes a request for help.
+/// Rewrites the arguments for clap: full command names, each flag once as `--flag=value`, then the positional arguments
+/// after `--`. Only flags that collect values stay repeated. A flag with an empty value is dropped, because scripts
+/// pass `--cacert="$CA"` even if the variable is unset. A command family without a subcommand becomes a request for
+/// help.
 ///
-/// `giving_way` are commands that etcd's tool does not have: where a beginning fits several commands, these do not count.
-///
-/// # Errors
-/// [`BadLine`].
+/// `giving_way` lists the commands that etcd's tool lacks. They are ignored if an abbreviation is ambiguous.
 pub fn spelled_out(
     words: impl IntoIterator<Item = OsString>,
     program: &Command,
@@ -156,17 +147,16 @@ pub fn spelled_out(
     Ok(spelled)
 }
 
-/// The command that a line names.
 struct Found<'a> {
     command: &'a Command,
-    /// Its name, and those of the families it is in.
+    /// Names of its parent commands and itself.
     path: Vec<String>,
-    /// All other words.
+    /// The remaining arguments.
     words: VecDeque<OsString>,
 }
 
 impl<'a> Found<'a> {
-    /// As cobra finds it: on each level by the first word that is neither a flag nor the value of one.
+    /// Like cobra, takes the first positional argument at each level as the subcommand.
     fn new(program: &'a Command, mut words: VecDeque<OsString>, giving_way: &[&str]) -> Self {
         let (mut command, mut path) = (program, Vec::new());
         while path.first().is_none_or(|name| name != HELP)
@@ -185,8 +175,8 @@ impl<'a> Found<'a> {
     }
 }
 
-/// Where the first word stands that is neither a flag nor its value. A flag that the command does not know is taken for one
-/// with a value: `--consistency s get a` is a `get`.
+/// Returns the index of the first positional argument. An unknown flag is assumed to take a value, so `--consistency s
+/// get a` is a `get`.
 fn first_plain(command: &Command, words: &VecDeque<OsString>) -> Option<usize> {
     let mut at = 0;
     while at < words.len() {
@@ -205,7 +195,7 @@ fn first_plain(command: &Command, words: &VecDeque<OsString>) -> Option<usize> {
     None
 }
 
-/// The subcommand of that name, or the only one that begins so.
+/// Finds a subcommand by its name or by a unique prefix.
 fn called<'a>(command: &'a Command, word: &OsStr, giving_way: &[&str]) -> Option<&'a Command> {
     let word = word.to_str()?;
     if let Some(exact) = command.find_subcommand(word) {
@@ -238,7 +228,7 @@ fn by_letter(command: &Command, letter: u8) -> Option<&Arg> {
         .find(|flag| flag.get_short() == Some(letter))
 }
 
-/// Whether a flag takes a value only behind an equals sign, if at all.
+/// Whether the flag takes no value, or only one after `=`.
 fn may_stand_alone(flag: &Arg) -> bool {
     is_switch(flag) || asks_for_help(flag) || flag.is_require_equals_set()
 }
@@ -252,20 +242,20 @@ fn asks_for_help(flag: &Arg) -> bool {
     matches!(flag.get_action(), Help | HelpShort | HelpLong)
 }
 
-/// What stands behind the command.
+/// The parsed arguments of a command.
 #[derive(Default)]
 struct Line<'a> {
     /// In the order in which they were given.
     flags: Vec<(&'a Arg, OsString)>,
-    /// Words that are no flags.
+    /// Positional arguments.
     plain: Vec<OsString>,
-    /// Words behind `--`, if there is one.
+    /// The arguments after `--`, if present.
     last: Option<Vec<OsString>>,
     asks_for_help: bool,
 }
 
 impl<'a> Line<'a> {
-    /// As pflag reads it.
+    /// Parses with pflag's rules.
     fn read(command: &'a Command, mut words: VecDeque<OsString>) -> Result<Self, BadLine> {
         let mut line = Self::default();
         while let Some(word) = words.pop_front() {
@@ -310,7 +300,7 @@ impl<'a> Line<'a> {
         Ok(())
     }
 
-    /// `-f`, `-f value`, `-fvalue`, `-f=value`, or several switches in one word.
+    /// `-f`, `-f value`, `-fvalue`, `-f=value`, or several switches in one argument.
     fn letters(
         &mut self,
         command: &'a Command,
@@ -349,7 +339,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Adds the one spelling of it.
+    /// Appends the arguments in normalized form.
     fn spell(self, command: &Command, spelled: &mut Vec<OsString>) -> Result<(), BadLine> {
         for (at, (flag, value)) in self.flags.iter().enumerate() {
             let later = &self.flags[at + 1..];
@@ -378,7 +368,7 @@ impl<'a> Line<'a> {
                 spelled.push(word);
             }
         }
-        // Some commands treat what stands behind `--` as words of another program.
+        // Some commands pass the arguments after `--` to another program.
         let keeps_apart = command.get_positionals().any(Arg::is_last_set);
         let last = self.last.unwrap_or_default();
         let (before, behind) = if keeps_apart {

@@ -1,6 +1,5 @@
-//! Values of flags as Go reads them (`strconv`), with its texts.
+//! Parses flag values like Go's `strconv`, with the same error messages.
 
-/// Text that is no value of its kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("strconv.{function}: parsing {text:?}: {reason}")]
 pub struct NotAValue {
@@ -12,10 +11,7 @@ pub struct NotAValue {
 const SYNTAX: &str = "invalid syntax";
 const RANGE: &str = "value out of range";
 
-/// `true`, `false` and their short forms.
-///
-/// # Errors
-/// Anything else.
+/// Parses `true`, `false` and their short forms.
 pub fn boolean(text: &str) -> Result<bool, NotAValue> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -28,10 +24,7 @@ pub fn boolean(text: &str) -> Result<bool, NotAValue> {
     }
 }
 
-/// A whole number: decimal, or `0x…`, `0o…`, `0b…` and `0…` (octal), with `_` between digits.
-///
-/// # Errors
-/// Not a number, or one that needs more than 64 bits.
+/// Parses a 64-bit integer: decimal, `0x…`, `0o…`, `0b…` or `0…` (octal), with optional `_` between digits.
 pub fn integer(text: &str) -> Result<i64, NotAValue> {
     let failed = |reason| NotAValue {
         function: "ParseInt",
@@ -51,7 +44,7 @@ pub fn integer(text: &str) -> Result<i64, NotAValue> {
         _ => (10, lower.as_str()),
     };
     let plain = digits.replace('_', "");
-    // An underscore needs a digit, or the mark of the base, before it and a digit behind it.
+    // An underscore must follow a digit or the base prefix, and precede a digit.
     let misplaced =
         (radix == 10 && digits.starts_with('_')) || digits.ends_with('_') || digits.contains("__");
     if plain.is_empty() || misplaced || !plain.chars().all(|digit| digit.is_digit(radix)) {
