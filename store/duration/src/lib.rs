@@ -1,13 +1,13 @@
-//! Lengths of time as Go reads and writes them (`time.ParseDuration`, `time.Duration.String`): etcd's flags, files and
-//! answers are in this form. The one place that knows it, for server, proxies and command line.
-//! Never knows a clock.
+//! Parses and formats durations like Go (`time.ParseDuration`, `time.Duration.String`), the syntax of etcd's flags,
+//! files and responses. The server, the proxies, the command line tools and the agents all use it. It never reads a
+//! clock.
 
 use std::time::Duration;
 
-/// What Go's type holds: 64 bits of nanoseconds with a sign, 292 years.
+/// The maximum of Go's type, signed 64-bit nanoseconds: 292 years.
 const NANOS_MAX: u128 = i64::MAX as u128;
 
-/// Nanoseconds per unit. Both letters that look like mu are taken: U+00B5 and U+03BC.
+/// Nanoseconds per suffix. Both the micro sign (U+00B5) and the Greek mu (U+03BC) are accepted.
 const UNITS: [(&str, u128); 8] = [
     ("ns", 1),
     ("us", 1_000),
@@ -19,39 +19,32 @@ const UNITS: [(&str, u128); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Not a length of time; the texts are Go's, which clients of etcd print.
+/// An invalid duration. The messages are Go's, as printed by etcd's clients.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotADuration {
-    /// Not numbers with units, or longer than Go can count.
+    /// Malformed, or too large for Go's type.
     #[error("time: invalid duration {0:?}")]
     Invalid(String),
     /// A number without a unit, other than 0.
     #[error("time: missing unit in duration {0:?}")]
     MissingUnit(String),
-    /// A unit that there is not.
     #[error("time: unknown unit {0:?} in duration {1:?}")]
     UnknownUnit(String, String),
-    /// Below zero, which nothing here can wait for.
+    /// Valid in Go, but meaningless for our timeouts and intervals.
     #[error("time: negative duration {0:?}")]
     Negative(String),
 }
 
-/// Stands for "no limit": timers take no infinity, and no call lasts a year.
+/// Represents "no limit": timers need a finite value, and no call lasts a year.
 pub const NO_LIMIT: Duration = Duration::from_hours(365 * 24);
 
-/// Reads the limit of a connection, as [`parse`]; zero is [`NO_LIMIT`], as in etcd's client.
-///
-/// # Errors
-/// [`NotADuration`].
+/// Parses a connection timeout. Zero means [`NO_LIMIT`], as in etcd's client.
 pub fn limit(text: &str) -> Result<Duration, NotADuration> {
     let limit = parse(text)?;
     Ok(if limit.is_zero() { NO_LIMIT } else { limit })
 }
 
-/// Reads `300ms`, `1.5h`, `1h30m`, `+5s`, or `0`.
-///
-/// # Errors
-/// [`NotADuration`].
+/// Parses a duration such as `300ms`, `1.5h`, `1h30m`, `+5s` or `0`.
 pub fn parse(text: &str) -> Result<Duration, NotADuration> {
     let invalid = || NotADuration::Invalid(text.to_owned());
     let (negative, mut rest) = match text.strip_prefix('-') {
@@ -97,7 +90,7 @@ pub fn parse(text: &str) -> Result<Duration, NotADuration> {
     Ok(Duration::from_nanos(nanos))
 }
 
-/// Reads a setting of the agents: the same, with blanks around it, and a number alone is seconds.
+/// Parses an agent setting. Like [`parse`], but trims whitespace and reads a bare number as seconds.
 #[must_use]
 pub fn setting(text: &str) -> Option<Duration> {
     let text = text.trim();
@@ -107,7 +100,7 @@ pub fn setting(text: &str) -> Option<Duration> {
     }
 }
 
-/// The same in milliseconds.
+/// Like [`setting`], in milliseconds.
 #[must_use]
 pub fn setting_ms(text: &str) -> Option<u64> {
     setting(text)?.as_millis().try_into().ok()
@@ -125,15 +118,15 @@ fn whole_nanos(digits: &str, scale: u128) -> Option<u128> {
     digits.parse::<u128>().ok()?.checked_mul(scale)
 }
 
-/// What is smaller than a nanosecond falls away, as in Go.
+/// Truncates to whole nanoseconds, as Go does.
 fn fraction_nanos(digits: &str, scale: u128) -> u128 {
-    // 18 digits of an hour are far below a nanosecond, and their product fits.
+    // 18 digits give sub-nanosecond precision even for hours, and the product cannot overflow.
     let digits = &digits[..digits.len().min(18)];
     let places = u32::try_from(digits.len()).unwrap_or(0);
     digits.parse().unwrap_or(0) * scale / 10_u128.pow(places)
 }
 
-/// Writes a length of time as Go does: `1h30m0s`, `1.5s`, `20ms`, `0s`.
+/// Formats a duration like Go: `1h30m0s`, `1.5s`, `20ms`, `0s`.
 #[must_use]
 pub fn written(time: Duration) -> String {
     let nanos = time.as_nanos();
@@ -157,7 +150,7 @@ pub fn written(time: Duration) -> String {
     }
 }
 
-/// `nanos / scale` without zeros at its end.
+/// Formats `nanos / scale` without trailing zeros.
 fn decimal(nanos: u128, scale: u128) -> String {
     let places = scale.ilog10() as usize;
     let fraction = format!("{:0places$}", nanos % scale);
