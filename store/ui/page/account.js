@@ -1,23 +1,23 @@
-// Who looks at the page, and which keys that person may see and change. The token stays in this tab: in memory, and in its
-// sessionStorage for when it is loaded anew.
+// The logged-in user and the key ranges they may read and write. The token stays in this tab: in memory, and in
+// sessionStorage to survive a reload.
 
 import { endOf } from "./bytes.js";
 import { ask, showToken } from "./gateway.js";
 
 const KEPT = "muster-login";
-// Keys are texts of bytes: this is behind all of them.
+// Sorts after every key, because keys are byte strings.
 const LAST = "\uffff";
 
 /**
- * `name` is null while nobody is logged in; the others are ranges [key, end) that may be read and written, and whether the
- * store has said so.
+ * `name` is null when logged out. `readable` and `writable` are ranges [key, end). `isKnown` is false while the
+ * permissions need to be fetched.
  */
 export const account = { name: null, readable: [], writable: [], isKnown: false };
 
-/** What whoever serves the page says: with `muster ui` each member can be asked, and there may be a login already. */
+/** The server's session.json. `muster ui` can query every member and may supply a login. */
 export let session = {};
 
-/** Takes up the login of this tab, or that of whoever started `muster ui`, for whom there is a new one each time. */
+/** Restores this tab's login, or uses the fresh token that `muster ui` supplies for its own user. */
 export const begin = async () => {
   session = await (await fetch("session.json", { cache: "no-store" })).json();
   const { user: name, token } = session;
@@ -45,7 +45,7 @@ const adopt = async ({ name, token }) => {
   await learn();
 };
 
-/** Asks what somebody may do, unless that is known or asked already. */
+/** Fetches the user's permissions, unless they are known or already being fetched. */
 export const learn = async () => {
   const { name } = account;
   if (name === null || account.isKnown) return;
@@ -56,7 +56,7 @@ export const learn = async () => {
       permissions.filter(({ permType }) => (permType ?? "READ").includes(kind)).map(({ range }) => range);
     if (account.name === name) Object.assign(account, { readable: ranges("READ"), writable: ranges("WRITE") });
   } catch (error) {
-    // Whoever may not ask for it may not write, as far as this page is concerned. No answer is none, and asked for again.
+    // A user who may not read their own roles is treated as read-only. Other errors are retried.
     account.isKnown = error.status === 403;
   }
 };
@@ -69,14 +69,14 @@ const permissionsOf = async (name) => {
   return all.map(({ permType, key = "", range_end: end = "" }) => ({ permType, range: rangeOf(atob(key), atob(end)) }));
 };
 
-// etcd's words: no end is that of one key, "\0" that of all.
+// As in etcd: an empty end means a single key, "\0" means no upper bound.
 const rangeOf = (key, end) => [key, end === "" ? `${key}\0` : end === "\0" ? LAST : end];
 
 export const mayWrite = (key) => account.writable.some(([from, end]) => key >= from && key < end);
 
 /**
- * What may be read of the keys that begin so, as ranges in etcd's words. Where that is nothing, or not known, it is all of
- * them: the store judges.
+ * Returns the readable ranges under `prefix`, in etcd's format. If no such range is known, returns the whole prefix
+ * and leaves the decision to the store.
  */
 export const readableBelow = (prefix) => {
   const [, last] = rangeOf(prefix, endOf(prefix));

@@ -1,4 +1,4 @@
-// Registrators and confds by host: how far each is, which revision each file is right for, and why one is stale.
+// The Agents view: registrators and confds by host, their progress, and the revision and errors of each file.
 
 import { columns, h, show } from "./dom.js";
 import { Mirror } from "./mirror.js";
@@ -40,9 +40,9 @@ export class Agents {
         h(
           "div.empty",
           h("p", "No agents"),
-          h("p", "None runs, or they were told not to say so (", h("code", "--publish-status=false"), ")."),
+          h("p", "No agent is running, or status publishing is disabled (", h("code", "--publish-status=false"), ")."),
         ),
-      agents.length > 0 && found.length === 0 && h("p.empty", `Nothing has “${query}” in it.`),
+      agents.length > 0 && found.length === 0 && h("p.empty", `No results for “${query}”.`),
       found
         .sort(([a], [b]) => (a < b ? -1 : 1))
         .map(([node, agents]) =>
@@ -81,7 +81,7 @@ const registrator = (agent) =>
       plural(agent.instances, "instance"),
       `last change at revision ${number(agent.revision)}`,
     ),
-    agent.pending > 0 && h("p.trouble", `${plural(agent.pending, "container")} not registered as it should be yet`),
+    agent.pending > 0 && h("p.trouble", `${plural(agent.pending, "container")} waiting to be synced`),
     trouble(agent),
   );
 
@@ -89,7 +89,7 @@ const confd = (agent) =>
   h(
     "div",
     { "data-key": agent.key },
-    head(agent, h("span.mono", agent.confdir), `knows all up to revision ${number(agent.revision)}`),
+    head(agent, h("span.mono", agent.confdir), `synced to revision ${number(agent.revision)}`),
     trouble(agent),
     agent.resources.length > 0 &&
       h("table.files", columns("State", "File", "Revision", "Content", "Age"), h("tbody", agent.resources.map(file))),

@@ -1,38 +1,38 @@
-// Keys and values are bytes. Here they are texts of one character per byte, as atob() gives them: these compare, cut and
-// go into an object's keys as bytes would.
+// Keys and values are byte strings: one character per byte, as atob() returns them. They compare and slice like bytes
+// and can be used as map keys.
 
-// A byte order mark belongs to the text: whoever saves it means to keep it.
+// Keeps a byte order mark, so that editing a value does not remove it.
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** The bytes of a text that a person wrote. */
+/** Encodes text as a UTF-8 byte string. */
 export const bytesOf = (text) => {
   let bytes = "";
   for (const byte of new TextEncoder().encode(text)) bytes += String.fromCharCode(byte);
   return bytes;
 };
 
-/** As a text; null for what is none. */
+/** Decodes a byte string as UTF-8; returns null for binary data. */
 export const textOf = (bytes) => {
-  // Thirty times as fast as Uint8Array.from(), which a megabyte shows.
+  // 30 times faster than Uint8Array.from(), which is noticeable at a megabyte.
   const array = new Uint8Array(bytes.length);
   for (let at = 0; at < bytes.length; at++) array[at] = bytes.charCodeAt(at);
   try {
     const text = decoder.decode(array);
-    // Texts have tabs and ends of lines, and no other control characters.
+    // Control characters other than whitespace indicate binary data.
     return /[\u0000-\u0008\u000e-\u001f\u007f]/.test(text) ? null : text;
   } catch {
     return null;
   }
 };
 
-/** For one line: what is no text stands there as \x00. */
+/** Formats bytes for a single line, escaping binary data as \x00. */
 export const shown = (bytes) => {
   const text = textOf(bytes);
   if (text !== null) return text.replace(/[\t\r\n]/g, (char) => JSON.stringify(char).slice(1, -1));
   return bytes.replace(/[^ -~]/g, (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`);
 };
 
-/** The end of the range of all keys that begin so; "\0" is etcd's word for "to the last one". */
+/** Returns the range end for a prefix; "\0" means no upper bound, as in etcd. */
 export const endOf = (prefix) => {
   for (let at = prefix.length - 1; at >= 0; at--) {
     const code = prefix.charCodeAt(at);
@@ -41,16 +41,16 @@ export const endOf = (prefix) => {
   return "\0";
 };
 
-/** As part of an address of this page, and back. */
+/** Percent-encodes bytes for the URL fragment; `fromPath` decodes them. */
 export const toPath = (bytes) =>
   bytes.replace(/[^A-Za-z0-9/._~:@,;=+-]/g, (char) => `%${char.charCodeAt(0).toString(16).padStart(2, "0")}`);
 export const fromPath = (path) =>
-  // What a person typed there may hold letters that are more than one byte.
+  // A typed URL may contain multi-byte characters.
   path.replace(/%([0-9a-f]{2})|[^%]+|%/gi, (part, hex) =>
     hex ? String.fromCharCode(parseInt(hex, 16)) : bytesOf(part),
   );
 
-/** Sixteen bytes a line, as hexdump -C has them. */
+/** Formats 16 bytes per line, like hexdump -C. */
 export const hexOf = (bytes) => {
   const lines = [];
   for (let at = 0; at < bytes.length; at += 16) {

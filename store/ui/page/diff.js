@@ -1,9 +1,9 @@
-// What differs between two texts, by lines.
+// Line-based diff of two texts.
 
-// 4 million: a table of two texts of 2,000 different lines, some milliseconds. Above it all of them count as replaced.
+// 4 million cells: 2,000 differing lines on each side, a few milliseconds. Above that, all lines count as replaced.
 const CELLS_MAX = 4_000_000;
 
-/** Lines as [sign, text], with " " for what both have, "-" for what only the first has, "+" for the second. */
+/** Returns lines as [sign, text]: " " unchanged, "-" removed, "+" added. */
 export const diff = (before, after) => {
   const a = before.split("\n");
   const b = after.split("\n");
@@ -20,7 +20,7 @@ export const diff = (before, after) => {
   ];
 };
 
-// The longest common subsequence, by the table that everybody learns.
+// Longest common subsequence by dynamic programming.
 const middle = (a, b) => {
   const width = b.length + 1;
   if ((a.length + 1) * width > CELLS_MAX) return [...a.map((line) => ["-", line]), ...b.map((line) => ["+", line])];
@@ -49,10 +49,10 @@ const middle = (a, b) => {
   return lines;
 };
 
-// 3 lines on each side, as diff -u has them.
+// 3 lines on each side, like diff -u.
 const CONTEXT = 3;
 
-/** The same without long stretches of what both have; a number stands for so many lines left out. */
+/** Replaces each run of unchanged lines outside the context with its length. */
 export const folded = (lines) => {
   const near = new Uint8Array(lines.length);
   lines.forEach(([sign], at) => {

@@ -1,7 +1,7 @@
-// Elements from calls, and a tree changed into another one in place: what has the focus, is selected or scrolled stays so
-// while things around it change. Nothing here makes markup of a text.
+// Builds elements and patches the DOM in place, which preserves focus, selection and scroll position. Strings are never
+// parsed as markup.
 
-/** h("a.row", { href }, "text", child, …), or without attributes: nothing comes of null, undefined and false. */
+/** h("a.row", { href }, "text", child, …). Attributes are optional; null, undefined and false are skipped. */
 export const h = (name, ...children) => {
   const attributes = children[0]?.constructor === Object ? children.shift() : {};
   const [tag, ...classes] = name.split(".");
@@ -16,7 +16,7 @@ export const h = (name, ...children) => {
 
 const real = (children) => children.flat(Infinity).filter((child) => (child ?? false) !== false);
 
-/** The head of a table. */
+/** Builds a table header. */
 export const columns = (...names) =>
   h(
     "thead",
@@ -26,7 +26,7 @@ export const columns = (...names) =>
     ),
   );
 
-/** Changes the children of an element into these. Those with a data-key are known by it wherever they go. */
+/** Patches the children of `element` to match `children`. Nodes with a data-key keep their identity when moved. */
 export const show = (element, ...children) => {
   changeChildren(element, h("div", children));
 };
@@ -38,7 +38,7 @@ const changeChildren = (element, next) => {
   const keyed = new Map();
   for (const child of [...element.childNodes]) {
     if (!keyOf(child)) continue;
-    // First of all, so that nobody has to move because a neighbour goes: who moves loses the focus.
+    // Remove obsolete nodes first so that their siblings need not move: a moved node loses focus.
     if (wanted.has(keyOf(child))) keyed.set(keyOf(child), child);
     else child.remove();
   }

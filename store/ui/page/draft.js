@@ -1,4 +1,4 @@
-// What somebody is about to do to a key: make it, give it another value, or delete it.
+// The form for an unsaved change to a key: create, edit or delete.
 
 import { account } from "./account.js";
 import { bytesOf, shown } from "./bytes.js";
@@ -8,13 +8,13 @@ import { ask } from "./gateway.js";
 let begun = 0;
 
 export class Draft {
-  /** `pair` is the key as it was when somebody began; null for one that is made, in a folder. */
+  /** `pair` is the key when editing began, or null for a new key in `folder`. */
   constructor({ pair = null, folder = "", text = "", isDelete = false }) {
     begun += 1;
     Object.assign(this, { id: begun, pair, folder, text, isDelete, problem: null, isSaving: false });
   }
 
-  /** Writes what stands in the form, if nobody else has written meanwhile; gives the key then. */
+  /** Saves the form unless the key has changed since editing began. Returns the key, or null on failure. */
   async save({ key: name, value }) {
     const { pair, isDelete } = this;
     const bytes = pair?.key ?? this.named(name.value);
@@ -22,22 +22,22 @@ export class Draft {
     const compare = pair ? { target: "MOD", mod_revision: String(pair.revision) } : { target: "VERSION", version: "0" };
     const write = isDelete
       ? { request_delete_range: { key } }
-      : // Whose lease it is under does not change with what it says.
+      : // Editing the value keeps the key's lease.
         { request_put: { key, value: btoa(bytesOf(value.value)), ...(pair && { ignore_lease: true }) } };
     this.isSaving = true;
     try {
       const { succeeded } = await ask("kv/txn", { compare: [{ key, result: "EQUAL", ...compare }], success: [write] });
       if (succeeded) return bytes;
-      this.problem = pair ? "somebody else has changed it meanwhile: look at it first" : "there is such a key already";
+      this.problem = pair ? "the key changed after you opened it: review the new value first" : "this key already exists";
     } catch (error) {
-      this.problem = error.wantsLogin ? "not saved, because the login had ended: save it again" : error.message;
+      this.problem = error.wantsLogin ? "not saved because your session expired: save again" : error.message;
     } finally {
       this.isSaving = false;
     }
     return null;
   }
 
-  /** The folder's name may be no text: it is taken as it is, not as it is shown. */
+  /** Converts the entered name to a key. Uses the folder's raw bytes, because a binary name is displayed escaped. */
   named(name) {
     const start = shown(this.folder);
     return name.startsWith(start) ? this.folder + bytesOf(name.slice(start.length)) : bytesOf(name);

@@ -1,26 +1,26 @@
-// The store's own JSON gateway, POST /v3/…, which is all that this page can reach: it may do what whoever looks at it may
-// do, and the store decides what that is.
+// Client for the store's JSON gateway (POST /v3/…), the page's only data source. The store authorizes each request as
+// the current user.
 
-// 10 s: above what the store itself takes to say that it has no leader.
+// 10 s: longer than the store takes to report that it has no leader.
 const PATIENCE_MS = 10_000;
 
-/** An answer that is a no, or none at all (status 0). */
+/** An error response, or no response (status 0). */
 export class Refusal extends Error {
   constructor(message, status = 0) {
     super(message.replace(/^etcdserver: /, ""));
     this.status = status;
   }
 
-  /** A login would help, or another one. */
+  /** Whether logging in, or logging in again, would fix the error. */
   get wantsLogin() {
-    // The last one: a certificate with a name is no login here.
+    // "CommonName": the gateway does not accept a client certificate as a login.
     return /user name is empty|invalid auth token|revision of auth store is old|CommonName of client/.test(this.message);
   }
 }
 
 const headers = new Headers({ "content-type": "application/json" });
 
-/** Shows a token with every request from now on; none with null. */
+/** Sets the token for all later requests; null removes it. */
 export const showToken = (token) => {
   if (token) headers.set("authorization", token);
   else headers.delete("authorization");
@@ -33,7 +33,7 @@ const post = async (path, body, signal, more = {}) => {
   try {
     response = await fetch(`../v3/${path}`, { method: "POST", headers: all, body, signal, cache: "no-store" });
   } catch (error) {
-    throw new Refusal(`no answer (${error.message})`);
+    throw new Refusal(`no response (${error.message})`);
   }
   if (response.ok) return response;
   const text = await response.text();
@@ -42,22 +42,22 @@ const post = async (path, body, signal, more = {}) => {
     const said = JSON.parse(text);
     message = said.message ?? said.error?.message ?? said.error ?? message;
   } catch {
-    // Whoever stands in between may answer in other words.
+    // A proxy's error page may not be JSON.
   }
   throw new Refusal(message, response.status);
 };
 
-/** Asks once. */
+/** Sends one unary request, without retries. */
 export const ask = async (path, request = {}, more = {}) => {
   const response = await post(path, JSON.stringify(request), AbortSignal.timeout(PATIENCE_MS), more);
   try {
     return await response.json();
   } catch (error) {
-    throw new Refusal(`the answer broke off (${error.message})`);
+    throw new Refusal(`incomplete response (${error.message})`);
   }
 };
 
-/** Sends requests on one stream, and gives each answer as it comes, until the signal says that nobody wants more. */
+/** Sends requests on one stream and yields the responses until `signal` aborts. */
 export async function* stream(path, requests, signal) {
   const response = await post(path, requests.map((request) => JSON.stringify(request)).join("\n"), signal);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -76,19 +76,19 @@ export async function* stream(path, requests, signal) {
       for (const line of lines) {
         if (!line) continue;
         const { result, error } = JSON.parse(line);
-        if (error) throw new Refusal(error.message ?? "the stream was ended", error.http_code ?? 500);
+        if (error) throw new Refusal(error.message ?? "the store closed the stream", error.http_code ?? 500);
         yield result;
       }
     }
   } catch (error) {
-    throw error instanceof Refusal ? error : new Refusal(`the stream broke off (${error.message})`);
+    throw error instanceof Refusal ? error : new Refusal(`the stream was interrupted (${error.message})`);
   } finally {
-    // Also when whoever reads has had enough: the store would go on.
+    // Also runs when the caller stops iterating; the store would otherwise keep streaming.
     reader.cancel().catch(() => {});
   }
 }
 
-/** A key and its value as this page has them: bytes and numbers. */
+/** Decodes a key-value pair into byte strings and numbers. */
 export const pairOf = (kv) => ({
   key: atob(kv.key ?? ""),
   value: atob(kv.value ?? ""),
@@ -98,7 +98,7 @@ export const pairOf = (kv) => ({
   lease: kv.lease && kv.lease !== "0" ? BigInt(kv.lease) : null,
 });
 
-/** Reads keys from one on, up to an end ("" = only that key). */
+/** Reads the range [key, end); an empty `end` reads a single key. */
 export const range = async (key, end, options = {}) => {
   const request = { key: btoa(key || "\0"), ...options };
   if (end) request.range_end = btoa(end);

@@ -1,4 +1,4 @@
-// What a key has been: its versions and its ends, newest first, as far as the store remembers them.
+// A key's retained versions and deletions ("ends"), newest first.
 
 import { h } from "./dom.js";
 import { folded } from "./diff.js";
@@ -6,28 +6,28 @@ import { pairOf, range, stream } from "./gateway.js";
 import { changes } from "./value.js";
 import { number, plural, size } from "./words.js";
 
-// 10 steps at first and each time more are asked for: a read each.
+// 10 versions per batch; each costs one read.
 const STEPS = 10;
-// 10,000 revisions are looked through for ends, which is some megabytes for the store; 100 ends are kept, each with a value.
+// Searching 10,000 revisions for deletions costs the store a few megabytes. 100 deletions are kept, with their values.
 const PAST = 10_000;
 const ENDS_MAX = 100;
-// 1 s: an etcd tells what was in a tenth of one, and never that this was all.
+// 1 s: etcd replays history in about 0.1 s but does not signal the end of the replay.
 const PAST_MS = 1_000;
-// 1,000 lines of a difference: some milliseconds to draw.
+// 1,000 diff lines render in a few milliseconds.
 const LINES_MAX = 1_000;
 
 export class History {
   constructor(key) {
-    /** Pairs as of gateway.js, and ends as { revision, isEnd, last }, where `last` is the pair that was deleted. */
+    /** `steps` has pairs (see gateway.js) and deletions { revision, isEnd, last }; `last` is the deleted pair. */
     Object.assign(this, { key, steps: [], ends: [], wanted: STEPS, isMore: false, isForgotten: false });
-    /** Revision that made the key whose earlier lives are known, 0 when it is gone. */
+    /** The key's create revision when `ends` was loaded; 0 if the key did not exist. */
     this.life = null;
   }
 
-  /** Reads it; `pair` is the key as it is `now`, null when it is gone. Calls `changed` whenever more of it is known. */
+  /** Loads the history. `pair` is the key at revision `now`, or null if deleted. Calls `changed` as data arrives. */
   async read(pair, now, signal, changed) {
     const life = pair?.created ?? 0;
-    // It may have gone and come back since.
+    // The key may have been deleted and recreated since the last read.
     if (life !== this.life) this.ends = [];
     if (pair) await this.trace(pair);
     changed();
@@ -39,13 +39,13 @@ export class History {
     changed();
   }
 
-  /** From the newest step back, through what is known already where it can. */
+  /** Walks back from the newest version, reusing the steps already loaded. */
   async trace(newest) {
     const steps = [];
     let isForgotten = false;
     let next = newest;
     while (next && steps.length < this.wanted) {
-      // What differs was worked out for the same step before.
+      // An existing step has its diff cached.
       const step = this.steps.find(({ revision }) => revision === next.revision) ?? next;
       steps.push(step);
       try {
@@ -66,14 +66,14 @@ export class History {
     return known ?? (await range(this.key, "", { revision: revision - 1 })).pairs[0];
   }
 
-  /** `unfolded` is the revision whose difference is shown; `value(id, bytes)` draws a value. */
+  /** `unfolded` is the revision whose diff is shown; `value(id, bytes)` draws a value. */
   draw(unfolded, value) {
     const rows = this.steps.map((step, at) => {
       const { revision, isEnd } = step;
       const before = this.steps[at + 1];
       const isOpen = unfolded === revision;
       if (isEnd) return h("li.change-of", { "data-key": revision }, said(revision), h("small.bad", "deleted"));
-      // Of the last one what was before may not be known.
+      // The predecessor of the oldest loaded step may be unknown.
       if (before && !before.isEnd) step.lines ??= changes(before.value, step.value) ?? [];
       const { lines } = step;
       return h(
@@ -86,7 +86,7 @@ export class History {
           h("small", summary(step)),
         ),
         isOpen && lines?.length > 0 && difference(lines),
-        isOpen && lines?.length === 0 && h("p.muted", "Too long to be compared with the version before:"),
+        isOpen && lines?.length === 0 && h("p.muted", "Too large to compare with the previous version:"),
         isOpen && !lines?.length && value(String(revision), step.value),
       );
     });
@@ -96,7 +96,7 @@ export class History {
       { "data-key": "history" },
       h("h3", "History"),
       h("ol", rows),
-      this.isForgotten && h("p.muted", `${plural(older, "older version")}, which the store has forgotten`),
+      this.isForgotten && h("p.muted", `${plural(older, "older version")} removed by compaction`),
       this.isMore && h("button.row.plain", { "data-do": "older" }, "older"),
     );
   }
@@ -113,7 +113,7 @@ const summary = ({ version, value, lines }) => {
 };
 
 const difference = (lines) => {
-  if (lines.every(([sign]) => sign === " ")) return h("p.muted", "The same value again.");
+  if (lines.every(([sign]) => sign === " ")) return h("p.muted", "Value unchanged.");
   const all = folded(lines);
   return [
     h(
@@ -123,7 +123,7 @@ const difference = (lines) => {
         .slice(0, LINES_MAX)
         .map((line) =>
           typeof line === "number"
-            ? h("i", `${plural(line, "line")} as before\n`)
+            ? h("i", `${plural(line, "line")} unchanged\n`)
             : h(line[0] === "+" ? "ins" : line[0] === "-" ? "del" : "span", `${line[0]} ${line[1]}\n`),
         ),
     ),
@@ -131,12 +131,12 @@ const difference = (lines) => {
   ];
 };
 
-/** When the key was deleted, newest first, from a revision on, with what it was then. */
+/** Returns the key's deletions from revision `since`, newest first, each with the deleted pair. */
 const endsOf = async (key, since, signal) => {
   const ends = [];
   const enough = AbortSignal.any([signal, AbortSignal.timeout(PAST_MS)]);
   const create = { key: btoa(key), start_revision: since, filters: ["NOPUT"], prev_kv: true };
-  // The answer to the second one comes behind what was, in a newer store.
+  // Newer stores answer the progress request after the replay, which marks its end.
   const requests = [{ create_request: create }, { progress_request: {} }];
   try {
     for await (const answer of stream("watch", requests, enough)) {

@@ -1,4 +1,4 @@
-// What changed among instances, the newest first, as far as the store or this page remembers it.
+// Recent instance changes, newest first, from the store's history and from live events.
 
 import { h } from "./dom.js";
 import { TONES, differences, instanceOf, matches } from "./registry.js";
@@ -12,7 +12,7 @@ export class Journal {
     this.entries = [];
   }
 
-  /** Takes an event as of Mirror; `moment` is when it happened, or `isLatest` when at the latest, as far as that is known. */
+  /** Records a Mirror event. `moment.at` is its time, or an upper bound if `moment.isLatest` is set. */
   note({ pair, gone }, before, moment) {
     const was = before && instanceOf(this.prefix, before);
     const is = gone ? null : instanceOf(this.prefix, pair);
@@ -25,19 +25,19 @@ export class Journal {
     if (what.length === 0) return;
     const id = `${pair.revision} ${pair.key}`;
     if (this.entries.some((entry) => entry.id === id)) return;
-    // Only records say when; a key that goes takes its time with it.
+    // Only records have a timestamp; deletions do not.
     const recorded = Date.parse(is?.record?.updated_at ?? "");
     const time = Number.isNaN(recorded) ? moment : { at: new Date(recorded) };
     this.entries.unshift({ id, instance, what, revision: pair.revision, tone: is ? TONES[is.state] : "bad", ...time });
     this.entries.length = Math.min(this.entries.length, CHANGES_MAX);
   }
 
-  /** Of one service, or (null) of all. */
+  /** Draws the changes of one service, or of all if `service` is null. */
   draw(query, service = null) {
     const found = this.entries.filter(
       ({ instance }) => matches(instance, query) && (service === null || instance.service === service),
     );
-    if (found.length === 0) return h("p.empty", "None that the store remembers.");
+    if (found.length === 0) return h("p.empty", "No recent changes.");
     return h(
       "ol.journal",
       found.map(({ id, instance, what, at, isLatest, revision, tone }) =>

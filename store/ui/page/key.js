@@ -1,4 +1,4 @@
-// One key: its value, how it came to be, and, for those who may, a way to change it.
+// The detail pane of one key: value, history, and edit controls for users with write permission.
 
 import { account, mayWrite } from "./account.js";
 import { shown, textOf, toPath } from "./bytes.js";
@@ -9,25 +9,25 @@ import { History } from "./history.js";
 import { readable } from "./value.js";
 import { number, size } from "./words.js";
 
-// 32 KiB are some hundred lines; whoever wants the rest asks for it.
+// 32 KiB: a few hundred lines. A button shows the rest.
 const SHOWN_BYTES = 32 * 1024;
 
 export class Key {
-  /** `key` is "" for one that somebody is about to make: then there is a draft of it. */
+  /** For a new key, `key` is "" and `draft` holds the form. */
   constructor(key, changed, draft = null) {
     Object.assign(this, { key, changed, draft, history: new History(key) });
-    /** As it is now; null when there is none, undefined while that is not known; `why` says when it may not be. */
+    /** The current pair; null if the key does not exist; undefined while loading or denied (`why` has the error). */
     this.pair = key ? undefined : null;
     this.why = null;
-    /** Revision whose difference is shown. */
+    /** Revision whose diff is expanded. */
     this.unfolded = null;
-    /** Long values that are shown whole. */
+    /** Ids of long values that are shown in full. */
     this.whole = new Set();
-    /** What has the focus after it is drawn, as a selector; null leaves it where it is. */
+    /** Selector to focus after the next draw; null keeps the focus. */
     this.focus = draft && "input";
   }
 
-  /** Reads it; gives the revision it was read at, if there is something to be read for this person. */
+  /** Reads the key. Returns the read revision, or undefined for a new or forbidden key. */
   async look() {
     if (!this.key) return undefined;
     try {
@@ -35,7 +35,7 @@ export class Key {
       Object.assign(this, { pair: pairs[0] ?? null, why: null });
       return revision;
     } catch (why) {
-      // Others beside it may be seen.
+      // A 403 must not fail the view: the user may be allowed to read the other keys.
       if (why.status !== 403) throw why;
       Object.assign(this, { pair: undefined, why });
       this.forget();
@@ -44,12 +44,12 @@ export class Key {
     }
   }
 
-  /** What it was is not so any more, or not for this person. */
+  /** Drops the loaded history after the store was recreated or access was revoked. */
   forget() {
     Object.assign(this, { history: new History(this.key), drawn: null });
   }
 
-  /** Reads what it was before. */
+  /** Loads the key's history. */
   async lookBack(revision, signal) {
     await this.history.read(this.pair, revision, signal, () => {
       this.unfolded ??= this.history.steps.find(({ isEnd }) => !isEnd)?.revision ?? null;
@@ -57,7 +57,7 @@ export class Key {
     });
   }
 
-  /** Gives true when the store is to be asked anew. */
+  /** Handles a button. Returns true if data must be fetched again. */
   do(what, name) {
     const { pair } = this;
     if (what === "version") this.unfolded = this.unfolded === Number(name) ? -1 : Number(name);
@@ -80,17 +80,17 @@ export class Key {
     const saved = draft.save(form.elements);
     this.changed();
     const key = await saved;
-    // Somebody may have left it meanwhile, and begun another one.
+    // The user may have closed this form and opened another while it was saving.
     if (this.draft !== draft) return;
     if (key === null) this.changed();
     else if (this.key) this.do("leave");
-    // Whoever went elsewhere stays there, and finds an empty form.
+    // The user switched views: do not navigate, only reset the form.
     else if (!form.isConnected) this.write(new Draft(draft), "input");
-    // Back leads to where somebody was before the form.
+    // Replace the history entry so that Back skips the form.
     else location.replace(`#/key/${toPath(key)}`);
   }
 
-  /** `folder` is where the way back leads. Nothing is built that stands there already. */
+  /** `folder` is the target of the back link. Skips drawing if nothing has changed. */
   draw(element, folder) {
     const { pair, draft, history, unfolded, whole } = this;
     const { steps, life, isMore, isForgotten } = history;
@@ -106,7 +106,7 @@ export class Key {
     if (!this.focus) return;
     const target = element.querySelector(this.focus);
     target?.focus();
-    // Behind the folder's name, or a byte order mark.
+    // Put the cursor after the folder name or the byte order mark.
     if (target?.name) target.selectionStart = target.value.search(target.name === "key" ? /$/ : /[^\ufeff]|$/);
     this.focus = null;
   }
@@ -114,8 +114,8 @@ export class Key {
   parts(folder) {
     const { pair, draft, history, why } = this;
     const last = pair ?? history.steps.find(({ isEnd }) => !isEnd);
-    let missing = last ? `It has been deleted.${draft ? "" : " Its last value:"}` : "There is no such key.";
-    if (pair === undefined) missing = why ? `${account.name} may not see this: ${why.message}.` : "asking…";
+    let missing = last ? `This key was deleted.${draft ? "" : " Its last value:"}` : "There is no such key.";
+    if (pair === undefined) missing = why ? `${account.name} cannot read this: ${why.message}.` : "loading…";
     return [
       h("p.back", { "data-key": "back" }, h("a", { href: `#/keys/${toPath(folder)}` }, "‹ keys")),
       h("h2.mono", { "data-key": "name" }, shown(this.key)),
@@ -133,7 +133,7 @@ export class Key {
       { "data-key": "facts" },
       h("span", `revision ${number(revision)}`),
       h("span", `version ${number(version)}`),
-      h("span", `created at ${number(created)}`),
+      h("span", `created at revision ${number(created)}`),
       h("span", size(value.length)),
       lease && h("span", `lease ${lease.toString(16)}`),
       mayWrite(this.key) &&
@@ -146,7 +146,7 @@ export class Key {
     );
   }
 
-  /** A value as people read it, cut where it is long. */
+  /** Draws a formatted value, truncated if it is long. */
   value(id, value) {
     const isWhole = this.whole.has(id) || value.length <= SHOWN_BYTES;
     const kept = isWhole ? value : value.slice(0, SHOWN_BYTES);
@@ -156,7 +156,7 @@ export class Key {
       { "data-key": `value ${id}` },
       h("pre", { tabindex: 0, "aria-label": "Value" }, text || h("i", "empty")),
       kind && h("p.muted", kind),
-      !isWhole && h("button.row.plain", { "data-do": "all", "data-name": id }, `all ${size(value.length)}`),
+      !isWhole && h("button.row.plain", { "data-do": "all", "data-name": id }, `show all ${size(value.length)}`),
     );
   }
 }

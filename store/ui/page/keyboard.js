@@ -1,9 +1,9 @@
-// The keys of the keyboard, which the dialog of that name lists.
+// Keyboard shortcuts. The "Keyboard" dialog in index.html lists them.
 
 const at = (id) => document.getElementById(id);
 const [search, main] = [at("search"), at("main")];
 
-/** To the next row from the one that has the focus, or to the first; false where there is none. */
+/** Moves the focus by `by` rows, or to the first row if none has it. Returns false if there is no such row. */
 const step = (by) => {
   const rows = [...main.querySelectorAll(".row")].filter((row) => row.checkVisibility());
   const now = rows.indexOf(document.activeElement);
@@ -13,7 +13,7 @@ const step = (by) => {
   return Boolean(target);
 };
 
-/** `leave` goes one step out of where somebody is. */
+/** Installs the shortcuts. `leave` handles Escape. */
 export const listen = (leave) => {
   document.addEventListener("keydown", (event) => {
     if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
@@ -28,9 +28,9 @@ export const listen = (leave) => {
     }[event.key];
     const place = document.querySelectorAll("header nav a")[Number(event.key) - 1];
     const isOurs = !isTyping || event.key === "Escape" || (event.target === search && isArrow);
-    // A value that is read scrolls.
+    // Arrow keys scroll a focused value.
     if (!isOurs || (event.target.matches("pre") && isArrow)) return;
-    // So does the page, where an arrow leads to no row.
+    // They scroll the page if there is no row to move to.
     if (act) {
       if (act() !== false) event.preventDefault();
     } else if (place) {

@@ -1,4 +1,4 @@
-// The key browser: one level of the tree of keys at a time, as far as somebody looks, and the key that is open (key.js).
+// The Keys view: one level of the key tree, loaded on demand, and the open key (key.js).
 
 import { account } from "./account.js";
 import { fromPath, shown, toPath } from "./bytes.js";
@@ -9,9 +9,9 @@ import { levelOf, news } from "./level.js";
 import { Link, sleep } from "./link.js";
 import { number, plural } from "./words.js";
 
-// 100 entries fill some screens; more come when they are asked for.
+// 100 entries fill a few screens; a button loads more.
 const ENTRIES = 100;
-// 500 ms between a change and the next look: where keys change all the time, twice a second is live enough.
+// 500 ms between a change and the next read: two refreshes per second are enough under constant churn.
 const AGAIN_MS = 500;
 
 export class Keys {
@@ -26,11 +26,11 @@ export class Keys {
     this.link = new Link((signal, link) => Promise.race([this.follow(signal, link), link.pulse(signal)]), linked);
   }
 
-  /** Another folder (`keys`), a key in it (`key`), or a form for one that is yet to be (`new`). */
+  /** Navigates to a folder (`keys`), a key (`key`) or the form for a new key (`new`). */
   go(place, path) {
     const bytes = fromPath(path);
     if (place === "key") {
-      // The list stays as it is while somebody goes through it.
+      // Keep the list while the user steps through its keys.
       if (this.folder === undefined || !bytes.startsWith(this.prefix)) this.enter(above(bytes));
       if (this.open?.key !== bytes) this.open = new Key(bytes, this.changed);
     } else {
@@ -40,26 +40,26 @@ export class Keys {
     }
     this.turn();
     this.link?.run();
-    // Whether what stands in the search still says what is listed.
+    // True if the search text still applies to the list.
     return this.beginning !== null;
   }
   enter(folder) {
     Object.assign(this, { folder, beginning: null, entries: null, isMore: false, wanted: ENTRIES });
   }
 
-  /** From the list to a key, or back to where somebody was in the list. */
+  /** Switches between the list and a key, restoring the position in the list. */
   turn() {
     const { classList } = this.detail.parentElement;
     const isOpen = this.open !== null;
     if (classList.contains("is-open") === isOpen) return;
     if (isOpen) this.scroll = scrollY;
     classList.toggle("is-open", isOpen);
-    // On a phone the one is in the place of the other.
+    // On a phone only one of the two panes is visible.
     if (this.list.checkVisibility() !== this.detail.checkVisibility()) scrollTo(0, isOpen ? 0 : this.scroll);
     if (!isOpen) this.list.querySelector("[aria-current]")?.focus({ preventScroll: true });
   }
 
-  /** Only what begins so; what stands in the search is a beginning of keys, from the folder or from the root. */
+  /** Filters by key prefix: absolute if it starts with "/", otherwise relative to the folder. */
   search(text) {
     const bytes = text && fromPath(text);
     const beginning = !bytes || bytes.startsWith("/") ? bytes : this.folder + bytes;
@@ -72,7 +72,7 @@ export class Keys {
     return this.beginning ?? this.folder;
   }
 
-  /** Whether there is a text that must not be lost. */
+  /** Whether a form with unsaved input is open. */
   get isWriting() {
     return Boolean(this.open?.draft);
   }
@@ -90,19 +90,19 @@ export class Keys {
     this.link.run();
   }
 
-  /** Out of a form, out of a key, out of a folder. */
+  /** Closes the form, or else the key, or else moves to the parent folder. */
   leave() {
     if (this.open?.draft && this.open.key) this.open.do("leave");
     else location.hash = `#/keys/${toPath(this.open ? this.folder : above(this.folder))}`;
   }
 
-  /** Looks, waits until something has changed, and looks again. */
+  /** Reads, waits for a change, and repeats. */
   async follow(signal, link) {
     while (!signal.aborted) {
       const [prefix, open] = [this.prefix, this.open];
       const [level, revision] = await Promise.all([levelOf(prefix, this.wanted), open?.look()]);
       if (signal.aborted) return;
-      // The store was set up anew: these are other keys, and other revisions.
+      // A lower revision means that the store was recreated, so the loaded history is invalid.
       if (level.revision < this.revision) open?.forget();
       Object.assign(this, level);
       link.live(level, true);
@@ -136,11 +136,11 @@ export class Keys {
   }
 
   entry({ key, count, revision }) {
-    // Below a folder its name is said already.
+    // Omit the folder, which the breadcrumbs show.
     const name = shown(key.slice(this.prefix.lastIndexOf("/") + 1)) || shown(key);
     return h(
       "li",
-      // By its bytes: other ones may be shown as the same text.
+      // Identify rows by raw bytes: different keys can have the same display text.
       { "data-key": `${count ? "in " : ""}${btoa(key)}` },
       count
         ? h("a.row.folder", { href: `#/keys/${toPath(key)}` }, h("span", name), h("small", plural(count, "key")))
@@ -154,7 +154,7 @@ export class Keys {
   }
 }
 
-/** The folder that a key or a folder is in. */
+/** Returns the parent folder of a key or folder. */
 const above = (bytes) => bytes.slice(0, bytes.lastIndexOf("/", bytes.length - 2) + 1);
 
 const crumbs = (folder) => {

@@ -1,16 +1,13 @@
-// One level of the tree of keys, as much of it as somebody may see.
+// Reads and watches the part of one key tree level that the user may read.
 
 import { readableBelow } from "./account.js";
 import { endOf } from "./bytes.js";
 import { range, stream } from "./gateway.js";
 
-// 200 keys a read, without their values.
+// 200 keys per request, without values.
 const PAGE = 200;
 
-/**
- * What stands at the level below a prefix: keys, and folders with how many keys are in them. What is in a folder is passed
- * over, however much it is.
- */
+/** Lists the keys and folders directly under `prefix`. Large folders are counted without reading their keys. */
 export const levelOf = async (prefix, wanted) => {
   const entries = [];
   let revision = 0;
@@ -35,7 +32,7 @@ export const levelOf = async (prefix, wanted) => {
 };
 
 const add = (entries, { key, revision }, prefix) => {
-  // A slash at the root begins a name.
+  // A leading slash is part of the first name.
   const cut = key.indexOf("/", Math.max(prefix.length, 1));
   const folder = cut < 0 ? null : key.slice(0, cut + 1);
   const last = entries.at(-1);
@@ -44,7 +41,7 @@ const add = (entries, { key, revision }, prefix) => {
   else entries.push({ key: folder, count: 1 });
 };
 
-/** Ends when something changes below a prefix or at a key, from a revision on. */
+/** Resolves on the first change under `prefix` or to `key` at or after revision `since`. */
 export const news = async (prefix, key, since, signal) => {
   const creates = readableBelow(prefix).map(([from, end]) => ({ key: btoa(from || "\0"), range_end: btoa(end) }));
   if (key) creates.push({ key: btoa(key) });

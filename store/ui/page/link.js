@@ -1,29 +1,29 @@
-// What keeps a view live: work that goes on until it breaks, and is then begun again, later each time. A page that nobody
-// sees does nothing: a browser has six connections for all its pages of one host, and a watch takes one.
+// Keeps a view live: runs its task and restarts it with backoff on failure. A hidden tab pauses, because a browser
+// allows six connections per host across all tabs and each watch uses one.
 
 import { ask } from "./gateway.js";
 
-// 1 s to 30 s between two tries, twice as long each time: a store that restarts is back in one, and one that is gone is not
-// asked by a hundred pages at once.
+// Backoff doubles from 1 s to 30 s: a restarted store is back within a second, and a long outage does not draw constant
+// retries from every open page.
 const PAUSE_MS_MIN = 1_000;
 const PAUSE_MS_MAX = 30_000;
-// 5 s between two signs of life: a stream whose other end is gone says nothing, for minutes.
+// 5 s between health probes: a stream to a dead peer can stay silent for minutes.
 const PULSE_MS = 5_000;
 
-/** Whoever sleeps looks afterwards whether anybody still wants the work. */
+/** Not cancellable: callers check their abort signal afterwards. */
 export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 export class Link {
   /**
-   * `work(signal, link)` never ends but by an error; `linked({ state, … })` hears whether it is `live`, `alone` (the member
-   * that answers has no leader), `lost` or `refused`.
+   * `work(signal, link)` runs until it fails. `linked({ state, … })` receives the connection state: `live`, `alone`
+   * (the member has no leader), `lost` or `refused`.
    */
   constructor(work, linked) {
     Object.assign(this, { work, linked, pause: PAUSE_MS_MIN, isLed: true });
     this.open();
   }
 
-  /** Also again, after it was closed. */
+  /** Starts the task; also valid after `close`. */
   open() {
     this.isOpen = true;
     this.run();
@@ -34,7 +34,7 @@ export class Link {
     this.run();
   }
 
-  /** (Again) from where the work was, if somebody sees it. */
+  /** Aborts the running task and restarts it if the view is open and visible. */
   async run() {
     clearTimeout(this.timer);
     this.running?.abort();
@@ -47,28 +47,28 @@ export class Link {
     } catch (error) {
       if (running.signal.aborted) return;
       running.abort();
-      // Some chance, so that pages that lost a store together do not come back together.
+      // Jitter keeps pages that disconnected together from retrying together.
       const wait = this.pause * (0.75 + Math.random() / 2);
       this.pause = Math.min(this.pause * 2, PAUSE_MS_MAX);
-      // A right may be granted at any time; a login has to come from somebody.
+      // Retry on "permission denied", since access may be granted later. A login needs user input.
       if (!error.wantsLogin) this.timer = setTimeout(() => this.run(), wait);
       const isRefused = error.wantsLogin || error.status === 403;
-      // Without a leader a member still says that it cannot answer.
+      // A member without a leader still responds, with an error status.
       const state = isRefused ? "refused" : error.status && !this.isLed ? "alone" : "lost";
       this.linked({ state, why: error, until: Date.now() + wait });
     }
   }
 
-  /** The store has said something; of a leader only some answers tell. */
+  /** Reports a response from the store. `isLed` is optional because only some responses name the leader. */
   live(header, isLed = this.isLed) {
     this.isLed = isLed;
     this.pause = PAUSE_MS_MIN;
     this.linked({ state: isLed ? "live" : "alone", revision: Number(header?.revision ?? 0) });
   }
 
-  /** Beside the work: fails when nobody answers any more, and says it when a member that cannot answer has no leader. */
+  /** Polls the member's status alongside the task. Reports a missing leader and throws if there is no response. */
   async pulse(signal) {
-    // Most work has an answer sooner, and a refusal is one.
+    // Let the task go first: it usually gets a response or an error within this time.
     await sleep(PAUSE_MS_MIN);
     while (!signal.aborted) {
       const { header, leader } = await ask("maintenance/status");

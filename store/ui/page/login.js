@@ -1,4 +1,4 @@
-// Who is logged in, as the frame shows it, and the dialog that asks for it.
+// The account button and the login dialog.
 
 import { account, begin, learn, logIn, logOut, session } from "./account.js";
 import { show } from "./dom.js";
@@ -7,11 +7,11 @@ const [button, dialog, reason, problem] = ["account", "login", "login-why", "log
   document.getElementById(id),
 );
 
-// 5 s: a login that is refused sooner than that is not worth another one of the same kind.
+// 5 s: if a renewed token is rejected sooner than this, another renewal will not help.
 const RENEWED_MS = 5_000;
 let renewed = -RENEWED_MS;
 
-/** Shows who it is; `isAsked` when the store wants to know. */
+/** Updates the account button. `isAsked` is true if the store requires a login. */
 export const told = (isAsked) => {
   button.hidden = account.name === null && !isAsked;
   show(
@@ -20,7 +20,7 @@ export const told = (isAsked) => {
   );
 };
 
-/** Learns what somebody may do, where that is not known yet; `changed` when it is, with whether it is something else. */
+/** Fetches the permissions if needed, then calls `changed` with whether the readable ranges differ. */
 export const complete = async (changed) => {
   if (account.isKnown || account.name === null) return;
   const before = account.readable;
@@ -28,13 +28,13 @@ export const complete = async (changed) => {
   changed(JSON.stringify(account.readable) !== JSON.stringify(before));
 };
 
-/** The store believes no login, or not this one any more; `again` with another one. */
+/** Handles a missing or invalid token: renews it and calls `again`, or opens the login dialog. */
 export const renew = async (again) => {
   if (dialog.open) return;
-  // Tokens end, and with every change of users or roles; for who started it `muster ui` has what another one takes.
+  // Tokens become invalid on expiry and when users or roles change. `muster ui` can log its own user in again.
   if (account.name === session.user && performance.now() - renewed > RENEWED_MS) {
     renewed = performance.now();
-    // When that fails, asking again says why.
+    // If this fails, the next request reports the error.
     await begin().catch(() => {});
     again();
     return;
@@ -42,11 +42,11 @@ export const renew = async (again) => {
   const had = account.name;
   logOut();
   told(true);
-  reason.textContent = had ? `The store no longer believes that you are ${had}.` : "This store asks who you are.";
+  reason.textContent = had ? `The session of ${had} is no longer valid. Log in again.` : "This store requires a login.";
   dialog.showModal();
 };
 
-/** Has people log in and out: `again` after the one, `anew` after the other. */
+/** Installs the handlers. Calls `again` after a login and `anew` after a logout. */
 export const listen = (again, anew) => {
   dialog.addEventListener("submit", async (event) => {
     event.preventDefault();

@@ -1,35 +1,38 @@
-// Keys below a prefix, read once and then followed by a watch: changes come by themselves. When the stream breaks it goes on
-// where it was; when that part of history is gone meanwhile, or the store is another one, all is read anew.
+// A live copy of the keys under a prefix: one listing, then a watch. A broken watch resumes at its revision. If that
+// revision was compacted or the store was recreated, the keys are listed again.
 
 import { endOf } from "./bytes.js";
 import { Refusal, pairOf, range, stream } from "./gateway.js";
 import { Link } from "./link.js";
 
-// 500 records are half a megabyte: one read that nobody notices.
+// 500 records are about half a megabyte, a cheap request.
 const PAGE = 500;
 
 export class Mirror {
   /**
-   * `prefix` in bytes; `keysMax` keys at most are read; the watch begins `history` revisions early, so that what happened
-   * before is told as well. `changed()` after changes; `told({ pair, gone, old }, before)` for each event, where `before`
-   * is the pair it replaced; `replaced()` when nothing that was told is of this store; `linked` as of Link.
+   * Lists at most `keysMax` keys under `prefix` (bytes). The watch starts `history` revisions early to replay recent
+   * events. Callbacks:
+   * - `changed()` after changes;
+   * - `told({ pair, gone, old }, before)` for each event, where `before` is the previous pair;
+   * - `replaced()` when the store was recreated, which invalidates earlier events;
+   * - `linked`: see Link.
    */
   constructor({ prefix, keysMax, history = 0, changed, told, replaced, linked }) {
     Object.assign(this, { prefix, keysMax, history, changed, told, replaced });
     /** Key → pair, in no order. */
     this.pairs = new Map();
-    /** Revision they were read at; 0 = not read. */
+    /** Revision of the listing; 0 = not listed yet. */
     this.listed = 0;
     /** Revision the next watch begins at; 0 = none yet. */
     this.next = 0;
-    /** Revision when the watch began: what is told up to it happened while nobody looked. */
+    /** Store revision when the watch was created. Events up to it are replayed, not live. */
     this.missed = 0;
-    /** There are more keys than were read. */
+    /** Whether the listing was truncated at `keysMax`. */
     this.isCut = false;
     this.link = new Link((signal, link) => Promise.race([this.follow(signal, link), link.pulse(signal)]), linked);
   }
 
-  /** All at one revision. */
+  /** Reads all pages at one revision. */
   async list(signal) {
     const end = endOf(this.prefix);
     const pairs = new Map();
@@ -52,7 +55,7 @@ export class Mirror {
     this.changed();
   }
 
-  /** A store that was set up anew counts from the beginning, if it does not have another id. */
+  /** Detects a recreated store by a different cluster id or a lower revision. */
   isOther(revision, cluster = this.cluster) {
     return this.cluster && (cluster !== this.cluster || revision < Math.max(this.listed, this.missed, this.next - 1));
   }
@@ -63,16 +66,16 @@ export class Mirror {
     while (!signal.aborted) {
       const create = { ...range, start_revision: this.next, prev_kv: true, fragment: true };
       const kept = await this.watch(stream("watch", [{ create_request: create }], signal), link);
-      // Where only the past that would have been told is gone, it begins with what is left of it.
+      // If only revisions before the listing were compacted, replay the rest. Otherwise list again.
       if (kept > this.listed + 1) {
         this.listed = 0;
-        throw new Refusal("the store no longer has what came next");
+        throw new Refusal("the next revision is no longer available");
       }
       this.next = kept;
     }
   }
 
-  /** Takes all there is; ends with the first revision that is left when a watch comes too late, or to another store. */
+  /** Consumes the stream. Returns the compact revision if the start was compacted, or Infinity for a recreated store. */
   async watch(answers, link) {
     for await (const answer of answers) {
       if (answer.canceled) {
@@ -85,7 +88,7 @@ export class Mirror {
       }
       if (answer.created) {
         const revision = Number(answer.header.revision);
-        // It may also be a member that is behind: reading tells.
+        // This could also be a lagging member; the next listing decides.
         if (this.isOther(revision, answer.header.cluster_id)) return Infinity;
         this.missed = revision;
       }
@@ -104,7 +107,7 @@ export class Mirror {
       else if (!old) this.pairs.set(pair.key, pair);
       this.told?.({ pair, gone, old }, before && pairOf(before));
     }
-    // A fragment may end within a revision: then it begins there again.
+    // A fragment may end within a revision, so a resumed watch must repeat that revision.
     const last = Number(events.at(-1).kv.mod_revision);
     this.next = fragment ? last : last + 1;
     this.changed();

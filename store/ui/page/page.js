@@ -1,4 +1,4 @@
-// The frame around the views: which one is shown, and what people do in it.
+// Entry point: routes between views and dispatches user input to the current one.
 
 import { account, begin } from "./account.js";
 import { Agents } from "./agents.js";
@@ -13,16 +13,16 @@ import { Store } from "./store.js";
 
 const VIEWS = { services: Services, service: Services, routes: Routes, agents: Agents, store: Store, keys: Keys, key: Keys, new: Keys };
 
-// 10 s: ages are told in seconds for two minutes only.
+// 10 s between redraws is enough: ages are shown in seconds only for the first two minutes.
 const AGES_MS = 10_000;
-// 30 s: a right that is granted shows while somebody waits for it.
+// 30 s between permission refreshes, so that a new grant appears without a reload.
 const RIGHTS_MS = 30_000;
 
 const search = document.getElementById("search");
 const main = document.getElementById("main");
 
 let view = null;
-/** For whom it was made, also while that login has ended. */
+/** The user for whom the view was created; kept after the login expires. */
 let viewer = null;
 let isDrawn = true;
 
@@ -36,15 +36,15 @@ const changed = () => {
   });
 };
 
-// ---- which view ----
+// ---- routing ----
 
-/** View → how it was left, for whoever comes back to the same address. */
+/** View class → saved state, restored when the user returns to the same URL. */
 const left = new Map();
 let address;
-/** Whether somebody came without the address of a view, and has seen none yet. */
+/** True from opening a URL without a view until the first view has loaded. */
 let isLanding = false;
 
-/** Who may not see services begins with what he may see. */
+/** Redirects a user who may not read services to their first readable range. */
 const land = () => {
   if (!isLanding || link.state === "asking") return;
   const isRefused = link.state === "refused";
@@ -106,7 +106,7 @@ const comeBack = ({ view: known, root, focus, scroll, query }) => {
   changed();
 };
 
-// ---- whether the store answers, and whom ----
+// ---- connection and login ----
 
 let link = {};
 let countdown;
@@ -120,7 +120,7 @@ const linked = (now) => {
   if (link.why?.wantsLogin) login.renew(again);
   land();
   if (link.state === "lost" || link.why?.wantsLogin) return;
-  // What somebody may do is asked for until there is an answer, and anew around a refusal.
+  // Refresh the permissions during and after a denial. A failed fetch is retried on the next call.
   if (wasRefused || link.state === "refused") account.isKnown = false;
   login.complete(learned);
 };
@@ -133,7 +133,7 @@ const learned = (isOther) => {
   if (isOther) view?.link.run();
 };
 
-/** After a login: whoever it was before goes on, and so does a text that was being written. Nobody else sees any of it. */
+/** After a login: the same user keeps the view and any unsaved edit; a different user gets a fresh page. */
 const again = () => {
   if (account.name !== viewer) {
     anew();
@@ -144,7 +144,7 @@ const again = () => {
   changed();
 };
 
-/** All of it for whoever it is now. */
+/** Discards all views and starts over for the current user. */
 const anew = () => {
   login.told();
   view?.link.close();
@@ -154,7 +154,7 @@ const anew = () => {
   open();
 };
 
-// ---- what people do ----
+// ---- user input ----
 
 search.addEventListener("input", () => {
   view.search?.(search.value.trim());
@@ -173,7 +173,7 @@ main.addEventListener("submit", (event) => {
   view.submit(event.target);
 });
 
-/** Out of a form, the search, or whatever the view knows. */
+/** Handles Escape: clears or leaves the search field, or lets the view go back. */
 const stepOut = () => {
   const isSearching = document.activeElement === search;
   if (search.value && (isSearching || !view.isWriting)) {
@@ -186,11 +186,11 @@ const stepOut = () => {
   }
 };
 
-// ---- begin ----
+// ---- startup ----
 
-// The key of `muster ui` has done its work: the browser has a cookie.
+// Remove the access key of `muster ui` from the URL; the browser now has a cookie.
 if (location.search) history.replaceState(null, "", location.pathname + location.hash);
-// What is scrolled to is not there yet when a browser would.
+// The browser would restore the scroll position before the content has loaded.
 history.scrollRestoration = "manual";
 
 setInterval(changed, AGES_MS);

@@ -1,5 +1,5 @@
-// What registrators and confds write, as rows: records of instances (forms native and registrator), and what agents say
-// about themselves. docs/registrator.md has the forms.
+// Parses instance records (layouts `native` and `registrator`) and agent status values. docs/registrator.md describes
+// the layouts.
 
 import { shown, textOf } from "./bytes.js";
 import { age, holds } from "./words.js";
@@ -16,7 +16,7 @@ const json = (bytes) => {
 
 const parts = (names, value) => Object.fromEntries(names.split(" ").map((name) => [name, value]));
 
-// What is read of a record and of what an agent says, with what stands for a part that is missing.
+// The fields that the page reads, with their defaults.
 const RECORD = {
   ...parts("name instance address node proto port_name updated_at", ""),
   ...parts("port weight", 0),
@@ -38,7 +38,7 @@ const AGENT = {
   resources: [FILE],
 };
 
-/** Anybody may write anything there: each part of the form is of its kind afterwards, or (an object) null. */
+/** Coerces untrusted JSON to the shape of `form`. An invalid field gets its default; an invalid object becomes null. */
 const formed = (form, said) => {
   if (Array.isArray(form)) {
     const items = Array.isArray(said) ? said : [];
@@ -53,7 +53,7 @@ const formed = (form, said) => {
 // The address and the port of `10.0.0.5:80` or `[::1]:80`.
 const ADDRESS = /^(?:[\d.]+|\[[\da-f:.]+\]):\d+$/i;
 
-/** The instance that a pair below the prefix stands for; null where it is none. */
+/** Parses a pair under `prefix` as an instance; returns null if it is not one. */
 export const instanceOf = (prefix, { key, value, created }) => {
   const path = shown(key.slice(prefix.length));
   const cut = path.lastIndexOf("/");
@@ -69,10 +69,10 @@ export const instanceOf = (prefix, { key, value, created }) => {
 
 export const TONES = { up: "good", down: "bad" };
 
-/** How long it has run; or, where nobody knows, been as it is. */
+/** The container's uptime, or else the time since the record was updated. */
 export const instanceAge = ({ record }) => age(record?.container?.started_at) || age(record?.updated_at);
 
-/** What is different, for people: `up → draining`, `weight 100 → 50`. */
+/** Describes the changes between two instances: `up → draining`, `weight 100 → 50`. */
 export const differences = (before, after) => {
   if (!before.record || !after.record)
     return before.address === after.address ? [] : [`${before.address} → ${after.address}`];
@@ -87,13 +87,13 @@ export const differences = (before, after) => {
   return changes;
 };
 
-/** What an agent says about itself; null where it is no agent's. */
+/** Parses an agent's status; returns null for any other value. */
 export const agentOf = ({ key, value }) => {
   const said = formed(AGENT, json(value));
   return said?.node && /^(registrator|confd)$/.test(said.agent) ? { ...said, key } : null;
 };
 
-/** Whether an instance is searched for. */
+/** Whether an instance matches the search. */
 export const matches = ({ service, id, address, state, record }, query) => {
   const { node, container, tags = [] } = record ?? {};
   return holds([service, id, address, state, node, container?.name, container?.image, ...tags].join("\n"), query);

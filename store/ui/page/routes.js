@@ -1,4 +1,4 @@
-// Host names and paths with the services behind them, as the labels of containers claim them.
+// The Routes view: the hosts and paths that containers claim, and their services.
 
 import { columns, h, show } from "./dom.js";
 import { Mirror } from "./mirror.js";
@@ -7,10 +7,10 @@ import { toService } from "./service.js";
 import { holds, plural } from "./words.js";
 
 const PREFIX = "/services/";
-// As many as on the page of services.
+// Same limit as in the Services view.
 const INSTANCES_MAX = 5_000;
 
-/** All routes. The first of `services` claimed it first and has it; a proxy sends nothing to the others. */
+/** Groups claims by route. The first of `services` is the owner; proxies send no traffic to the others. */
 export const routesOf = (instances) => {
   const claims = instances.flatMap(({ record, created, service, id, state }) =>
     (record?.routes ?? []).map(({ host, path, exact, owned_by: owner }) => ({
@@ -18,11 +18,11 @@ export const routesOf = (instances) => {
       ...{ created, service, id, state, owner },
     })),
   );
-  // Of one transaction the names decide, as in the proxies' configuration.
+  // Ties within a transaction are broken by service name, as in the proxy configuration.
   claims.sort((a, b) => a.created - b.created || (a.service < b.service ? -1 : a.service > b.service ? 1 : 0));
   return [...Map.groupBy(claims, ({ text }) => text)]
     .map(([text, claims]) => {
-      // The owner of a lock keeps the route while it has no instance.
+      // A recorded owner keeps the route even while it has no instance.
       const first = claims.find(({ owner }) => !owner)?.service ?? claims[0].owner;
       return { text, claims, services: [...new Set([first, ...claims.map(({ service }) => service)])] };
     })
@@ -54,9 +54,9 @@ export class Routes {
         h(
           "div.empty",
           h("p", "No container claims a host name."),
-          h("p", "One does with a label: ", h("code", "muster.route=shop.localhost")),
+          h("p", "Claim one with a label: ", h("code", "muster.route=shop.localhost")),
         ),
-      all.length > 0 && found.length === 0 && h("p.empty", `Nothing has “${query}” in it.`),
+      all.length > 0 && found.length === 0 && h("p.empty", `No results for “${query}”.`),
       found.length > 0 &&
         h("table.routes", columns("Host and path", "Service", "Instances", "Problem"), h("tbody", found.map(row))),
     );

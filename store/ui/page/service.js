@@ -1,4 +1,4 @@
-// One service: the host names it is reached under, and all that is known of its instances.
+// The page of one service: its routes and the details of its instances.
 
 import { toPath } from "./bytes.js";
 import { columns, h } from "./dom.js";
@@ -6,7 +6,7 @@ import { instanceAge, matches } from "./registry.js";
 import { rank, state } from "./state.js";
 import { age } from "./words.js";
 
-/** Its address on this page. */
+/** Returns the URL of a service's page. */
 export const toService = (prefix, name) =>
   `#/service/${prefix === "/services/" ? "" : `${toPath(prefix)}/`}${encodeURI(name)}`;
 
@@ -33,7 +33,7 @@ export const draw = (name, instances, routes, query) => {
   ];
 };
 
-/** Host names and paths that this service claims, and who else has them. */
+/** Lists the service's routes and marks those that another service owns. */
 const reached = (name, routes) => {
   const own = routes.filter(({ services }) => services.includes(name));
   return (
@@ -61,7 +61,7 @@ const instanceRows = (instance) => {
       "tr",
       { "data-key": btoa(key) },
       h("td.status", state(instance.state)),
-      h("td.address", h("a.row", { href: `#/key/${toPath(key)}`, title: "its record" }, address)),
+      h("td.address", h("a.row", { href: `#/key/${toPath(key)}`, title: "open record" }, address)),
       h("td.host", record?.node),
       h("td.container", record?.container?.name || id),
       h("td.check", check(instance)),
@@ -82,7 +82,7 @@ const instanceRows = (instance) => {
   ];
 };
 
-/** What only some have: names and values. */
+/** Returns the optional fields that are set, as [name, value]. */
 const facts = ({ record }) => {
   if (!record) return [];
   const { container, tags, meta, addresses, address, port_name: portName, port } = record;

@@ -1,4 +1,4 @@
-// Services and their instances, or one service (service.js); beside them the journal of what changed.
+// The Services view: all services or a single one (service.js), next to the journal of changes.
 
 import { fromPath, shown, toPath } from "./bytes.js";
 import { columns, h, show } from "./dom.js";
@@ -10,14 +10,13 @@ import { check, draw, toService } from "./service.js";
 import { STATES, rank, state } from "./state.js";
 import { number, plural } from "./words.js";
 
-// 5,000 instances are 5 MB to read: more than anybody looks through, and the key browser has the others.
+// 5,000 instances are about 5 MB, more than a user would browse. The key browser shows the rest.
 const INSTANCES_MAX = 5_000;
 // 1,000 revisions: a megabyte at most, and on a quiet host a day.
 const HISTORY = 1_000;
-// 8 of a service are seen at a glance; those that are not up come first.
+// 8 instances per service are easy to scan; those that are not up come first.
 const SHOWN_AT_FIRST = 8;
-// 400 rows are drawn in some milliseconds. Of more, those stand first that somebody should look at; who looks for another
-// one searches.
+// 400 rows render in a few milliseconds. Beyond that, unhealthy services come first and the search finds the rest.
 const ROWS_MAX = 400;
 
 export class Services {
@@ -47,7 +46,7 @@ export class Services {
     this.go(place, path);
   }
 
-  /** To one service (`service`), or back to all of them (`services`) where somebody was. */
+  /** Navigates to one service (`service`), or back to the previous position in the list (`services`). */
   go(place, path) {
     if (place === "service" && !this.name) this.scroll = scrollY;
     this.name = place === "service" ? nameOf(path) : null;
@@ -61,13 +60,13 @@ export class Services {
     if (this.name) location.hash = `#/services/${this.prefix === "/services/" ? "" : toPath(this.prefix)}`;
   }
 
-  /** More of a service, or less. */
+  /** Toggles the state filter, or expands or collapses a service. */
   do(what, name) {
     if (what === "only") this.only = this.only === name ? null : name;
     else if (what === "whole" && !this.whole.delete(name)) this.whole.add(name);
   }
 
-  /** What is told happens now; what is from before this page looked, or from while it did not, then at the latest. */
+  /** Estimates an event's time: now for a live event, an upper bound (`isLatest`) for a replayed one. */
   momentOf({ revision }) {
     const { listed, missed } = this.mirror;
     return { at: revision <= listed ? this.opened : new Date(), isLatest: revision <= Math.max(listed, missed) };
@@ -102,7 +101,7 @@ export class Services {
         ),
       ),
       this.mirror.isCut &&
-        h("span.warn", `the first ${number(this.mirror.pairs.size)} keys below ${shown(this.prefix)}`),
+        h("span.warn", `showing the first ${number(this.mirror.pairs.size)} keys below ${shown(this.prefix)}`),
     );
   }
 
@@ -110,7 +109,7 @@ export class Services {
     return h(
       "div.empty",
       h("p", `No services below ${shown(this.prefix)}`),
-      h("p", "A registrator puts them there: ", h("code", "muster registrator"), " on each host that runs containers."),
+      h("p", "To register services, run ", h("code", "muster registrator"), " on each host that runs containers."),
     );
   }
 
@@ -121,8 +120,8 @@ export class Services {
       if (!services.has(instance.service)) services.set(instance.service, []);
       services.get(instance.service).push(instance);
     }
-    if (services.size === 0 && query) return h("p.empty", `Nothing has “${query}” in it.`);
-    if (services.size === 0) return h("p.empty", `None is ${this.only} now.`);
+    if (services.size === 0 && query) return h("p.empty", `No results for “${query}”.`);
+    if (services.size === 0) return h("p.empty", `No instances in state “${this.only}”.`);
     const sorted = [...services].sort(([a], [b]) => (a < b ? -1 : 1));
     let rows = 0;
     for (const [, instances] of sorted) {
@@ -193,7 +192,7 @@ export class Services {
 
 const nameIn = ({ record, id }) => record?.container?.name || id;
 
-/** `#/service/web`, or `#/service//other//web` for one below another folder. */
+/** Extracts the prefix from the URL: empty for `#/service/web`, `/other/` for `#/service//other//web`. */
 const folderOf = (place, path) => {
   const bytes = fromPath(path);
   return place === "service" ? bytes.slice(0, bytes.lastIndexOf("//") + 1) : bytes;

@@ -1,4 +1,4 @@
-// States of instances: their order, the worst first, and how they look.
+// Instance states: their sort order (worst first) and their badges.
 
 import { h } from "./dom.js";
 import { TONES } from "./registry.js";

@@ -1,5 +1,4 @@
-// The store at a glance: members and who leads, revision, room, alarms, leases. None of it is a key that could be watched,
-// so it is asked for.
+// The Store view: members, leader, revision, quota, alarms and leases. These cannot be watched, so the view polls.
 
 import { session } from "./account.js";
 import { shown, toPath } from "./bytes.js";
@@ -8,15 +7,15 @@ import { ask, range, stream } from "./gateway.js";
 import { Link, sleep } from "./link.js";
 import { number, size, span } from "./words.js";
 
-// 3 s: a person sees a leader change as it happens, and a hundred open pages are thirty small questions a second.
+// 3 s: a leader change appears promptly, and 100 open pages cause about 30 polls per second.
 const ASKED_EVERY_MS = 3_000;
-// Leases and how far back history goes are asked for in one round of five.
+// Leases and the compact revision are fetched every fifth round.
 const SLOW_ROUNDS = 5;
-// 50 leases with their keys: a question each.
+// 50 leases with their keys; each costs one request.
 const LEASES_SHOWN = 50;
-// Nobody's key: what is asked for is how far back history goes.
+// An unused key, read only to find the compact revision.
 const NOBODYS = "\0muster ui";
-// 2 s: it is one number on a page that can do without it.
+// 2 s: the compact revision is optional, so do not wait long for it.
 const PATIENCE_MS = 2_000;
 // Percent of the quota from which the store itself warns.
 const FULL = 80;
@@ -53,7 +52,7 @@ export class Store {
         figure(
           "Revision",
           number(picture.revision),
-          picture.kept === null ? "" : `kept from ${number(picture.kept)} on`,
+          picture.kept === null ? "" : `history from ${number(picture.kept)}`,
         ),
         room(picture),
         figure("Alarms", alarms.length === 0 ? "none" : h("span.state.bad", alarms.join(", "))),
@@ -70,7 +69,7 @@ export class Store {
       ),
       leases.shown.length > 0 && [
         h("h2", "Leases", leases.count > leases.shown.length && h("small", ` the first ${leases.shown.length}`)),
-        h("table.leases", columns("Lease", "Left", "Of", "Keys"), h("tbody", leases.shown.map(lease))),
+        h("table.leases", columns("Lease", "Remaining", "TTL", "Keys"), h("tbody", leases.shown.map(lease))),
       ],
     );
   }
@@ -103,7 +102,7 @@ const row = (member, { leader, applied }) => {
     h("td.version", said?.version),
     h("td.size", said && size(said.size)),
     h("td.applied", said && number(said.applied), behind > 0 && h("small", ` ${number(behind)} behind`)),
-    // The others have such a page, too.
+    // Link to the web page of members that cannot be queried from here.
     h("td.address", said || why ? urls.join(", ") : urls.map((url) => h("a.row", { href: `${url}/ui/#/store` }, url))),
   );
 };
@@ -122,9 +121,9 @@ const lease = ({ id, left, granted, keys }) =>
     ),
   );
 
-// ---- asking ----
+// ---- requests ----
 
-/** What is known of the slow ones is given; also that nobody may know it. */
+/** Polls the store. `leases` and `kept` are reused if passed in, even if they record a failure. */
 const survey = async ({ leases: leasesAsked = leasesNow(), kept: keptAsked = keptFrom().catch(() => null) }) => {
   const [{ members: list }, alarms, leases, kept] = await Promise.all([
     ask("cluster/member/list"),
@@ -152,7 +151,7 @@ const survey = async ({ leases: leasesAsked = leasesNow(), kept: keptAsked = kep
   };
 };
 
-// A member tells of itself alone. Where `muster ui` serves this page each can be asked, elsewhere only the one that serves it.
+// A member reports only its own status. `muster ui` can query every member; a store's own page only that member.
 const everyStatus = async (list) => {
   const own = session.members ? null : statusOf(await ask("maintenance/status"));
   return Promise.all(
@@ -198,7 +197,7 @@ const leasesNow = async () => {
   }
 };
 
-// No call tells it; but a watch from a revision on that is forgotten is refused with the first one that is left.
+// No API returns the compact revision, but a watch on a compacted revision is cancelled with it.
 const keptFrom = async () => {
   try {
     await range(NOBODYS, "", { revision: 1, count_only: true });

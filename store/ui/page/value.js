@@ -1,28 +1,28 @@
-// Values as people read them, and what differs between two of them.
+// Formats values for display and compares them.
 
 import { hexOf, textOf } from "./bytes.js";
 import { diff } from "./diff.js";
 
-// 128 KiB: some thousand lines, compared within milliseconds.
+// 128 KiB: a few thousand lines, compared within milliseconds.
 const COMPARED_BYTES_MAX = 128 * 1024;
 
-/** A text with its kind; of a long value only the part that is kept. */
+/** Returns the display text and a note on its format. `kept` is the displayed prefix of a long value. */
 export const readable = (value, kept = value) => {
   const text = textOf(value);
-  if (text === null) return { text: hexOf(kept), kind: "No text: shown in hexadecimal." };
-  // By letters: cut between bytes one may be halved.
+  if (text === null) return { text: hexOf(kept), kind: "Binary value, shown in hexadecimal." };
+  // Truncate by characters; truncating bytes could split one.
   if (kept !== value) return { text: text.slice(0, kept.length) };
-  return isJson(text) ? { text: laidOut(text), kind: "JSON, laid out for reading." } : { text };
+  return isJson(text) ? { text: laidOut(text), kind: "JSON, formatted for display." } : { text };
 };
 
-/** Lines as of diff(); null where the values are too long for it. */
+/** Returns the result of diff(), or null if a value is too large. */
 export const changes = (before, after) =>
   Math.max(before.length, after.length) > COMPARED_BYTES_MAX ? null : diff(readable(before).text, readable(after).text);
 
 const isJson = (text) => {
   if (!/^\s*[[{]/.test(text)) return false;
   try {
-    // A byte order mark counts as space there.
+    // trim() also removes a byte order mark.
     JSON.parse(text.trim());
     return true;
   } catch {
@@ -30,10 +30,10 @@ const isJson = (text) => {
   }
 };
 
-// By its characters: made anew from what JSON.parse gives, long numbers would be others.
+// Indents JSON textually, because a round trip through JSON.parse would round large numbers.
 const laidOut = (text) => {
   let depth = 0;
-  // 32 levels: of more a small value would become a huge text.
+  // At most 32 levels, or a small but deeply nested value would produce huge output.
   const line = () => `\n${"  ".repeat(Math.min(depth, 32))}`;
   return text.replace(/"(?:[^"\\]|\\.)*"|\s+|[[{]\s*[\]}]|[[\]{},:]/g, (part) => {
     if (part[0] === '"') return part;

@@ -1,4 +1,4 @@
-// Numbers, sizes and times as people read them; the same words as on the command line.
+// Formats numbers, sizes and times as the command line does, and matches search queries.
 
 export const number = (value) => Number(value).toLocaleString("en");
 
@@ -15,7 +15,7 @@ export const size = (bytes) => {
   return `${at === 0 || value >= 100 ? Math.round(value) : value.toFixed(1)} ${units[at]}`;
 };
 
-/** Whether each word of what is searched for stands somewhere in a text. */
+/** Whether `text` contains every word of `query`, ignoring case. */
 export const holds = (text, query) => {
   const all = text.toLowerCase();
   return query
@@ -33,13 +33,13 @@ export const span = (seconds) => {
   return `${Math.floor(whole / 86400)}d`;
 };
 
-/** From an instant (RFC 3339) until now; "" for what is none. */
+/** Time since an RFC 3339 timestamp; "" if it is invalid. */
 export const age = (instant) => {
   const at = Date.parse(instant ?? "");
   return Number.isNaN(at) ? "" : span((Date.now() - at) / 1000);
 };
 
-/** The time of day, with the day where it is another one. */
+/** The time of day, with the date unless it is today. */
 export const clock = (at) => {
   const time = at.toTimeString().slice(0, 8);
   if (at.toDateString() === new Date().toDateString()) return time;

@@ -1,6 +1,6 @@
-//! The web page of a store: its files (`page/`), and how a browser is to take them. What the page shows it asks for itself,
-//! at the JSON gateway (`/v3/…`) of whoever serves it, so nobody can do more with it than without. It knows no store, and
-//! whoever serves it knows nothing of what it looks like.
+//! The web page: its embedded files (`page/`) and their HTTP responses. The page fetches its data from the server's
+//! JSON gateway (`/v3/…`), so it grants no extra access. This crate does not depend on a store, and servers do not
+//! depend on the page's contents.
 
 use bytes::Bytes;
 use http::header::{
@@ -9,11 +9,11 @@ use http::header::{
 };
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 
-/// Where it is served. Below it the page finds its files, beside it the gateway.
+/// URL prefix of the page's files. The page expects the gateway at `../v3/`.
 pub const PLACE: &str = "/ui/";
 
-/// What a browser lets the page do: load its own files and ask the host it is from. No markup is made of texts, which is
-/// what trusted types see to; so whatever somebody writes into a store stays a text.
+/// Content security policy: the page may contact only its own origin. Trusted Types prevent strings from the store from
+/// being parsed as markup.
 const POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
      form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
@@ -23,10 +23,9 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// What whoever serves the page tells it about itself; the one file that is not the same everywhere.
+/// Path of the session information, the only file that the server generates.
 pub const SESSION: &str = "/ui/session.json";
 
-/// A file of the page.
 struct File {
     name: &'static str,
     kind: &'static str,
@@ -75,14 +74,14 @@ const FILES: &[File] = &[
     file!("words.js", SCRIPT),
 ];
 
-/// Whether a path is the page's to answer.
+/// Whether `path` belongs to the page.
 #[must_use]
 pub fn is_for(path: &str) -> bool {
     path.starts_with(PLACE) || path == "/ui"
 }
 
-/// Answers a request for a file of the page. `session` is a JSON object for the page: `{}`, or with `members` (each
-/// of them can be asked), and `user` and `token` (on whose behalf).
+/// Serves a file of the page. `session` is a JSON object with the optional fields `members` (every member can be
+/// queried), `user` and `token` (an existing login).
 pub fn answer<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     let headers = response.headers_mut();
@@ -90,7 +89,7 @@ pub fn answer<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
         (REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
-        // Asked for anew each time, and taken from the cache when it is the same.
+        // Browsers may cache the files but must revalidate them on each use.
         (CACHE_CONTROL, HeaderValue::from_static("no-cache")),
     ];
     headers.extend(fixed);
@@ -115,7 +114,7 @@ pub fn answer<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
     let Some(file) = FILES.iter().find(|file| file.name == name) else {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         *response.status_mut() = StatusCode::NOT_FOUND;
-        *response.body_mut() = Bytes::from_static(b"The page has no such file.\n");
+        *response.body_mut() = Bytes::from_static(b"File not found.\n");
         return response;
     };
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(file.kind));
