@@ -1,10 +1,10 @@
-# muster on one host: a store, and a registrator that keeps the containers of this host in it.
+# muster on one host: a store, and a registrator for this host's containers.
 #
 #   export DOCKER_GID=$(stat -c %g /var/run/docker.sock)
 #   docker-compose up -d
 #   docker-compose exec store muster services
 #
-# The other files stand beside this one (README.md shows how): socket-proxy.yml, web.yml, nginx.yml, haproxy.yml.
+# Optional add-ons (see deploy/README.md): socket-proxy.yml, web.yml, nginx.yml, haproxy.yml.
 services:
   store:
     image: ${MUSTER_IMAGE:-muster:latest}
@@ -16,7 +16,7 @@ services:
       - --advertise-client-urls=http://store:2379
       - --auto-compaction-retention=1h
     ports:
-      # This host alone: the other containers reach it by its name.
+      # Published on localhost only; other containers use the service name.
       - 127.0.0.1:${STORE_PORT:-2379}:2379
     volumes:
       - store:/var/lib/muster
@@ -32,20 +32,20 @@ services:
     command:
       - registrator
       - --endpoints=http://store:2379
-      # Containers at their own addresses, which are reached from the networks they share.
+      # Register container addresses, which are reachable on shared networks.
       - --internal
-      # Which containers: an expression over their labels and more, see "Labels" in docs/registrator.md.
+      # Selects containers by an expression; see "Labels" in docs/registrator.md.
       - --filter=${FILTER:-true}
       - --listen=127.0.0.1:9101
-    # Who may use the engine's socket is its group; the number is the host's own.
+    # Access to the engine's socket requires its group, whose id varies by host.
     group_add:
-      - "${DOCKER_GID:?is the group of the engine's socket, as a number: stat -c %g /var/run/docker.sock}"
+      - "${DOCKER_GID:?set it to the group id of the engine's socket: stat -c %g /var/run/docker.sock}"
     environment:
       DOCKER_HOST: unix:///host${DOCKER_SOCKET:-/run/docker.sock}
     volumes:
-      # The folder of the engine's socket, under both its names, and not the socket: an engine that restarts may make its
-      # socket again, and one that is mounted by itself would stay the old one. For a socket elsewhere set DOCKER_SOCKET to
-      # its path and DOCKER_FOLDER to its folder. Whoever has the socket is root on this host, with or without the rest.
+      # Mount the socket's folder, as both /run and /var/run. A socket mounted as a file goes stale when a restarting
+      # engine recreates it. For another location, set DOCKER_SOCKET and DOCKER_FOLDER. The socket alone is already
+      # equivalent to root on this host, so the folder adds no privilege.
       - ${DOCKER_FOLDER:-/run}:/host${DOCKER_FOLDER:-/run}:ro
       - ${DOCKER_FOLDER:-/run}:/host/var/run:ro
     restart: unless-stopped

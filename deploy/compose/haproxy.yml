@@ -1,4 +1,4 @@
-# haproxy in front of what is registered, with a confd beside it; what is said in nginx.yml holds here too.
+# haproxy with a confd sidecar, in front of the registered services. The comments in nginx.yml also apply here.
 #
 #   docker-compose -f docker-compose.yml -f web.yml -f haproxy.yml up -d
 services:
@@ -38,7 +38,7 @@ services:
 
   haproxy:
     image: ${HAPROXY_IMAGE:-haproxy:lts}
-    # A master with workers: at USR2 it reads its file again and hands the listeners over.
+    # Master-worker mode: on USR2 haproxy reloads its file and hands over the listeners.
     entrypoint: [haproxy, -W, -f, /run/muster/haproxy.cfg, -p, /run/muster/haproxy.pid]
     user: "65532:65532"
     pid: service:haproxy-pod

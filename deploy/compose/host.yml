@@ -1,5 +1,5 @@
-# One of three hosts: a member of the store, and a registrator of this host's containers. The same file on each, with
-# what differs in the environment or in a file `.env` beside it:
+# One of three hosts: a store member and a registrator. Use this file on each host, and set these variables in the
+# environment or in `.env`:
 #
 #   NODE=a
 #   ADDRESS=10.0.0.1
@@ -9,27 +9,27 @@
 #
 #   docker-compose -f host.yml up -d
 #
-# Between hosts TLS is due: docs/security.md has it in ten lines.
+# Use TLS between hosts; see docs/security.md.
 services:
   store:
     image: ${MUSTER_IMAGE:-muster:latest}
-    # The host's own network: members find each other by the hosts' addresses.
+    # Members connect to each other at the host addresses.
     network_mode: host
     command:
       - store
-      - --name=${NODE:?is the name of this host, such as a}
+      - --name=${NODE:?set it to the name of this host, such as a}
       - --data-dir=/var/lib/muster
-      - --listen-client-urls=http://${ADDRESS:?is an address of this host that the others reach}:${CLIENT_PORT:-2379}
+      - --listen-client-urls=http://${ADDRESS:?set it to an address that the other hosts can reach}:${CLIENT_PORT:-2379}
       - --advertise-client-urls=http://${ADDRESS}:${CLIENT_PORT:-2379}
       - --listen-peer-urls=http://${ADDRESS}:${PEER_PORT:-2380}
       - --initial-advertise-peer-urls=http://${ADDRESS}:${PEER_PORT:-2380}
-      - --initial-cluster=${CLUSTER:?names all members, such as a=http://10.0.0.1:2380,b=…,c=…}
+      - --initial-cluster=${CLUSTER:?set it to the list of all members, such as a=http://10.0.0.1:2380,b=…,c=…}
       - --initial-cluster-token=muster
       - --auto-compaction-retention=1h
     volumes:
       - store:/var/lib/muster
     restart: unless-stopped
-    # The lead is handed over and clients are drained first.
+    # Time to transfer leadership and drain clients.
     stop_grace_period: 60s
     read_only: true
     cap_drop: [ALL]
@@ -41,18 +41,18 @@ services:
     network_mode: host
     command:
       - registrator
-      - --endpoints=${ENDPOINTS:?lists the client URLs of all members}
+      - --endpoints=${ENDPOINTS:?set it to the client URLs of all members}
       - --node=${NODE}
       - --ip=${ADDRESS}
       - --listen=${ADDRESS}:${REGISTRATOR_PORT:-9101}
     group_add:
-      - "${DOCKER_GID:?is the group of the engine's socket, as a number: stat -c %g /var/run/docker.sock}"
+      - "${DOCKER_GID:?set it to the group id of the engine's socket: stat -c %g /var/run/docker.sock}"
     environment:
       DOCKER_HOST: unix:///host${DOCKER_SOCKET:-/run/docker.sock}
     volumes:
-      # The folder of the engine's socket, under both its names, and not the socket: an engine that restarts may make its
-      # socket again, and one that is mounted by itself would stay the old one. For a socket elsewhere set DOCKER_SOCKET to
-      # its path and DOCKER_FOLDER to its folder. Whoever has the socket is root on this host, with or without the rest.
+      # Mount the socket's folder, as both /run and /var/run. A socket mounted as a file goes stale when a restarting
+      # engine recreates it. For another location, set DOCKER_SOCKET and DOCKER_FOLDER. The socket alone is already
+      # equivalent to root on this host, so the folder adds no privilege.
       - ${DOCKER_FOLDER:-/run}:/host${DOCKER_FOLDER:-/run}:ro
       - ${DOCKER_FOLDER:-/run}:/host/var/run:ro
     restart: unless-stopped

@@ -1,11 +1,10 @@
-# nginx in front of what is registered, with a confd beside it that keeps its configuration: both share a folder and the
-# process numbers, and confd reloads nginx by a signal. The pattern is good for any program that reads its file again
-# when it hears one: put it in nginx's place, and its template in that of nginx.
+# nginx with a confd sidecar, in front of the registered services. They share a folder and a PID namespace, and confd
+# reloads nginx with a signal. For any other program that reloads on a signal, replace nginx and its template.
 #
 #   docker-compose -f docker-compose.yml -f web.yml -f nginx.yml up -d
 services:
-  # Holds the process numbers that the two share, so that each can be started again without the other; and nginx is not
-  # process 1, which no signal driver would signal.
+  # Owns the shared PID namespace, so that nginx and confd can restart independently. It also keeps nginx from being PID
+  # 1, which the signal driver refuses to signal.
   nginx-pod:
     image: ${MUSTER_IMAGE:-muster:latest}
     command: [pause]
@@ -30,7 +29,7 @@ services:
       - ./nginx/nginx.yaml:/etc/confd/conf.d/nginx.yaml:ro
       - ../../templates/nginx/nginx.conf.tera:/etc/confd/templates/nginx.conf.tera:ro
     depends_on: [nginx-pod, store]
-    # Healthy when the first configuration is there: then nginx starts.
+    # Healthy once the first configuration is written; nginx waits for that.
     healthcheck:
       test: [CMD, muster, health]
       interval: 2s
@@ -44,7 +43,7 @@ services:
   nginx:
     image: ${NGINX_IMAGE:-nginx:stable}
     entrypoint: [nginx, -e, stderr, -c, /run/muster/nginx.conf, -g, daemon off;]
-    # confd's user: who may signal whom is decided by it.
+    # Same user as confd, so that confd may signal nginx.
     user: "65532:65532"
     pid: service:nginx-pod
     ports:

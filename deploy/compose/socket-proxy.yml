@@ -1,5 +1,5 @@
-# The registrator without the engine's socket: a haproxy that lets through what a registrator asks, and nothing else. Whoever
-# has the socket is root on this host; whoever has this one may look at containers.
+# Puts a haproxy between the registrator and the engine. The engine's socket is equivalent to root on this host; the
+# proxy's socket allows only the read requests that the registrator needs.
 #
 #   docker-compose -f docker-compose.yml -f socket-proxy.yml up -d
 services:
@@ -8,8 +8,8 @@ services:
     entrypoint: [haproxy, -db, -f, /etc/docker-proxy.cfg]
     user: "65532:65532"
     group_add:
-      - "${DOCKER_GID:?is the group of the engine's socket, as a number: stat -c %g /var/run/docker.sock}"
-    # It talks by files alone.
+      - "${DOCKER_GID:?set it to the group id of the engine's socket: stat -c %g /var/run/docker.sock}"
+    # The proxy uses only Unix sockets.
     network_mode: none
     environment:
       ENGINE: /host${DOCKER_SOCKET:-/run/docker.sock}
@@ -27,7 +27,7 @@ services:
     environment:
       DOCKER_HOST: unix:///run/docker-proxy/docker.sock
     volumes:
-      # In the place of the engine's own folder.
+      # These replace the mounts of the engine's folder.
       - docker-proxy:/host${DOCKER_FOLDER:-/run}
       - docker-proxy:/host/var/run
       - docker-proxy:/run/docker-proxy

@@ -1,8 +1,8 @@
-# Something to find: any container that offers a port is registered under the name of its image, or SERVICE_NAME.
+# An example service. Any container with a port is registered under its image name or SERVICE_NAME.
 #
 #   docker-compose -f docker-compose.yml -f web.yml -f nginx.yml up -d --scale web=2
 #
-# A new version without a failed request: as many new ones beside the old, then the old ones away (README.md).
+# For a rolling update, start the new containers before stopping the old ones; see deploy/README.md.
 services:
   web:
     image: ${WEB_IMAGE:-traefik/whoami}

@@ -1,8 +1,8 @@
-# The image of all parts, from scratch: nothing is pulled. scripts/image.sh makes rootfs.tar, in which the same contents
-# are always the same bytes, and so is the layer made of it.
+# The image with all parts; no base image is pulled. scripts/image.sh builds rootfs.tar reproducibly, so the layer is
+# reproducible too.
 FROM scratch
 ADD rootfs.tar /
-# Behind the files: the classic builder makes an image of each line above them, of its own processor and not of the wanted one.
+# Keep these after ADD: for earlier lines, the classic builder uses the host architecture instead of the target's.
 ARG VERSION=0
 ARG REVISION=unknown
 ARG CREATED=1970-01-01T00:00:00Z
@@ -12,14 +12,14 @@ LABEL org.opencontainers.image.title="muster" \
       org.opencontainers.image.version="$VERSION" \
       org.opencontainers.image.revision="$REVISION" \
       org.opencontainers.image.created="$CREATED"
-# No service of the host's to a registrator, unless somebody says otherwise: all parts have its ports, one answers there.
+# Not registered by default: every part inherits the exposed ports, but only the store listens on them.
 LABEL muster.enable="false"
-# Where a store keeps its data when nobody says where, and `up` as well.
+# Default data location for `store` and `up`.
 WORKDIR /var/lib/muster
 ENV XDG_DATA_HOME=/var/lib
-# Nobody of the host's. A registrator needs the group of the engine's socket beside it (--group-add).
+# Not a host user. A registrator also needs the group of the engine's socket (--group-add).
 USER 65532:65532
-# Clients and other members.
+# Client and peer ports.
 EXPOSE 2379 2380
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 CMD ["muster", "health"]
 STOPSIGNAL SIGTERM

@@ -1,8 +1,7 @@
-# nginx beside a confd that keeps its configuration, in one pod: confd is a sidecar as Kubernetes 1.29 and later knows
-# it (an init container that stays), so it has written the first configuration before nginx starts and ends after it.
-# Both share the folder of the configuration and one process namespace: confd reloads nginx by a signal.
-# It follows the service `web` below /services of the store. Nothing in Kubernetes registers pods there: a registrator on
-# Docker hosts does, and so does `muster ctl service register`, or whatever of yours puts such a record.
+# nginx with confd as a native sidecar (Kubernetes 1.29 or later). confd writes the first configuration before nginx
+# starts, and stops after it. They share a folder and a PID namespace, and confd reloads nginx with a signal.
+# The upstream is the service `web` under /services. Kubernetes does not register pods there: use a registrator on
+# Docker hosts, `muster ctl service register`, or write the records yourself.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -14,7 +13,7 @@ data:
     keys: [/services]
     vars:
       listen: 0.0.0.0:8080
-    # nginx's master reads the whole configuration again; one that is wrong is logged and the old one stays in force.
+    # On HUP nginx reloads its configuration. If that is invalid, it logs the error and keeps the old one.
     reload:
       driver: signal
       signal: HUP
@@ -73,7 +72,7 @@ spec:
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
-        # One user for both: who may signal whom is decided by it.
+        # Both run as the same user, so that confd may signal nginx.
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
@@ -91,7 +90,7 @@ spec:
             - --listen=0.0.0.0:9102
           ports:
             - {name: status, containerPort: 9102}
-          # nginx starts when the first configuration is there.
+          # nginx starts once the first configuration is written.
           startupProbe:
             httpGet: {path: /readyz, port: status}
             periodSeconds: 1
@@ -107,7 +106,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
-            # As a whole: what is mounted by subPath stays as it was when the pod started.
+            # Mount the whole ConfigMap: subPath mounts do not receive updates.
             - {name: confd, mountPath: /etc/confd}
             - {name: config, mountPath: /config}
       containers:
@@ -118,7 +117,7 @@ spec:
             - {name: http, containerPort: 8080}
           readinessProbe:
             tcpSocket: {port: http}
-          # Requests still come for a moment after the pod was taken out of its Service.
+          # Requests still arrive briefly after the pod is removed from its Service.
           lifecycle:
             preStop: {exec: {command: [sleep, "5"]}}
           resources:

@@ -1,16 +1,16 @@
 # Three members of the store. `kubectl apply -f store.yaml`; clients find it at http://muster-store:2379.
-# Each member keeps its folder in a volume of its own and its name for ever; one at most is away by intent.
+# Each member has its own volume and a stable name. The disruption budget allows one member to be down.
 #
-# Once all three are ready, tell them that the cluster exists; members that have data do not mind, and one that has lost its
-# volume can then be replaced:
+# Once all three are ready, mark the cluster as existing. This does not affect members with data, and allows a member
+# that lost its volume to be replaced:
 #
 #   kubectl set env statefulset/muster-store ETCD_INITIAL_CLUSTER_STATE=existing
 #
-#   kubectl exec muster-store-0 -- muster ctl member list                     which id muster-store-2 had
+#   kubectl exec muster-store-0 -- muster ctl member list                     find the id of muster-store-2
 #   kubectl exec muster-store-0 -- muster ctl member remove ID
 #   kubectl exec muster-store-0 -- muster ctl member add muster-store-2 \
 #     --peer-urls=http://muster-store-2.muster-store-peers:2380
-#   kubectl delete pod muster-store-2                                         it comes back empty and is sent all there is
+#   kubectl delete pod muster-store-2                                         it restarts empty and catches up
 apiVersion: v1
 kind: Service
 metadata:
@@ -21,7 +21,7 @@ spec:
   ports:
     - {name: client, port: 2379}
 ---
-# Names of the members for each other: they must resolve before a member is ready, or none would ever be.
+# Peer names must resolve before the members are ready, because they need each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -64,7 +64,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "2379"
     spec:
-      # A member hands the lead over and drains its clients first.
+      # Time to transfer leadership and drain clients.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       securityContext:
@@ -100,7 +100,7 @@ spec:
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
-          # Recovery of a large store takes its time: only then the others count.
+          # Recovering a large store is slow. The other probes start after this one succeeds.
           startupProbe:
             httpGet: {path: /livez, port: client}
             periodSeconds: 2

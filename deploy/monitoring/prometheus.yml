@@ -1,5 +1,5 @@
-# What Prometheus needs to know of muster: three jobs under the names that the alerts and dashboards expect, and the alerts.
-# Put your own addresses in place of these; `--listen` gives the agents theirs, the store has /metrics on its client port.
+# Prometheus configuration: the alert rules, and three jobs with the names that the alerts and dashboards expect.
+# Replace the addresses. Agents serve /metrics on `--listen`, the store on its client port.
 global:
   scrape_interval: 15s
 rule_files:

@@ -1,11 +1,11 @@
-# templates/haproxy, in a container: every file below the folder it shares with haproxy.
+# templates/haproxy adapted to a container: all files are in the folder shared with haproxy.
 src: haproxy.cfg.tera
 dest: /run/muster/haproxy.cfg
 mode: "0644"
 keys: [/services]
 vars:
   listen: "*:8080"
-  # Which service answers for which host and path, first match wins. The host "_" takes every host.
+  # Maps hosts and paths to services; the first match wins. The host "_" matches every host.
   routes:
     - {host: _, path: /, service: web}
   balance: roundrobin

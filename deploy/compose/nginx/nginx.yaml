@@ -1,11 +1,11 @@
-# templates/nginx, in a container: every file below the folder it shares with nginx.
+# templates/nginx adapted to a container: all files are in the folder shared with nginx.
 src: nginx.conf.tera
 dest: /run/muster/nginx.conf
 mode: "0644"
 keys: [/services]
 vars:
   listen: 0.0.0.0:8080
-  # Which service answers for which host and path. The host "_" takes every other host.
+  # Maps hosts and paths to services. The host "_" matches all other hosts.
   routes:
     - {host: _, path: /, service: web}
   keepalive: 32
@@ -16,7 +16,7 @@ vars:
   error_log: stderr
   access_log: "off"
   temp_dir: /run/muster
-# nginx's master reads the whole configuration again; one that is wrong is logged, and the old one stays in force.
+# On HUP nginx reloads its configuration. If that is invalid, it logs the error and keeps the old one.
 reload:
   driver: signal
   signal: HUP

@@ -1,5 +1,6 @@
-//! The client: sends requests through nginx from start to end and counts, step by step, what was answered and what
-//! failed. Step 0 is the time before there is anybody to serve: failures are expected then. Every request has a connection of its own, so none can hide behind a client's retry of an idle one.
+//! The load client: sends requests through nginx and counts successes and failures per step. Step 0 covers the time
+//! before any container runs, so its failures are expected. Each request opens a new connection, so that retries on
+//! idle connections cannot hide a failure.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,29 +12,29 @@ use parts::http;
 
 use crate::journal::Journal;
 
-/// 3 quick ones and a slow one: enough to meet every moment of a reload, little enough to leave the machine idle.
+/// 3 fast senders plus a slow one cover every phase of a reload without loading the machine.
 const QUICK_SENDERS: usize = 3;
 /// 4 ms between two requests of a sender: about 600 requests a second in all.
 const PAUSE: Duration = Duration::from_millis(4);
-/// The slow sender's answers take 200 ms, so that there is always a request under way when something stops.
+/// The slow sender's requests take 200 ms, so one is always in flight when a container stops.
 const SLOW_PATH: &str = "/slow/200";
-/// 5 examples of what went wrong are as good as thousands.
+/// 5 examples are enough to diagnose a failure.
 const FAILURES_KEPT: usize = 5;
 
-/// What happened within one step.
+/// Request statistics of one step.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Count {
     /// Answered with 200.
     pub(crate) answered: u64,
     /// Not answered, or with another status.
     pub(crate) failed: u64,
-    /// The longest a quick request took.
+    /// Highest latency among the fast requests.
     pub(crate) slowest: Duration,
     /// The first few failures.
     pub(crate) failures: Vec<String>,
 }
 
-/// The senders.
+/// The sender threads; they stop on drop.
 pub(crate) struct Client {
     stop: Arc<AtomicBool>,
     steps: Arc<Mutex<Vec<Count>>>,
@@ -65,7 +66,7 @@ impl Client {
         }
     }
 
-    /// Requests begun from now on count into a new step.
+    /// Counts later requests in a new step.
     pub(crate) fn next_step(&self) {
         self.steps
             .lock()
@@ -73,7 +74,7 @@ impl Client {
             .push(Count::default());
     }
 
-    /// The count of a step; of one yet to come, zeros.
+    /// Returns zeros for a step that has not started.
     pub(crate) fn count(&self, step: usize) -> Count {
         self.steps
             .lock()
@@ -83,7 +84,7 @@ impl Client {
             .unwrap_or_default()
     }
 
-    /// All steps but step 0 together: answered and failed.
+    /// Returns (answered, failed) over all steps except step 0.
     pub(crate) fn total(&self) -> (u64, u64) {
         let steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
         (

@@ -1,4 +1,5 @@
-//! Ctrl-C, SIGTERM or a closed terminal: said to everybody who waits, so that what was started is taken away in order.
+//! Shutdown on Ctrl-C, SIGTERM or a closed terminal.
+//! The signal interrupts all waits, so that the demo can clean up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,12 +7,13 @@ use std::time::Duration;
 
 use parts::wait;
 
-/// Whether somebody asked for the end.
+/// Shared flag: whether shutdown was requested.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ending(Arc<AtomicBool>);
 
 impl Ending {
-    /// Hears signals from now on. None of them forces: every wait has its deadline, and the containers have to go.
+    /// Installs the signal handlers. No signal forces an exit: all waits have deadlines, and containers must be
+    /// removed.
     pub(crate) fn hear() -> Self {
         let ending = Self::default();
         let asked = ending.clone();
@@ -33,45 +35,38 @@ impl Ending {
                 let _ = hearing.send(());
                 loop {
                     tokio::select! {
-                        // All lose nothing when dropped.
+                        // `recv` is cancel safe.
                         _ = interrupt.recv() => {}
                         _ = terminate.recv() => {}
                         _ = hangup.recv() => {}
                     }
                     if !asked.0.swap(true, Ordering::Relaxed) {
-                        // To the standard error, which may be closed with the terminal: that is no reason to stop.
+                        // Ignore write errors: stderr may have closed with the terminal.
                         use std::io::Write as _;
-                        let _ =
-                            writeln!(std::io::stderr(), "\nending, and taking everything away …");
+                        let _ = writeln!(std::io::stderr(), "\nstopping and cleaning up …");
                     }
                 }
             });
         });
-        // Nothing may be started before; an error says that signals cannot be heard, and then they end the demo at once.
+        // Wait for the handlers before starting anything. If they failed to install, signals kill the demo immediately.
         let _ = heard.recv();
         ending
     }
 
-    /// Whether somebody asked for the end.
     pub(crate) fn asked(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// An error once somebody has asked for the end.
-    ///
-    /// # Errors
-    /// Then.
+    /// Fails if shutdown was requested.
     pub(crate) fn check(&self) -> Result<(), String> {
         match self.asked() {
-            true => Err("ended before it was through".to_owned()),
+            true => Err("interrupted before the last step".to_owned()),
             false => Ok(()),
         }
     }
 
-    /// [`wait::try_until`], which also ends when somebody asks for the end.
-    ///
-    /// # Errors
-    /// What `probe` says for good, what it said last when `deadline` passes, and [`Ending::check`]'s.
+    /// Like [`wait::try_until`], but also fails on shutdown. An outer error from `probe` is retried until `deadline`;
+    /// an inner error is returned immediately.
     pub(crate) fn or_until<T>(
         &self,
         what: &str,

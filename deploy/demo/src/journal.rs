@@ -1,18 +1,17 @@
-//! What was seen when, by whom: the engine, the store, the file on disk, the answers through nginx. Keeps the raw
-//! observations; what they say about one instance is worked out when asked. All times are wall-clock, because the
-//! engine's are, and everything runs on one machine and so by one clock.
+//! Timestamped observations of the engine, the store, the rendered file and nginx's responses. An instance's timeline
+//! is derived from them on demand. Times are wall-clock, like the engine's; all parts share one machine and one clock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-/// 4096 observations of each kind: far more than the steps make; a demo left running for days forgets the oldest half.
+/// 4096 per kind: far more than the steps produce. A long-running demo drops the oldest half when it is reached.
 const OBSERVATIONS_MAX: usize = 4096;
 
-/// When one instance (a container's short id) passed each station of the loop.
+/// When one instance, identified by its short container id, reached each stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Way {
-    /// The engine says it started.
+    /// The engine's `start` event.
     pub(crate) started: Option<SystemTime>,
     /// Its key is in the store.
     pub(crate) registered: Option<SystemTime>,
@@ -20,7 +19,7 @@ pub(crate) struct Way {
     pub(crate) rendered: Option<SystemTime>,
     /// First answer through nginx.
     pub(crate) answered: Option<SystemTime>,
-    /// The engine says it was sent a signal.
+    /// The engine's `kill` event.
     pub(crate) signalled: Option<SystemTime>,
     /// Its line has left the file.
     pub(crate) unrendered: Option<SystemTime>,
@@ -28,7 +27,7 @@ pub(crate) struct Way {
     pub(crate) answered_last: Option<SystemTime>,
 }
 
-/// Shared by all who see something.
+/// Shared by the observers and the client.
 #[derive(Clone, Default)]
 pub(crate) struct Journal {
     inner: Arc<Mutex<Inner>>,
@@ -38,7 +37,7 @@ pub(crate) struct Journal {
 struct Inner {
     /// Instance, action, time.
     engine: Vec<(String, String, SystemTime)>,
-    /// Keys that came or changed, each with the address in its record.
+    /// Each put: key, address in its record, time.
     puts: Vec<(String, Option<String>, SystemTime)>,
     registry: BTreeMap<String, String>,
     /// Every version of the file, the last one being on disk now.
@@ -52,7 +51,6 @@ impl Journal {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The engine said what happened to a container.
     pub(crate) fn engine_said(&self, instance: &str, action: &str, when: SystemTime) {
         push(
             &mut self.inner().engine,
@@ -60,7 +58,7 @@ impl Journal {
         );
     }
 
-    /// A key has this value now, or is gone.
+    /// Records a put, or a delete if `value` is `None`.
     pub(crate) fn store_said(&self, key: &str, value: Option<&str>, when: SystemTime) {
         let mut inner = self.inner();
         if let Some(value) = value {
@@ -71,12 +69,12 @@ impl Journal {
         }
     }
 
-    /// The file on disk reads so now.
+    /// Records a new version of the rendered file.
     pub(crate) fn file_reads(&self, text: String, when: SystemTime) {
         push(&mut self.inner().files, (text, when));
     }
 
-    /// nginx passed on an answer of `instance`.
+    /// Records a response from `instance` through nginx.
     pub(crate) fn answered(&self, instance: &str, when: SystemTime) {
         let mut inner = self.inner();
         match inner.answers.get_mut(instance) {
@@ -99,7 +97,6 @@ impl Journal {
             .unwrap_or_default()
     }
 
-    /// What has been seen of one instance.
     pub(crate) fn way_of(&self, instance: &str) -> Way {
         let inner = self.inner();
         let engine = |action: &str| {
@@ -160,9 +157,9 @@ pub(crate) fn server_lines(text: &str) -> impl Iterator<Item = &str> {
         .filter(|line| line.starts_with("server ") && line.contains(" weight="))
 }
 
-/// From one sighting to another, `None` while either is missing.
+/// Time between two observations; `None` if either is missing.
 pub(crate) fn between(from: Option<SystemTime>, to: Option<SystemTime>) -> Option<Duration> {
-    // Observers run side by side: seen a hair before its cause counts as at once.
+    // Observers run concurrently, so an effect can be seen just before its cause. Count that as zero.
     Some(to?.duration_since(from?).unwrap_or_default())
 }
 

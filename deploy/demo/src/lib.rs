@@ -1,5 +1,5 @@
-//! `make demo`: the whole loop on this machine. Containers start and stop, muster registers them and renders nginx's
-//! configuration, a client sends requests all the time and counts what fails. Each step is one function here.
+//! `make demo`: runs all parts on this machine. Containers start and stop, muster registers them and renders nginx's
+//! configuration, and a client counts failed requests. Each step is one function in this file.
 
 mod client;
 mod ending;
@@ -20,24 +20,24 @@ use crate::ending::Ending;
 use crate::journal::Way;
 use crate::stage::Stage;
 
-/// Containers come and go behind nginx, and no request is lost.
+/// Start and stop containers behind nginx without losing requests.
 #[derive(Debug, Parser)]
 #[command(name = "demo")]
 struct Args {
-    /// The muster binary to show.
+    /// The muster binary to run.
     #[arg(long, default_value = "target/debug/muster")]
     muster: PathBuf,
     /// The web server for the containers.
     #[arg(long, default_value = "target/debug/demo-web")]
     web: PathBuf,
-    /// Run through, clean up and exit: 0 only if everything held.
+    /// Run all steps, clean up and exit; the status is 0 only if all checks passed.
     #[arg(long)]
     once: bool,
 }
 
-/// The program, with its name and its flags; gives its exit status.
+/// Runs the demo and returns its exit status. The first argument is the program name.
 pub fn run(words: impl IntoIterator<Item = OsString>) -> u8 {
-    /// What shells make of a program that ended with Ctrl-C.
+    /// 128 + SIGINT, as shells report it.
     const INTERRUPTED: u8 = 130;
     let args = match Args::try_parse_from(words) {
         Ok(args) => args,
@@ -51,7 +51,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>) -> u8 {
         Ok(broken) if broken.is_empty() => 0,
         Ok(broken) => {
             for promise in broken {
-                eprintln!("did not hold: {promise}");
+                eprintln!("check failed: {promise}");
             }
             1
         }
@@ -63,7 +63,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>) -> u8 {
     }
 }
 
-/// The steps in order; gives the promises that did not hold.
+/// Runs the steps and returns the failed checks.
 fn show(args: &Args, ending: &Ending) -> Result<Vec<String>, String> {
     println!("starting muster and nginx, and building the containers' image from scratch …");
     let mut stage = Stage::set(&args.muster, &args.web, ending)?;
@@ -76,7 +76,7 @@ fn show(args: &Args, ending: &Ending) -> Result<Vec<String>, String> {
     for (number, step) in (1..).zip(steps) {
         step(&mut stage, number, &mut broken).map_err(|reason| {
             let said = stage.muster_tail();
-            format!("{reason}\nmuster said last:\n{said}")
+            format!("{reason}\nlast output of muster:\n{said}")
         })?;
     }
     if !args.once {
@@ -84,14 +84,14 @@ fn show(args: &Args, ending: &Ending) -> Result<Vec<String>, String> {
     }
     if let Some(client) = stage.client() {
         let (answered, failed) = client.total();
-        println!("\nin all: {answered} requests answered, {failed} failed");
+        println!("\ntotal: {answered} requests answered, {failed} failed");
     }
     stage.end_asking();
     if let Err(reason) = stage.stop_muster() {
         broken.push(reason);
     }
     if broken.is_empty() {
-        println!("everything held; cleaning up");
+        println!("all checks passed; cleaning up");
     }
     Ok(broken)
 }
@@ -106,7 +106,7 @@ fn three_containers(
     report::heading(number, "three web containers");
     stage.scale_to(3)?;
     stage.settle()?;
-    // From here on somebody serves, and every request counts.
+    // Containers are serving now, so failures count from here on.
     next_step(stage);
     settled(stage, number, broken, Failures::Counted)?;
     report::arrivals(&ways(stage));
@@ -138,10 +138,10 @@ fn kill_one(stage: &mut Stage, number: usize, broken: &mut Vec<String>) -> Resul
         &stage.journal().way_of(container.short_id()),
     );
     println!(
-        "  (a killed container answers nothing any more; nginx is told to ask the next one on an error or after"
+        "  (a killed container drops its requests; nginx retries on the next instance after an error or a"
     );
     println!(
-        "  1 s without a connection, which hides most of it from clients; what remains is counted above)"
+        "  1 s connect timeout, which hides most failures from clients; the rest are counted above)"
     );
     Ok(())
 }
@@ -161,20 +161,20 @@ fn stop_one(stage: &mut Stage, number: usize, broken: &mut Vec<String>) -> Resul
     let status = container.inspect("{{.State.ExitCode}}")?;
     if status != "0" {
         broken.push(format!(
-            "the stopped container drains and exits with 0 (exited with {status})"
+            "the stopped container exited with {status}, expected 0"
         ));
     }
     Ok(())
 }
 
-/// Whether a failed request in a step breaks the promise.
+/// Whether a failed request fails the step or is only reported.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Failures {
     Counted,
     Reported,
 }
 
-/// Waits until all agree, lets the client go on for a moment, and reports the step.
+/// Waits until store, file and nginx agree, lets more requests run, and reports the step.
 fn settled(
     stage: &mut Stage,
     number: usize,
@@ -185,11 +185,11 @@ fn settled(
     let Some(client) = stage.client() else {
         return Ok(());
     };
-    // 300 requests after the change: what it broke, if anything, has shown by then.
+    // 300 more requests are enough to expose a failure caused by the change.
     let seen = client.count(number).answered;
     stage
         .ending()
-        .or_until("requests to go on", wait::LONG, || {
+        .or_until("more requests to succeed", wait::LONG, || {
             let count = client.count(number);
             if count.answered >= seen + 300 {
                 Ok(Ok(()))
@@ -203,7 +203,7 @@ fn settled(
     report::requests(&count);
     if failures == Failures::Counted && count.failed > 0 {
         broken.push(format!(
-            "step {number}: no request fails ({} did)",
+            "step {number}: {} requests failed, expected 0",
             count.failed
         ));
     }
@@ -221,10 +221,10 @@ fn ways(stage: &Stage) -> Vec<(String, Way)> {
     stage.expected().into_iter().map(way).collect()
 }
 
-/// Leaves everything running until Ctrl-C, saying when something changes.
+/// Keeps running until Ctrl-C and prints the registry when it changes.
 fn stay_up(stage: &Stage, ending: &Ending) {
     println!(
-        "\nstays up; Ctrl-C ends it and takes its containers away. Things to try in another terminal:"
+        "\nthe demo stays up; Ctrl-C stops it and removes its containers. Things to try in another terminal:"
     );
     println!("  curl {}", stage.url());
     println!("  {}", stage.command_to_add());
@@ -240,7 +240,7 @@ fn stay_up(stage: &Stage, ending: &Ending) {
             report::registry(&now);
             registry = now;
         }
-        // 200 ms: quick for an eye, nothing for a machine.
+        // 200 ms looks immediate and costs almost nothing.
         std::thread::sleep(Duration::from_millis(200));
     }
 }

@@ -1,4 +1,5 @@
 //! The program behind `make demo`.
+//! The steps are in `lib.rs`.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! Three pairs of eyes of the demo's own, none of them muster's: the engine's event stream, a watch on the store, and
-//! the file on disk. They write down what they see in the journal and decide nothing.
+//! Three observers that are independent of muster's agents: the engine's event stream, a watch on the store, and a poll
+//! of the rendered file. They only write to the journal.
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
@@ -19,7 +19,7 @@ use crate::journal::Journal;
 /// 1 ms: the resolution of "file on disk" in the report.
 const FILE_POLL: Duration = Duration::from_millis(1);
 
-/// All three; they stop when dropped.
+/// The observers stop on drop.
 pub(crate) struct Observers {
     engine: Child,
     stop: Arc<AtomicBool>,
@@ -28,10 +28,7 @@ pub(crate) struct Observers {
 }
 
 impl Observers {
-    /// Starts watching: the engine, the keys that begin with `registry`, and `file`.
-    ///
-    /// # Errors
-    /// When an observer cannot be started.
+    /// Starts observing the engine, the keys under `registry`, and `file`.
     pub(crate) fn start(
         journal: &Journal,
         endpoint: &str,
@@ -76,7 +73,7 @@ fn watch_engine(journal: Journal) -> Result<(Child, JoinHandle<()>), String> {
         "{{.TimeNano}} {{.Action}} {{.Actor.ID}}",
     ]);
     let mut child = command
-        // Ends with the demo, not with a Ctrl-C.
+        // A separate process group keeps Ctrl-C from killing it before the demo does.
         .process_group(0)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -102,7 +99,7 @@ fn watch_engine(journal: Journal) -> Result<(Child, JoinHandle<()>), String> {
     Ok((child, thread))
 }
 
-/// Lists and watches the registry until `stopped`; gives up quietly when the store goes, as it does at the end.
+/// Lists and watches the registry until `stopped`. Does not reconnect, because the store stops only at the end.
 fn watch_store(
     journal: Journal,
     endpoint: String,
@@ -116,9 +113,9 @@ fn watch_store(
     Ok(std::thread::spawn(move || {
         runtime.block_on(async {
             tokio::select! {
-                // Either ends the observer; what the other was doing need not be finished.
+                // Cancel safe: either arm ends the observer.
                 outcome = follow(&journal, &endpoint, &registry) => if let Err(cause) = outcome {
-                    eprintln!("the demo's own watch on the store ended: {cause}");
+                    eprintln!("the demo's watch on the store failed: {cause}");
                 },
                 _ = stopped => {}
             }
@@ -157,7 +154,7 @@ async fn follow(
     Ok(())
 }
 
-/// Looks at the file every millisecond and keeps each new content.
+/// Polls the file every millisecond and records each new version.
 fn watch_file(journal: Journal, file: PathBuf, stop: Arc<AtomicBool>) -> JoinHandle<()> {
     std::thread::spawn(move || {
         let mut last = String::new();

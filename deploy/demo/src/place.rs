@@ -1,5 +1,5 @@
-//! Where the demo is on a machine that others use too: ports that are free, a service name and an image of its own, and
-//! no two demos choosing at the same time.
+//! Lets the demo share a machine with other programs and other demos: free ports, a private work folder, and a lock
+//! that keeps two demos from choosing the same port.
 
 use std::net::TcpListener;
 use std::os::linux::net::SocketAddrExt as _;
@@ -11,24 +11,21 @@ use parts::{programs, wait};
 
 use crate::ending::Ending;
 
-/// 100 ports behind the usual one: far more than demos anybody runs side by side.
+/// 100 ports from the default: far more than the number of concurrent demos.
 const PORTS: u16 = 100;
-/// Work folders begin so; the pid of their demo follows.
+/// Prefix of work folders; the demo's pid follows.
 const FOLDER: &str = "muster-demo-";
 
-/// Held by the demo that is choosing its ports. The kernel takes it back from one that was killed.
+/// A machine-wide lock held while choosing ports. The kernel releases it if the demo is killed.
 pub(crate) struct Turn {
     _socket: UnixListener,
 }
 
 impl Turn {
-    /// Waits until no other demo is choosing.
-    ///
-    /// # Errors
-    /// When another one takes too long, or somebody asks for the end.
+    /// Waits for the lock. Fails on timeout or shutdown.
     pub(crate) fn wait(ending: &Ending) -> Result<Self, String> {
         let name = SocketAddr::from_abstract_name("muster-demo")
-            .map_err(|cause| format!("name a socket: {cause}"))?;
+            .map_err(|cause| format!("create the lock socket address: {cause}"))?;
         ending.or_until("another demo to start", wait::LONG * 2, || {
             let socket = UnixListener::bind_addr(&name).map_err(|cause| cause.to_string())?;
             Ok(Ok(Self { _socket: socket }))
@@ -36,15 +33,12 @@ impl Turn {
     }
 }
 
-/// The first port from `usual` on where nobody listens; says so when it is another one.
-///
-/// # Errors
-/// When all are taken.
+/// Returns the first free port from `usual`, and prints a note if that is a different port.
 pub(crate) fn free_port(usual: u16, whose: &str) -> Result<u16, String> {
     let mut ports = usual..usual.saturating_add(PORTS);
     let free = ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
     let port = free.ok_or_else(|| {
-        format!("all ports from {usual} on are taken\nhint: `ss -ltnp` says by whom")
+        format!("no free port found from {usual}\nhint: `ss -ltnp` lists the ports in use")
     })?;
     if port != usual {
         println!("port {usual} is taken: {whose} listens on {port}");
@@ -52,10 +46,7 @@ pub(crate) fn free_port(usual: u16, whose: &str) -> Result<u16, String> {
     Ok(port)
 }
 
-/// A folder for everything that the demo writes; removed when dropped. Those of demos that were killed go now.
-///
-/// # Errors
-/// When it cannot be made.
+/// Creates a work folder that is removed on drop. Also removes the folders of killed demos.
 pub(crate) fn work_folder() -> Result<tempfile::TempDir, String> {
     let all = std::env::temp_dir();
     for entry in std::fs::read_dir(&all).into_iter().flatten().flatten() {
@@ -73,10 +64,10 @@ pub(crate) fn work_folder() -> Result<tempfile::TempDir, String> {
     tempfile::Builder::new()
         .prefix(&format!("{FOLDER}{}-", std::process::id()))
         .tempdir()
-        .map_err(|cause| format!("make a work folder in {}: {cause}", all.display()))
+        .map_err(|cause| format!("create a work folder in {}: {cause}", all.display()))
 }
 
-/// The same command, ended by the kernel when the demo is killed, where the machine has setpriv(1).
+/// Wraps the command in setpriv(1), if installed, so that it gets SIGTERM when the demo is killed.
 pub(crate) fn ends_with_us(command: &Command) -> Command {
     let setpriv = Path::new("/usr/bin/setpriv");
     if !setpriv.is_file() {
@@ -90,7 +81,7 @@ pub(crate) fn ends_with_us(command: &Command) -> Command {
     wrapped
 }
 
-/// Where the `docker` command finds its engine, for a muster that is to use the same one.
+/// The engine address of the current Docker context, so that muster uses the same engine.
 pub(crate) fn engine_address() -> Option<String> {
     let mut command = Command::new(programs::system("docker"));
     let format = "{{.Endpoints.docker.Host}}";

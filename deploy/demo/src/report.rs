@@ -1,4 +1,5 @@
-//! What people read: a heading per step, the registry, the rendered lines, the times, the counts. Owns layout only.
+//! Prints the demo's output: step headings, registry, rendered servers, timings and request counts.
+//! Only formats; the data comes from the journal and the client.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,13 +7,12 @@ use std::time::Duration;
 use crate::client::Count;
 use crate::journal::{Way, between};
 
-/// A step's heading.
 pub(crate) fn heading(number: usize, title: &str) {
     let rule = "─".repeat(72_usize.saturating_sub(title.chars().count()));
     println!("\n── {number}. {title} {rule}");
 }
 
-/// The registry: a line per key with the address out of its record.
+/// Prints each key with a summary of its record.
 pub(crate) fn registry(registry: &BTreeMap<String, String>) {
     println!("registered in the store:");
     for (key, value) in registry {
@@ -20,7 +20,7 @@ pub(crate) fn registry(registry: &BTreeMap<String, String>) {
     }
 }
 
-/// A record in short; what is no record is shown as it is.
+/// Address, port and state of a record. A value that is not JSON is returned unchanged.
 fn summary(value: &str) -> String {
     let Ok(record) = serde_json::from_str::<serde_json::Value>(value) else {
         return value.to_owned();
@@ -44,10 +44,10 @@ pub(crate) fn upstreams(file: &str) {
     }
 }
 
-/// How long it took from the start of each container to each station.
+/// Prints the time from each container's start to each stage.
 pub(crate) fn arrivals(ways: &[(String, Way)]) {
     println!(
-        "from the start of the container to:     key in store   file on disk   nginx answers from it"
+        "time from container start to:           key in store   file on disk   first response"
     );
     for (instance, way) in ways {
         println!(
@@ -59,10 +59,10 @@ pub(crate) fn arrivals(ways: &[(String, Way)]) {
     }
 }
 
-/// How long it took from the signal to the end.
+/// Prints the time from the signal until the instance was out of service.
 pub(crate) fn departure(instance: &str, way: &Way) {
     println!(
-        "from the signal to the container to:    file on disk without it   last answer from it"
+        "time from the signal to:                      removal from file         last response"
     );
     println!(
         "  {instance:36} {:>23}   {:>19}",
@@ -71,10 +71,9 @@ pub(crate) fn departure(instance: &str, way: &Way) {
     );
 }
 
-/// The client's count of a step.
 pub(crate) fn requests(count: &Count) {
     println!(
-        "requests meanwhile: {} answered, {} failed; slowest quick one {}",
+        "requests in this step: {} answered, {} failed; slowest fast request {}",
         count.answered,
         count.failed,
         ms(Some(count.slowest))

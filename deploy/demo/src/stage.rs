@@ -1,5 +1,5 @@
-//! Everything the demo puts on this machine: a work folder, `muster up --proxy`, the containers, the observers and the
-//! client. Fields go away in order: first who asks, then who answers.
+//! Owns everything the demo creates: work folder, `muster up --proxy`, containers, observers and client. Field order is
+//! drop order: clients stop before servers.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,13 +18,12 @@ use crate::journal::{Journal, address_of, addresses};
 use crate::observers::Observers;
 use crate::place::{self, Turn};
 
-/// Where the proxy and the store listen if nobody else does: people type them by hand.
+/// Default ports, used if free because users type them by hand.
 const PROXY_PORT: u16 = 8080;
 const STORE_PORT: u16 = 2379;
-/// 120 s: a step takes well under a second, and a hundred times that on a machine that compiles something beside.
+/// 120 s: a step takes under a second, but up to 100 times longer on a machine that is busy compiling.
 const SETTLE: Duration = Duration::from_secs(120);
 
-/// The parts on stage.
 pub(crate) struct Stage {
     client: Option<Client>,
     observers: Option<Observers>,
@@ -37,17 +36,14 @@ pub(crate) struct Stage {
     engine: Engine,
     journal: Journal,
     ending: Ending,
-    /// The service's name in the registry. Other containers may be called `web`, these are told apart by the port.
+    /// The service name. It includes the proxy port to avoid collisions with other containers.
     service: String,
     endpoint: String,
     work: tempfile::TempDir,
 }
 
 impl Stage {
-    /// Starts muster and the observers, and builds the image from the program `web`; no container and no client yet.
-    ///
-    /// # Errors
-    /// What could not be had, in a line, with a hint where there is one.
+    /// Starts muster and the observers, and builds the image from the program `web`. Starts no container or client.
     pub(crate) fn set(muster: &Path, web: &Path, ending: &Ending) -> Result<Self, String> {
         let engine = Engine::try_of_machine()?;
         let work = place::work_folder()?;
@@ -81,34 +77,30 @@ impl Stage {
         })
     }
 
-    /// The command with which people add a container.
+    /// The command that a user can run to add a container.
     pub(crate) fn command_to_add(&self) -> String {
         let (service, image) = (&self.service, self.image.tag());
         let host = host_name(self.proxy);
         format!("docker run -d --label muster.route={host} --label SERVICE_NAME={service} {image}")
     }
 
-    /// What has been seen so far.
     pub(crate) fn journal(&self) -> &Journal {
         &self.journal
     }
 
-    /// Whether somebody asked for the end.
     pub(crate) fn ending(&self) -> &Ending {
         &self.ending
     }
 
-    /// The store's address.
     pub(crate) fn endpoint(&self) -> &str {
         &self.endpoint
     }
 
-    /// The folder with the data.
     pub(crate) fn work(&self) -> &Path {
         self.work.path()
     }
 
-    /// The address that people open.
+    /// The URL to open in a browser.
     pub(crate) fn url(&self) -> String {
         format!("http://{}:{}/", host_name(self.proxy), self.proxy.port())
     }
@@ -118,7 +110,6 @@ impl Stage {
         self.client.as_ref()
     }
 
-    /// Lets the client send from now on.
     pub(crate) fn start_client(&mut self) {
         self.client = Some(Client::start(
             self.proxy,
@@ -128,9 +119,6 @@ impl Stage {
     }
 
     /// Starts containers until there are `count`.
-    ///
-    /// # Errors
-    /// What `docker run` says.
     pub(crate) fn scale_to(&mut self, count: usize) -> Result<(), String> {
         let spec = Spec::of(self.image.tag())
             .label("SERVICE_NAME", &self.service)
@@ -157,11 +145,8 @@ impl Stage {
             .collect()
     }
 
-    /// Waits until the registry, the file and nginx all say: of our containers, exactly the expected ones. Others are
-    /// nobody's business here.
-    ///
-    /// # Errors
-    /// Who still says otherwise when the time is over.
+    /// Waits until registry, file and nginx have exactly the expected containers, ignoring those the demo did not
+    /// start. On timeout the error names the part that differs.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         let expected = self.expected();
         let (journal, proxy, muster) = (self.journal.clone(), self.proxy, &mut self.muster);
@@ -172,7 +157,10 @@ impl Stage {
         let what = "registry, file and nginx to agree";
         self.ending.or_until(what, SETTLE, || {
             if let Some(status) = muster.exited() {
-                return Ok(Err(format!("muster up ended: {status}\n{}", muster.tail())));
+                return Ok(Err(format!(
+                    "muster up exited: {status}\n{}",
+                    muster.tail()
+                )));
             }
             let registry = journal.registry();
             let registered = ours(&|id| registry.keys().any(|key| key.contains(id)));
@@ -191,25 +179,22 @@ impl Stage {
             {
                 return Err(format!("the file has {served:?}, the store {registry:?}"));
             }
-            // Each of nginx's workers keeps its own turn, so that all instances are seen only after a few rounds.
+            // Each nginx worker balances independently, so reaching all instances takes several rounds.
             let answering = web::instances_of(proxy, &host_name(proxy), 4 * registry.len())?;
             let answering = ours(&|id| answering.contains(id));
             if answering != expected {
                 return Err(format!(
-                    "nginx passes on answers of {answering:?}, expected {expected:?}"
+                    "nginx routes to {answering:?}, expected {expected:?}"
                 ));
             }
             Ok(Ok(()))
         })
     }
 
-    /// Ends `muster up` as a service manager does.
-    ///
-    /// # Errors
-    /// When it does not drain and exit with 0.
+    /// Stops `muster up` with SIGTERM. Fails unless it exits with 0 in time.
     pub(crate) fn stop_muster(&mut self) -> Result<(), String> {
         self.muster.signal(Signal::TERM);
-        let ended = wait::try_until("muster up to end after SIGTERM", SETTLE, || {
+        let ended = wait::try_until("muster up to exit after SIGTERM", SETTLE, || {
             self.muster
                 .exited()
                 .ok_or_else(|| "still running".to_owned())
@@ -217,16 +202,16 @@ impl Stage {
         if ended.success() {
             Ok(())
         } else {
-            Err(format!("muster up ended: {ended}\n{}", self.muster.tail()))
+            Err(format!("muster up exited: {ended}\n{}", self.muster.tail()))
         }
     }
 
-    /// What muster has said last.
+    /// The last lines of muster's output.
     pub(crate) fn muster_tail(&self) -> String {
         self.muster.tail()
     }
 
-    /// Ends the client and the observers, so that nobody asks while the parts go.
+    /// Stops the client and the observers before the servers shut down.
     pub(crate) fn end_asking(&mut self) {
         self.client = None;
         self.observers = None;
@@ -246,9 +231,9 @@ fn start_muster(
     proxy: SocketAddr,
     ending: &Ending,
 ) -> Result<(Process, PathBuf), String> {
-    // Empty: the resources in this machine's /etc/confd are not the demo's.
+    // An empty confdir keeps the demo from running the resources in /etc/confd.
     std::fs::create_dir_all(work.join("confd/conf.d"))
-        .map_err(|cause| format!("make a folder: {cause}"))?;
+        .map_err(|cause| format!("create the confd folder: {cause}"))?;
     let mut command = Command::new(binary);
     command
         .arg("up")
@@ -264,12 +249,12 @@ fn start_muster(
         command.arg("--docker-host").arg(address);
     }
     let mut command = place::ends_with_us(&command);
-    // A process group of its own: Ctrl-C is for the demo, which ends the client first.
+    // A separate process group: the demo handles Ctrl-C and stops the client first.
     let mut process = Process::spawn("muster up", command.process_group(0));
     let file = ending.or_until("muster up to be ready", SETTLE, || {
         if let Some(status) = process.exited() {
             return Ok(Err(format!(
-                "muster up ended: {status}\n{}",
+                "muster up exited: {status}\n{}",
                 process.tail()
             )));
         }

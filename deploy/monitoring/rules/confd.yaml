@@ -7,53 +7,53 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A confd does not answer.
-          description: 'Nothing has been heard of the confd {{ $labels.instance }} for two minutes: its files stay as they are.'
+          summary: A confd is down.
+          description: 'Prometheus could not scrape the confd {{ $labels.instance }} for two minutes: its files are not being updated.'
       - alert: MusterConfdSourceAway
         expr: 'confd_source_connected{job="muster-confd"} == 0'
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A confd does not reach its store.
-          description: 'The files of {{ $labels.instance }} stay as they are until it does.'
+          summary: A confd cannot reach its store.
+          description: 'The files of {{ $labels.instance }} are not updated until it reconnects.'
       - alert: MusterConfdKeysWithheld
         expr: 'confd_source_trouble{job="muster-confd"} == 1'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A confd is not shown all of its keys.
-          description: 'Files of {{ $labels.instance }} stay as they are ({{ $labels.reason }}); source.hint in its /status says what to do.'
+          summary: A confd cannot read all of its keys.
+          description: 'Files of {{ $labels.instance }} are not being updated ({{ $labels.reason }}); see source.hint in its /status.'
       - alert: MusterConfdFileStale
         expr: 'confd_resource_stale{job="muster-confd"} == 1'
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: A file is older than its keys.
-          description: 'The last pass of {{ $labels.resource }} on {{ $labels.instance }} failed, and so did all since; `muster agents` says in which step.'
+          summary: A rendered file is stale.
+          description: 'Updating {{ $labels.resource }} on {{ $labels.instance }} keeps failing; `muster agents` shows the failing step.'
       - alert: MusterConfdResourceBroken
         expr: 'confd_resource_load_fault{job="muster-confd"} == 1'
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: A resource or template cannot be used.
-          description: 'What stands on disk for {{ $labels.resource }} on {{ $labels.instance }} is wrong, and the version before it is in force; `muster confd lint` says why.'
+          description: 'The resource file or template of {{ $labels.resource }} on {{ $labels.instance }} is invalid, so the previous version stays active; `muster confd lint` shows the cause.'
       - alert: MusterConfdNotReady
         expr: 'confd_ready{job="muster-confd"} == 0'
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: A confd has not applied all of its files.
-          description: 'The confd {{ $labels.instance }} runs, and five minutes later a file has not been applied once.'
+          description: 'The confd {{ $labels.instance }} has run for five minutes without applying every file.'
       - alert: MusterConfdRolledBack
         expr: 'increase(confd_resource_rolled_back_total{job="muster-confd"}[15m]) > 0'
         labels: {severity: warning}
         annotations:
           summary: A service refused its new file.
-          description: 'The last good content of {{ $labels.resource }} was put back on {{ $labels.instance }}.'
+          description: 'The last good content of {{ $labels.resource }} was restored on {{ $labels.instance }}.'
       - alert: MusterConfdReloadsOften
         expr: 'rate(confd_resource_reloads_total{job="muster-confd"}[15m]) > 0.5'
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: A service is reloaded all the time.
+          summary: A service is reloaded too often.
           description: '{{ $labels.resource }} on {{ $labels.instance }} is reloaded {{ $value | humanize }} times a second: raise quiet_min or min_reload_interval.'

@@ -7,49 +7,49 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: A registrator does not answer.
-          description: 'Nothing has been heard of the registrator {{ $labels.instance }} for two minutes: its registrations end with their lease.'
+          summary: A registrator is down.
+          description: 'Prometheus could not scrape the registrator {{ $labels.instance }} for two minutes: its registrations expire with their lease.'
       - alert: MusterRegistratorStoreAway
         expr: 'muster_registrator_store_up{job="muster-registrator"} == 0'
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: A registrator does not reach the store.
-          description: 'The registrator {{ $labels.instance }} holds no lease; its registrations end when the time to live is over.'
+          summary: A registrator cannot reach the store.
+          description: 'The registrator {{ $labels.instance }} holds no lease; its registrations expire after the TTL.'
       - alert: MusterRegistratorEngineAway
         expr: 'muster_registrator_engine_up{job="muster-registrator"} == 0'
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A registrator does not hear of its engine.
-          description: 'The registrator {{ $labels.instance }} has no event stream: containers that come and go are not noticed.'
+          summary: A registrator is disconnected from its engine.
+          description: 'The registrator {{ $labels.instance }} has no event stream: container starts and stops are not detected.'
       - alert: MusterRegistratorNotReady
         expr: 'muster_registrator_ready{job="muster-registrator"} == 0'
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: A registry is not in sync.
-          description: 'What the registrator {{ $labels.instance }} has in the store has differed from what runs for five minutes; `muster agents` says why.'
+          description: 'The registrations of {{ $labels.instance }} have not matched its running containers for five minutes; `muster agents` shows the cause.'
       - alert: MusterRegistratorWaiting
         expr: 'muster_registrator_pending{job="muster-registrator"} > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Containers wait to be registered.
-          description: '{{ $value }} containers of {{ $labels.instance }} wait for the store.'
+          summary: Containers are waiting to be registered.
+          description: '{{ $value }} containers of {{ $labels.instance }} are waiting for the store.'
       - alert: MusterRegistratorFaults
         expr: 'muster_registrator_faults{job="muster-registrator"} > 0'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A registrator has something to complain of.
-          description: '{{ $value }} faults on {{ $labels.instance }}: `muster registrator explain` and /status name them.'
+          summary: A registrator reports errors.
+          description: '{{ $value }} faults on {{ $labels.instance }}: `muster registrator explain` and /status list them.'
       - alert: MusterRegistratorWritesFail
         expr: 'increase(muster_registrator_failures_total{job="muster-registrator"}[10m]) > 5'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Writes of a registrator fail.
+          summary: A registrator is failing to write.
           description: '{{ $value | humanize }} transactions of {{ $labels.instance }} have failed in ten minutes.'
       - alert: MusterRegistratorSlow
         expr: 'histogram_quantile(0.99, rate(muster_registrator_start_to_key_seconds_bucket{job="muster-registrator"}[10m])) > 5'
@@ -57,4 +57,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Containers are registered slowly.
-          description: 'From start to key it takes {{ $value | humanizeDuration }} at the 99th percentile on {{ $labels.instance }}.'
+          description: 'Registration after container start takes {{ $value | humanizeDuration }} at the 99th percentile on {{ $labels.instance }}.'

@@ -13,8 +13,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-confd", severity: "warning"}
             exp_annotations:
-              summary: A confd does not answer.
-              description: 'Nothing has been heard of the confd a for two minutes: its files stay as they are.'
+              summary: A confd is down.
+              description: 'Prometheus could not scrape the confd a for two minutes: its files are not being updated.'
       - eval_time: 0m
         alertname: MusterConfdDown
         exp_alerts: []
@@ -29,8 +29,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-confd", severity: "warning"}
             exp_annotations:
-              summary: A confd does not reach its store.
-              description: 'The files of a stay as they are until it does.'
+              summary: A confd cannot reach its store.
+              description: 'The files of a are not updated until it reconnects.'
       - eval_time: 0m
         alertname: MusterConfdSourceAway
         exp_alerts: []
@@ -45,8 +45,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", reason: "unconfirmed", job: "muster-confd", severity: "warning"}
             exp_annotations:
-              summary: A confd is not shown all of its keys.
-              description: 'Files of a stay as they are (unconfirmed); source.hint in its /status says what to do.'
+              summary: A confd cannot read all of its keys.
+              description: 'Files of a are not being updated (unconfirmed); see source.hint in its /status.'
       - eval_time: 0m
         alertname: MusterConfdKeysWithheld
         exp_alerts: []
@@ -61,8 +61,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", resource: "lb", job: "muster-confd", severity: "critical"}
             exp_annotations:
-              summary: A file is older than its keys.
-              description: 'The last pass of lb on a failed, and so did all since; `muster agents` says in which step.'
+              summary: A rendered file is stale.
+              description: 'Updating lb on a keeps failing; `muster agents` shows the failing step.'
       - eval_time: 0m
         alertname: MusterConfdFileStale
         exp_alerts: []
@@ -78,7 +78,7 @@ tests:
           - exp_labels: {instance: "a", resource: "lb", job: "muster-confd", severity: "warning"}
             exp_annotations:
               summary: A resource or template cannot be used.
-              description: 'What stands on disk for lb on a is wrong, and the version before it is in force; `muster confd lint` says why.'
+              description: 'The resource file or template of lb on a is invalid, so the previous version stays active; `muster confd lint` shows the cause.'
       - eval_time: 0m
         alertname: MusterConfdResourceBroken
         exp_alerts: []
@@ -94,7 +94,7 @@ tests:
           - exp_labels: {instance: "a", job: "muster-confd", severity: "warning"}
             exp_annotations:
               summary: A confd has not applied all of its files.
-              description: 'The confd a runs, and five minutes later a file has not been applied once.'
+              description: 'The confd a has run for five minutes without applying every file.'
       - eval_time: 0m
         alertname: MusterConfdNotReady
         exp_alerts: []
@@ -110,7 +110,7 @@ tests:
           - exp_labels: {instance: "a", resource: "lb", job: "muster-confd", severity: "warning"}
             exp_annotations:
               summary: A service refused its new file.
-              description: 'The last good content of lb was put back on a.'
+              description: 'The last good content of lb was restored on a.'
   - name: MusterConfdReloadsOften fires
     interval: 1m
     input_series:
@@ -122,7 +122,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", resource: "lb", job: "muster-confd", severity: "warning"}
             exp_annotations:
-              summary: A service is reloaded all the time.
+              summary: A service is reloaded too often.
               description: 'lb on a is reloaded 1 times a second: raise quiet_min or min_reload_interval.'
       - eval_time: 0m
         alertname: MusterConfdReloadsOften

@@ -13,8 +13,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-registrator", severity: "critical"}
             exp_annotations:
-              summary: A registrator does not answer.
-              description: 'Nothing has been heard of the registrator a for two minutes: its registrations end with their lease.'
+              summary: A registrator is down.
+              description: 'Prometheus could not scrape the registrator a for two minutes: its registrations expire with their lease.'
       - eval_time: 0m
         alertname: MusterRegistratorDown
         exp_alerts: []
@@ -29,8 +29,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-registrator", severity: "critical"}
             exp_annotations:
-              summary: A registrator does not reach the store.
-              description: 'The registrator a holds no lease; its registrations end when the time to live is over.'
+              summary: A registrator cannot reach the store.
+              description: 'The registrator a holds no lease; its registrations expire after the TTL.'
       - eval_time: 0m
         alertname: MusterRegistratorStoreAway
         exp_alerts: []
@@ -45,8 +45,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-registrator", severity: "warning"}
             exp_annotations:
-              summary: A registrator does not hear of its engine.
-              description: 'The registrator a has no event stream: containers that come and go are not noticed.'
+              summary: A registrator is disconnected from its engine.
+              description: 'The registrator a has no event stream: container starts and stops are not detected.'
       - eval_time: 0m
         alertname: MusterRegistratorEngineAway
         exp_alerts: []
@@ -62,7 +62,7 @@ tests:
           - exp_labels: {instance: "a", job: "muster-registrator", severity: "warning"}
             exp_annotations:
               summary: A registry is not in sync.
-              description: 'What the registrator a has in the store has differed from what runs for five minutes; `muster agents` says why.'
+              description: 'The registrations of a have not matched its running containers for five minutes; `muster agents` shows the cause.'
       - eval_time: 0m
         alertname: MusterRegistratorNotReady
         exp_alerts: []
@@ -77,8 +77,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-registrator", severity: "warning"}
             exp_annotations:
-              summary: Containers wait to be registered.
-              description: '3 containers of a wait for the store.'
+              summary: Containers are waiting to be registered.
+              description: '3 containers of a are waiting for the store.'
       - eval_time: 0m
         alertname: MusterRegistratorWaiting
         exp_alerts: []
@@ -93,8 +93,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-registrator", severity: "warning"}
             exp_annotations:
-              summary: A registrator has something to complain of.
-              description: '2 faults on a: `muster registrator explain` and /status name them.'
+              summary: A registrator reports errors.
+              description: '2 faults on a: `muster registrator explain` and /status list them.'
       - eval_time: 0m
         alertname: MusterRegistratorFaults
         exp_alerts: []
@@ -109,7 +109,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-registrator", severity: "warning"}
             exp_annotations:
-              summary: Writes of a registrator fail.
+              summary: A registrator is failing to write.
               description: '10 transactions of a have failed in ten minutes.'
       - eval_time: 0m
         alertname: MusterRegistratorWritesFail
@@ -130,7 +130,7 @@ tests:
           - exp_labels: {instance: "a", job: "muster-registrator", severity: "warning"}
             exp_annotations:
               summary: Containers are registered slowly.
-              description: 'From start to key it takes 15.92s at the 99th percentile on a.'
+              description: 'Registration after container start takes 15.92s at the 99th percentile on a.'
       - eval_time: 0m
         alertname: MusterRegistratorSlow
         exp_alerts: []

@@ -17,7 +17,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-store", severity: "warning"}
             exp_annotations:
-              summary: A member of the store does not answer.
+              summary: A member of the store is down.
               description: 'Member a has not been scraped for two minutes.'
       - eval_time: 0m
         alertname: MusterStoreDown
@@ -38,7 +38,7 @@ tests:
           - exp_labels: {job: "muster-store", severity: "critical"}
             exp_annotations:
               summary: The store has no majority.
-              description: 'Only 1 members answer; nothing can be written (docs/cluster.md, "When the majority is lost for good").'
+              description: 'Only 1 members are up; writes are unavailable (docs/cluster.md, "Recover from quorum loss").'
       - eval_time: 0m
         alertname: MusterStoreMajorityLost
         exp_alerts: []
@@ -53,8 +53,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-store", severity: "critical"}
             exp_annotations:
-              summary: A member of the store knows no leader.
-              description: 'Member a has known no leader for a minute; it can neither write nor read linearizably.'
+              summary: A member of the store has no leader.
+              description: 'Member a has had no leader for a minute; it can neither write nor read linearizably.'
       - eval_time: 0m
         alertname: MusterStoreNoLeader
         exp_alerts: []
@@ -74,7 +74,7 @@ tests:
       - eval_time: 0m
         alertname: MusterStoreLeaderChanges
         exp_alerts: []
-  - name: MusterStoreLeaderChanges keeps still when a member that has seen many is started again
+  - name: MusterStoreLeaderChanges does not fire when a member with a high count restarts
     interval: 1m
     input_series:
       - series: 'etcd_server_leader_changes_seen_total{job="muster-store", instance="a"}'
@@ -116,7 +116,7 @@ tests:
           - exp_labels: {instance: "a", job: "muster-store", severity: "critical"}
             exp_annotations:
               summary: The disk of a member is full.
-              description: 'Member a has no room for more log: it refuses puts and new leases (docs/operations.md, "Slow and failing disks").'
+              description: 'Member a has no disk space for its log: it refuses puts and new leases (docs/operations.md, "Slow and failing disks").'
       - eval_time: 0m
         alertname: MusterStoreDiskFull
         exp_alerts: []
@@ -134,7 +134,7 @@ tests:
           - exp_labels: {instance: "a", job: "muster-store", severity: "warning"}
             exp_annotations:
               summary: The quota of the store is nearly used up.
-              description: '90% of the quota are used on a: delete, compact, or raise --quota-backend-bytes.'
+              description: '90% of the quota is used on a: delete, compact, or raise --quota-backend-bytes.'
       - eval_time: 0m
         alertname: MusterStoreQuotaLow
         exp_alerts: []
@@ -162,8 +162,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", server_id: "8e9e", alarm_type: "CORRUPT", job: "muster-store", severity: "critical"}
             exp_annotations:
-              summary: A member of the store holds other data than the others.
-              description: 'Member 8e9e answers no client until it is replaced (docs/operations.md, "CORRUPT: members compare what they hold").'
+              summary: A member of the store has corrupt data.
+              description: 'Member 8e9e refuses clients until it is replaced (docs/operations.md, "Corruption checks").'
   - name: MusterStorePeerUnreachable fires
     interval: 1m
     input_series:
@@ -175,7 +175,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", Local: "8e9e", Remote: "91bc", job: "muster-store", severity: "warning"}
             exp_annotations:
-              summary: A member does not reach another.
+              summary: A member cannot reach a peer.
               description: 'Member 8e9e has had no stream to member 91bc for five minutes.'
       - eval_time: 0m
         alertname: MusterStorePeerUnreachable
@@ -191,8 +191,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", ports: "client", part: "certificate", job: "muster-store", severity: "warning"}
             exp_annotations:
-              summary: A certificate of the store ends soon.
-              description: 'The certificate of client on a ends in 10 days; a new file is taken without a restart.'
+              summary: A certificate of the store expires soon.
+              description: 'The certificate of client on a expires in 10 days; a replaced file is loaded without a restart.'
       - eval_time: 0m
         alertname: MusterStoreCertificateEnds
         exp_alerts: []
@@ -207,7 +207,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-store", severity: "warning"}
             exp_annotations:
-              summary: The store refuses requests because too many wait.
+              summary: The store refuses requests because too many are pending.
               description: 'Member a refuses 1 requests a second.'
       - eval_time: 0m
         alertname: MusterStoreRequestsRefused
@@ -225,7 +225,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: "a", job: "muster-store", severity: "warning"}
             exp_annotations:
-              summary: A member has nearly as many files open as it may.
+              summary: A member is close to its open-file limit.
               description: '90% of the file descriptors of a are used: raise the limit (LimitNOFILE).'
       - eval_time: 0m
         alertname: MusterStoreFilesLow

@@ -1,5 +1,5 @@
-//! One HTTP/1.1 connection: reads request heads, answers with the instance's name. Owns keep-alive and its end while
-//! draining; bodies of requests are not for this server (a request with one is answered and the connection closed).
+//! Serves one HTTP/1.1 connection and responds with the instance name. Keep-alive ends during a drain. Request bodies
+//! are not read: such a request gets its response, then the connection is closed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// 60 s: longer than any test asks for, so that a mistyped `/slow/` cannot hold a connection for ever.
 const SLOW_MS_MAX: u64 = 60_000;
 
-/// Serves one connection until the peer closes it, sends what cannot be understood, or draining ends keep-alive.
+/// Serves one connection until the peer closes it, sends an invalid request, or draining ends keep-alive.
 pub(crate) async fn serve(
     mut stream: TcpStream,
     instance: Arc<str>,
@@ -49,7 +49,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Resolves a moment after draining began: a request that crossed with the signal on the wire still gets its answer.
+/// Resolves shortly after the drain begins, so that a request already in transit is still served.
 async fn idle_drain(draining: &mut watch::Receiver<bool>) {
     /// 500 ms: far more than a local round trip, a quarter of the default drain.
     const GRACE: Duration = Duration::from_millis(500);
@@ -59,7 +59,7 @@ async fn idle_drain(draining: &mut watch::Receiver<bool>) {
     tokio::time::sleep(GRACE).await;
 }
 
-/// Bytes of the next request head in `buffer`; `None` when the peer is done or sends too much.
+/// Returns the length of the next request head in `buffer`; `None` on EOF, error or an oversized head.
 async fn read_head(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Option<usize> {
     loop {
         if let Some(at) = buffer.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -71,12 +71,11 @@ async fn read_head(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Option<usize
     }
 }
 
-/// What this server cares about in a request.
 #[derive(Debug, PartialEq, Eq)]
 struct Request {
     /// Path, as sent.
     path: String,
-    /// The peer wants the connection closed, or it cannot be kept in step (a body follows).
+    /// The client asked to close the connection, or an unread body follows.
     close: bool,
     /// From `/slow/<milliseconds>`: how long the answer takes.
     delay: Option<Duration>,

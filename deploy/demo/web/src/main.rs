@@ -1,9 +1,8 @@
-//! A web server for containers that come and go: every answer names the instance that gave it, and on SIGTERM it
-//! keeps serving for a while before it leaves, as a well-behaved service does. Owns draining; knows nothing of
-//! registries or proxies. Settings come by environment, see [`Settings`].
+//! The web server in the demo and test containers. Each response names its instance. It is configured through
+//! environment variables, see [`Settings`], and knows nothing about registries or proxies.
 //!
-//! Why a drain at all: a container gets SIGTERM at the same moment as the rest of the world hears about it. Whoever
-//! leaves at once fails every request that is already on its way through a proxy that has not been told yet.
+//! After SIGTERM it keeps serving for a while. The registrator learns of the signal at the same time as the container,
+//! so exiting immediately would fail the requests that a proxy sends before it is reloaded.
 
 mod connection;
 
@@ -17,14 +16,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// What the environment says.
 struct Settings {
     /// `PORT`: where to listen, on all addresses.
     port: u16,
     /// `INSTANCE`: the name in the answers; the host name (a container's short id) if not given.
     instance: String,
-    /// `DRAIN_MS`: how long to serve on after SIGTERM. 2 s by default: some hundred times what it takes until a
-    /// proxy has been reloaded without this instance, and well below the 10 s after which `docker stop` kills.
+    /// `DRAIN_MS`: how long to keep serving after SIGTERM. The default of 2 s is far longer than a proxy reload takes,
+    /// and well below the 10 s timeout of `docker stop`.
     drain: Duration,
     /// `START_MS`: how long to wait before listening, as slow services do.
     start: Duration,
@@ -52,7 +50,7 @@ impl Settings {
     }
 }
 
-/// A scratch image has no `hostname` program; the kernel tells as well.
+/// Reads the host name from the kernel, because a scratch image has no `hostname` program.
 fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname")
         .map_or_else(|_| "unknown".into(), |name| name.trim().to_owned())
@@ -74,19 +72,16 @@ async fn main() -> ExitCode {
 }
 
 /// Serves until SIGTERM or SIGINT, then drains.
-///
-/// # Errors
-/// When it cannot listen or hear signals.
 async fn serve(settings: Settings) -> Result<(), String> {
-    // Before anything else: as process 1 of a container, a signal without a handler is ignored by the kernel.
-    let mut terminate =
-        signal(SignalKind::terminate()).map_err(|cause| format!("hear SIGTERM: {cause}"))?;
-    let mut interrupt =
-        signal(SignalKind::interrupt()).map_err(|cause| format!("hear SIGINT: {cause}"))?;
+    // Install the handlers first: for PID 1, the kernel ignores signals without a handler.
+    let mut terminate = signal(SignalKind::terminate())
+        .map_err(|cause| format!("install handler for SIGTERM: {cause}"))?;
+    let mut interrupt = signal(SignalKind::interrupt())
+        .map_err(|cause| format!("install handler for SIGINT: {cause}"))?;
     if let Some(delay) = settings.crash {
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
-            say("crashing as told");
+            say("exiting because CRASH_MS has elapsed");
             std::process::exit(1);
         });
     }
@@ -111,7 +106,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
             }
         };
         tokio::select! {
-            // Each arm may be dropped half-way: accept, recv and join_next lose nothing, sleep_until has an absolute end.
+            // Cancel safe: accept, recv and join_next lose nothing, and sleep_until has an absolute deadline.
             accepted = listener.accept() => if let Ok((stream, _)) = accepted {
                 connections.spawn(connection::serve(stream, Arc::clone(&instance), drain_seen.clone()));
             },
@@ -122,7 +117,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
         }
     }
     drop(listener);
-    // What was accepted is answered; idle connections have closed by themselves when the drain began.
+    // Finish the accepted requests. Idle connections were closed early in the drain.
     let _ = tokio::time::timeout(settings.drain, async {
         while connections.join_next().await.is_some() {}
     })
@@ -131,7 +126,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
     Ok(())
 }
 
-/// Only the first signal sets the end: further ones do not prolong it.
+/// Only the first signal sets the deadline; later ones do not extend it.
 fn start_drain(
     draining: &watch::Sender<bool>,
     end: &mut Option<tokio::time::Instant>,
@@ -144,7 +139,7 @@ fn start_drain(
     }
 }
 
-/// A line for `docker logs`; nobody listening is no reason to stop.
+/// Writes a line for `docker logs`, ignoring a closed stdout.
 fn say(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
