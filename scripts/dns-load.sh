@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Has dnsperf ask muster, CoreDNS and dnsmasq in turns for the same 1,000 names with three addresses each. The server has one core,
-# dnsperf and the store another. Prints the median of the rounds with the least and the most.
+# Runs dnsperf against muster, CoreDNS and dnsmasq in turn, with 1,000 names of three addresses each. The server has one
+# core; dnsperf and the store share another. Prints the median, minimum and maximum of the rounds.
 #
 #   scripts/dns-load.sh COREDNS     needs dnsperf, dnsmasq, dig, and target/release/muster
 set -euo pipefail
@@ -31,7 +31,7 @@ taskset -c 1 "$muster" store --data-dir data --listen-client-urls $STORE --liste
 taskset -c 1 "$muster" registrator --endpoints $STORE --docker-host none --node n1 --services services.yaml \
     --layout native,skydns=muster.internal >>log 2>&1 &
 
-await() { # await <lines> <command>... : until it prints so many lines, for a minute at most
+await() { # await <lines> <command>... : retries for up to a minute until it prints that many lines
     local end=$((SECONDS + 60))
     until [ "$("${@:2}" 2>/dev/null | grep -c '^[0-9/]')" = "$1" ]; do
         [ $SECONDS -lt $end ] || { tail log >&2; echo "error: no answer to ${*:2}" >&2; exit 1; }
@@ -62,5 +62,5 @@ for ((round = 0; round < ROUNDS; round++)); do
 done
 
 spread() { sort -n "$1" | awk '{ all[NR] = $1 } END { printf "%s (%s to %s)", all[int((NR + 1) / 2)], all[1], all[NR] }'; }
-printf '| server | queries per second | µs of its CPU for each |\n|---|--:|--:|\n'
+printf '| server | queries per second | server CPU per query, µs |\n|---|--:|--:|\n'
 for server in "${SERVERS[@]}"; do echo "| $server | $(spread "$server.rate") | $(spread "$server.cpu") |"; done

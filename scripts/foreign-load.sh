@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# Has etcd's own benchmark tool ask etcd and muster in turns: whether a load generator that we have not written sees the
-# same ratios as ours. Prints requests per second and the server's CPU for each.
+# Runs etcd's benchmark tool against etcd and muster in turn, to cross-check our ratios with an independent load
+# generator. Prints requests per second and server CPU time per request.
 #
-#   scripts/foreign-load.sh [ETCD]     of another etcd than the one that `make deps` has fetched
+#   scripts/foreign-load.sh [ETCD]     ETCD defaults to the binary that `make deps` fetched
 #
-# The tool is built from its Go module (go 1.23 or newer), and muster must be there as target/release/muster.
+# The tool is built from its Go module (go 1.23 or newer), and target/release/muster must exist.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 readonly TOOL_VERSION=v3.5.21 ROUNDS=3 PORT=23790
-# As many as `bench` has by default.
+# The defaults of `bench`.
 readonly CLIENTS=1000 CONNECTIONS=100 KEYS=100000 VALUE_BYTES=256
 etcd=${1-${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/etcd-3.5.1/etcd}
 muster=$PWD/target/release/muster
 for program in "$etcd" "$muster"; do
-    [ -x "$program" ] || { echo "error: $program is not there (make deps; cargo build --release)" >&2; exit 1; }
+    [ -x "$program" ] || { echo "error: $program not found (make deps; cargo build --release)" >&2; exit 1; }
 done
 
 folder=$PWD/target/foreign-load
@@ -39,7 +39,7 @@ ask() { "$tool" --endpoints "127.0.0.1:$PORT" --clients $CLIENTS --conns $CONNEC
 # Clock ticks (10 ms) that the server has used.
 ticks() { awk '{ print $14 + $15 }' "/proc/$server/stat"; }
 
-one() { # one <who> <mode> <case> <total> <words of the tool>... : a line "requests per second, microseconds each"
+one() { # one <who> <mode> <case> <total> <tool arguments>... : prints "requests per second, microseconds each"
     local who=$1 mode=$2 total=$4 on_server=() on_tool=() program
     shift 4
     [ "$mode" = free ] || { on_server=(taskset -c 0) on_tool=(taskset -c 1); }
@@ -50,7 +50,7 @@ one() { # one <who> <mode> <case> <total> <words of the tool>... : a line "reque
         --listen-peer-urls "http://127.0.0.1:$((PORT + 1))" --initial-advertise-peer-urls "http://127.0.0.1:$((PORT + 1))" \
         --initial-cluster "default=http://127.0.0.1:$((PORT + 1))" >"$work/log" 2>&1 &
     server=$!
-    # Until it answers; this also warms it up.
+    # Wait until the server responds; this also warms it up.
     until ask put --total 20000 --key-size 8 --val-size $VALUE_BYTES --key-space-size $KEYS >/dev/null 2>&1; do sleep 0.1; done
     local before said
     before=$(ticks)

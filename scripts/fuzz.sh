@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# Runs every fuzz target for so many minutes, all side by side at the lowest priority, and fails if one found something.
-#   scripts/fuzz.sh run MINUTES    fuzz; what is learnt stays in fuzz/libfuzzer/learnt/
-# FUZZ_TARGETS="gateway request" runs these alone.
-#   scripts/fuzz.sh keep           merge what was learnt into fuzz/corpus/, as few inputs as reach the same code
+# Runs all fuzz targets in parallel at the lowest priority, and fails if any target finds a bug.
+#   scripts/fuzz.sh run MINUTES    fuzz; new inputs go to fuzz/libfuzzer/learnt/
+# FUZZ_TARGETS="gateway request" runs only these targets.
+#   scripts/fuzz.sh keep           merge new inputs into fuzz/corpus/, minimized for the same coverage
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 read -ra targets <<<"${FUZZ_TARGETS:-command etcd_file form gateway log peer_message question request snapshot snapshot_file}"
-# Longest input: the smallest file of etcd has some pages of 4 KiB, a segment of the smallest log one.
+# Maximum input size. The smallest etcd file has several 4 KiB pages, the smallest log segment one.
 bytes_max=65536
-# Largest input that is kept: the corpus is to be a good start in a small tree, not complete.
+# Maximum size of a kept input. The corpus should be a good starting point but keep the repository small.
 kept_bytes_max=128
 programs=fuzz/libfuzzer/target/x86_64-unknown-linux-gnu/release
 
 command -v cargo-fuzz > /dev/null || cargo install --quiet --locked cargo-fuzz
-# The sanitizer is a switch of the nightly compiler; the pinned one has it too, behind this variable.
+# Sanitizers are a nightly feature; this variable enables them on the pinned compiler.
 RUSTC_BOOTSTRAP=1 cargo fuzz build --fuzz-dir fuzz/libfuzzer --sanitizer address
 
 run() {
@@ -33,7 +33,7 @@ run() {
             echo "$target: $(grep -a '^Done' "fuzz/libfuzzer/learnt/$target.log")"
         else
             failed=1
-            echo "$target: FOUND SOMETHING, see fuzz/libfuzzer/learnt/$target.log" >&2
+            echo "$target: FAILED, see fuzz/libfuzzer/learnt/$target.log" >&2
         fi
     done
     return "$failed"
@@ -45,7 +45,7 @@ keep() {
         merged=$(mktemp -d)
         mkdir -p "fuzz/libfuzzer/learnt/$target"
         "$programs/$target" -set_cover_merge=1 -max_len="$kept_bytes_max" "$merged" "fuzz/corpus/$target" "fuzz/libfuzzer/learnt/$target" 2> /dev/null
-        # Seeds are longer than what is kept of others, and stay.
+        # Keep the seeds, even though they exceed the size limit.
         find "fuzz/corpus/$target" -type f ! -name 'seed-*' -delete
         find "$merged" -type f -exec cp -n -t "fuzz/corpus/$target/" {} +
         rm -r "$merged"

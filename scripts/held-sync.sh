@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Whether a store answers a put before the put is on disk: every fdatasync is held for 200 ms (strace), six puts are timed.
+# Checks whether a store acknowledges a put before syncing it: delays each fdatasync by 200 ms (strace) and times six
+# puts.
 #
 #   scripts/held-sync.sh etcd
 #   scripts/held-sync.sh target/release/muster store
@@ -10,7 +11,7 @@ for tool in strace curl; do
     command -v "$tool" >/dev/null || { echo "error: $tool is missing (Debian's package $tool)" >&2; exit 1; }
 done
 
-# Below the ephemeral ports; MUSTER_PORT takes another pair.
+# Below the ephemeral ports; MUSTER_PORT selects another pair.
 port=${MUSTER_PORT:-23910}
 url=http://127.0.0.1:$port
 peer=http://127.0.0.1:$((port + 1))
@@ -33,7 +34,7 @@ for _ in $(seq 300); do
     sleep 0.1
 done
 for _ in 1 2 3 4 5 6; do
-    # What the start has left to sync is not to be in the way.
+    # Let pending startup syncs finish, so that they do not distort the timing.
     sleep 1
     curl -fs -o /dev/null -w '%{time_total} s\n' -X POST "$url/v3/kv/put" -d '{"key":"eA==","value":"eA=="}'
 done

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Makes the image of muster from scratch, with an inventory of what is in it (SBOM, CycloneDX) beside it and inside it.
+# Builds the muster image from scratch. A CycloneDX SBOM goes into the image and into target/dist.
 #
 #   scripts/image.sh                             builds the program first, see scripts/dist.sh; tags muster:<version>, :latest
-#   scripts/image.sh --target aarch64-unknown-linux-gnu    the same for another processor
-#   scripts/image.sh --binary FILE --tag NAME    of a program that is there, with its libraries where it is not static,
-#                                                without inventory; prints the image's id
+#   scripts/image.sh --target aarch64-unknown-linux-gnu    the same for another architecture
+#   scripts/image.sh --binary FILE --tag NAME    packs an existing binary and any shared libraries,
+#                                                without an SBOM; prints the image's id
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# 25 MiB: what a host fetches before it runs anything.
+# 25 MiB: every host has to pull the image before it can start.
 readonly BYTES_MAX=$((25 << 20))
 readonly USER_ID=65532
 
@@ -40,7 +40,7 @@ fi
 [ ${#tags[@]} -gt 0 ] || tags=("muster:$version" muster:latest)
 
 install -m 755 "$binary" "$root/usr/bin/muster"
-# Line tables and names are for whoever builds it.
+# Symbols and line tables are needed only for development.
 case $target in
     aarch64*) aarch64-linux-gnu-strip "$root/usr/bin/muster" ;;
     *) strip "$root/usr/bin/muster" ;;
@@ -48,7 +48,7 @@ esac
 for name in etcd etcdctl etcdutl registrator confd; do ln -s muster "$root/usr/bin/$name"; done
 install -m 644 LICENSE-APACHE LICENSE-MIT "$root/usr/share/doc/muster/"
 if [ -z "$target" ] && libraries=$(ldd "$binary" 2>/dev/null); then
-    # `name => /path (address)`, and the loader, which stands alone.
+    # ldd prints `name => /path (address)`, and a bare path for the loader.
     for library in $(printf '%s\n' "$libraries" | grep -o '/[^ ]*'); do
         mkdir -p "$root/$(dirname "$library")"
         cp --dereference "$library" "$root/$library"
@@ -56,20 +56,20 @@ if [ -z "$target" ] && libraries=$(ldd "$binary" 2>/dev/null); then
 fi
 printf 'root:x:0:0:root:/:/none\nmuster:x:%s:%s:muster:/var/lib/muster:/none\n' $USER_ID $USER_ID >"$root/etc/passwd"
 printf 'root:x:0:\nmuster:x:%s:\n' $USER_ID >"$root/etc/group"
-# Names of other containers come from the engine's server, after /etc/hosts.
+# Resolve container names through /etc/hosts, then the engine's DNS server.
 printf 'hosts: files dns\n' >"$root/etc/nsswitch.conf"
 chmod -R u=rwX,go=rX "$root"
 chmod 755 "$root/usr/bin/muster"
 chmod 1777 "$root/tmp"
 chmod 700 "$root/var/lib/muster"
 
-pack() { # pack <owner> <tar option> <path>... : the same bytes whoever packs it, and when
+pack() { # pack <owner> <tar option> <path>... : reproducible for any user and time
     local owner=$1; shift
     tar --directory "$root" --file "$work/rootfs.tar" --format=gnu --sort=name --mtime="@$epoch" \
         --owner="$owner" --group="$owner" --numeric-owner "$@"
 }
 pack 0 --create --exclude=./run/muster --exclude=./var/lib/muster .
-# What it writes to is its own; a volume that is made there takes this over.
+# The image's user owns the writable folders; new volumes mounted there inherit that owner.
 pack $USER_ID --append ./run/muster ./var/lib/muster
 
 cp deploy/image/Dockerfile "$work/"
@@ -77,15 +77,15 @@ rm -rf "$root"
 arguments=(--quiet --build-arg "VERSION=$version" --build-arg "REVISION=$revision"
     --build-arg "CREATED=$(date --utc --date "@$epoch" +%Y-%m-%dT%H:%M:%SZ)")
 for tag in "${tags[@]}"; do arguments+=(--tag "$tag"); done
-# Layers that were kept are of the other processor, which the engine takes for a mistake.
+# The engine rejects cached layers of another architecture.
 case $target in aarch64*) arguments+=(--platform linux/arm64 --no-cache) ;; esac
 image=$(docker build "${arguments[@]}" "$work")
 echo "$image"
 [ -n "$sbom" ] || exit 0
 
 bytes=$(docker image inspect --format '{{.Size}}' "$image")
-printf 'image: %s, %d.%d MiB; inventory: %s\n' "${tags[*]}" $((bytes >> 20)) $(((bytes & 0xfffff) * 10 >> 20)) "$sbom" >&2
+printf 'image: %s, %d.%d MiB; SBOM: %s\n' "${tags[*]}" $((bytes >> 20)) $(((bytes & 0xfffff) * 10 >> 20)) "$sbom" >&2
 if [ "$bytes" -ge $BYTES_MAX ]; then
-    echo "error: the image takes $bytes bytes, and $BYTES_MAX are what it may take" >&2
+    echo "error: the image is $bytes bytes; the limit is $BYTES_MAX" >&2
     exit 1
 fi

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Keeps what an earlier commit or release leaves on disk, so that every later one is tested on it:
-# tests/faults/kept/COMMIT.tar.gz has the data folder of a store, with what a registrator has registered in every layout, and
-# the folders of a confd. tests/faults/kept.rs expects what this script writes.
+# Archives the on-disk state of an earlier commit or release, so that later versions are tested against it.
+# tests/faults/kept/COMMIT.tar.gz contains a store's data folder, with registrations in every layout, and confd's
+# folders. tests/faults/kept.rs depends on the data that this script writes.
 #
 #   scripts/kept.sh COMMIT
 set -euo pipefail
@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 program=$(scripts/earlier.sh "$1")
 commit=$(git rev-parse --short=7 "$1^{commit}")
 work=$(mktemp -d)
-# Below the ephemeral ones.
+# Below the ephemeral port range.
 export ETCDCTL_ENDPOINTS=http://127.0.0.1:21390
 "$program" store --data-dir "$work/data" --listen-client-urls $ETCDCTL_ENDPOINTS --advertise-client-urls $ETCDCTL_ENDPOINTS \
     --snapshot-count=50 --snapshot-catchup-entries=5 >"$work/log" 2>&1 &
@@ -25,17 +25,17 @@ ctl put /kept/versions first
 ctl put /kept/versions second
 ctl put /kept/gone x
 ctl del /kept/gone
-# 9,000,000,000 s, the longest there is.
+# 9,000,000,000 s is the maximum TTL.
 lease=$("$program" ctl lease grant 9000000000 | cut -d ' ' -f 2)
 ctl put --lease="$lease" /kept/leased x
 ctl role add kept
 ctl role grant-permission kept readwrite /kept/ --prefix
 ctl user add kept:secret
 ctl user grant-role kept kept
-# Several snapshots, and a log behind the last.
+# Enough writes for several snapshots and a log after the last one.
 for number in $(seq 1 180); do ctl put "/kept/many/$number" "$number"; done
 
-# A file that confd keeps, with its state. Paths in it begin with /FOLDER, which the test replaces.
+# A rendered file and confd's state. Paths begin with /FOLDER, which the test replaces.
 mkdir -p "$work"/confd/{conf.d,templates} "$work/out"
 cat >"$work/confd/conf.d/web.yaml" <<END
 src: web.tera
@@ -52,7 +52,7 @@ services:
 - {name: web, address: 10.0.0.9, port: 80, id: web-1, tags: [a, b], meta: {k: v}, weight: 5}
 - {name: dns, address: 10.0.0.9, port: 53, proto: udp}
 END
-# The longest time to live there is: a store that starts begins it again.
+# The registrator's maximum TTL; it restarts when the store starts.
 "$program" registrator --endpoints $ETCDCTL_ENDPOINTS --docker-host none --services "$work/services.yaml" --node n1 --ttl 24h \
     --layout native,registrator=/old,skydns=kept.local,grpc,traefik \
     --layout-template '/own/{{ name }}/{{ instance }} = {{ address }}:{{ port }}' >>"$work/log" 2>&1 &
@@ -63,12 +63,12 @@ for root in /services/ /old/ /skydns/ grpc/ traefik/ /own/; do
 done
 until keys /services/dns/ | grep -q .; do sleep 0.1; done
 
-# As a machine that loses its power leaves them.
+# Leave the files as after a crash.
 kill -KILL $registrator $store
 wait $registrator $store 2>/dev/null || true
 
 mkdir -p tests/faults/kept
-# The spare segment is all zeros, and made again.
+# The reserve segment is all zeros, and the store recreates it.
 tar --directory "$work" --exclude=reserve.wal --create --sparse --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner \
     confd data out | gzip --no-name --best >"tests/faults/kept/$commit.tar.gz"
 ls -l "tests/faults/kept/$commit.tar.gz"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Looks for mistakes where no compiler looks: in the shell scripts and in the code of the web page.
+# Lints the shell scripts and the web page's JavaScript.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 cache="${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}"

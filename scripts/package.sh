@@ -20,7 +20,7 @@ while [ $# -gt 0 ]; do
     esac
 done
 command -v dpkg-deb >/dev/null || {
-    echo "error: there is no dpkg-deb here" >&2
+    echo "error: dpkg-deb not found" >&2
     echo "hint: make the package on Debian or Ubuntu; scripts/release.sh makes an archive for other systems" >&2
     exit 1
 }
@@ -44,15 +44,15 @@ install -m 644 deploy/systemd/store.yml deploy/systemd/registrator.yaml "$tree/e
 install -m 644 deploy/debian/lintian-overrides "$tree/usr/share/lintian/overrides/muster"
 
 "$binary" man --out "$work"
-# Pages of other names belong to other packages.
+# The pages for etcd, etcdctl and the other aliases would conflict with other packages.
 install -m 644 "$work"/muster*.1 "$tree/usr/share/man/man1/"
 gzip --no-name --best "$tree"/usr/share/man/man1/*.1
 "$binary" completions bash >"$tree/usr/share/bash-completion/completions/muster"
 "$binary" completions zsh >"$tree/usr/share/zsh/vendor-completions/_muster"
 "$binary" completions fish >"$tree/usr/share/fish/vendor_completions.d/muster.fish"
 
-# The folders lie as in the repository, so that links between the guides work. Templates stand outside of the
-# documentation, which small installations leave out.
+# Keep the repository layout so that links between the guides work. Templates go outside /usr/share/doc, which minimal
+# installations omit.
 cp -R templates "$tree/usr/share/muster/"
 ln -s ../../muster/templates "$doc/templates"
 mkdir "$doc/deploy"
@@ -81,7 +81,7 @@ License: Apache-2.0
 
 License: Expat
 END
-    # The text behind title and copyright line; an empty line is a dot in this format.
+    # The licence text after the title and copyright line. This format writes an empty line as a dot.
     sed -e '1,/^Copyright /d' LICENSE-MIT | sed -e 1d -e 's/^$/./' -e 's/^/ /'
 } >"$doc/copyright"
 chmod -R u=rwX,go=rX "$tree"

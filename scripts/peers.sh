@@ -16,6 +16,6 @@ if [ ! -x "$peers/systemd/lib/systemd/systemd-resolved" ]; then
     cd "$peers/systemd"
     apt-get -q download systemd-resolved libsystemd-shared
     for package in *.deb; do dpkg-deb --extract "$package" . && rm "$package"; done
-    # Beside the program, whatever the architecture.
+    # Put the library next to the program, at a path that is the same on all architectures.
     cp usr/lib/*/systemd/libsystemd-shared-*.so lib/systemd/
 fi

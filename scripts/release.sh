@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# Makes what is given away of this version, into target/release-<version>/: an archive with the program, manual pages,
-# completions, units, templates and Compose files; the Debian package; the inventory; and the checksums of all. The same
-# commit gives the same bytes.
+# Builds a reproducible release in target/release-<version>/: an archive (program, manual pages, completions, units,
+# templates, Compose files), the Debian package, the SBOM and their checksums.
 #
 #   scripts/release.sh             builds the program first, see scripts/dist.sh; everything must be committed
-#   scripts/release.sh --binary FILE --out FOLDER    of a program that is there, the archive alone
+#   scripts/release.sh --binary FILE --out FOLDER    builds only the archive, from an existing binary
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -18,14 +17,14 @@ while [ $# -gt 0 ]; do
 done
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 grep -q "^## $version\b" CHANGELOG.md || {
-    echo "error: CHANGELOG.md says nothing about $version" >&2
+    echo "error: CHANGELOG.md has no section for $version" >&2
     echo "hint: write a section '## $version', or set another version in Cargo.toml" >&2
     exit 1
 }
-# What is given away is a commit's, all the while it is made.
+# A release must match a commit, both before and after the build.
 is_committed() {
     [ -z "$(git status --porcelain)" ] && return
-    echo "error: there are changes that belong to no commit" >&2
+    echo "error: the working tree has uncommitted changes" >&2
     git status --short | head -n 5 >&2
     echo "hint: commit them, or put them aside with 'git stash --include-untracked'" >&2
     exit 1
@@ -66,7 +65,7 @@ if $whole; then
     scripts/sbom.sh >"$out/muster-$version.cdx.json"
     is_committed
     if [ "$(git rev-parse HEAD)" != "$commit" ]; then
-        echo "error: another commit was checked out meanwhile; it began with $commit" >&2
+        echo "error: HEAD changed during the build, which started at $commit" >&2
         exit 1
     fi
 fi

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes the release of this commit a second time, from a clone that lies elsewhere and with every crate fetched anew, and
-# compares its checksums with those of the first. Takes as long as a build from scratch, and some 5 GB below TMPDIR.
+# Rebuilds this commit's release from a separate clone with freshly downloaded crates, and compares the checksums. Takes
+# as long as a clean build and needs about 5 GB in TMPDIR.
 #
 #   make release && scripts/reproduce.sh
 set -euo pipefail
@@ -18,7 +18,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 git clone --quiet --no-hardlinks . "$work/a/clone"
 git -C "$work/a/clone" checkout --quiet "$(git rev-parse HEAD)"
-# Where crates come from is the machine's to say; they themselves are fetched anew.
+# Reuse this machine's registry settings, but not its downloaded crates.
 mkdir "$work/cargo"
 for settings in "${CARGO_HOME:-$HOME/.cargo}"/{config.toml,credentials.toml}; do
     if [ -f "$settings" ]; then cp "$settings" "$work/cargo/"; fi
@@ -26,8 +26,8 @@ done
 export PATH="$HOME/.cargo/bin:$PATH"
 second=$(cd "$work/a/clone" && unset MUSTER_DIST_DIR && CARGO_HOME=$work/cargo scripts/release.sh)
 if ! diff --unified "$first" "$work/a/clone/$second/SHA256SUMS"; then
-    echo "error: the same commit gave other bytes (- first, + second)" >&2
-    echo "hint: was target/release-$version made of this commit? 'make release' makes it anew" >&2
+    echo "error: two builds of the same commit differ (- first, + second)" >&2
+    echo "hint: if target/release-$version is from another commit, run 'make release' again" >&2
     exit 1
 fi
-echo "the same bytes in all $(wc -l <"$first") files"
+echo "all $(wc -l <"$first") files are identical"
