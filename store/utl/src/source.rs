@@ -88,9 +88,7 @@ fn check_kind(path: &Path, source: &Bytes) -> Result<(), Failure> {
     let read = source.bytes.min(8) as usize;
     let _ = source.read_at(&mut head[..read], 0);
     let what = match &head {
-        b"an internal file of a data folder" => {
-            "a file of a data folder, which only the store that wrote it reads"
-        }
+        b"muster s" => "an internal file of a data folder",
         _ if source.bytes == 0 => "empty",
         _ => return Ok(()),
     };
