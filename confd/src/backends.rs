@@ -1,5 +1,5 @@
-//! Where keys come from. Every backend delivers a first listing and then changes, as the mirror does, so the agent
-//! knows no difference between them.
+//! The sources of keys. Like the store's mirror, every backend delivers an initial listing followed by changes, so the
+//! agent treats them all alike.
 
 mod complete;
 mod consul;
@@ -39,29 +39,25 @@ pub use self::store::Store;
 pub use self::vault::{Login, Vault};
 pub use self::zookeeper::ZooKeeper;
 
-/// Where keys come from.
+/// A backend with its settings.
 #[derive(Debug, Clone)]
 pub enum BackendKind {
-    /// A store.
+    /// muster or etcd.
     Store(connect::Options),
-    /// The environment.
     Environment,
-    /// Files of YAML.
+    /// YAML or JSON files.
     Files(Files),
     /// Consul's key-value store.
     Consul(Consul),
-    /// Redis.
     Redis(Redis),
-    /// Vault.
     Vault(Vault),
-    /// `ZooKeeper`.
     ZooKeeper(ZooKeeper),
-    /// One of these with servers that SRV records name.
+    /// Another backend whose servers are discovered through SRV records.
     Discovered(Discovered),
 }
 
 impl BackendKind {
-    /// As `--backend` names it.
+    /// The name used with `--backend`.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Store(_) => "etcd",
@@ -76,7 +72,6 @@ impl BackendKind {
     }
 }
 
-/// The backend of a kind.
 pub(crate) fn of(kind: &BackendKind) -> Box<dyn Backend> {
     match kind {
         BackendKind::Store(connect) => Box::new(Store {
@@ -92,18 +87,18 @@ pub(crate) fn of(kind: &BackendKind) -> Box<dyn Backend> {
     }
 }
 
-/// A kind of source.
+/// A factory for [`Source`]s.
 pub trait Backend: Send + Sync {
-    /// Opens a source of these ranges. Does not wait: while there is nothing to reach it keeps trying. `seed` spreads the
-    /// retries of many agents.
+    /// Opens a source for `ranges`. Returns immediately; the source retries while its server is unreachable. `seed`
+    /// jitters the retries.
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source>;
 }
 
-/// A running source; dropping it ends it.
+/// A running source. Dropping it stops it.
 pub trait Source: Send {
     /// The next event. `None` means that nothing will ever change again.
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Event>>;
 
-    /// How the source is doing.
+    /// The connection state and the current error.
     fn status(&self) -> watch::Receiver<FeedStatus>;
 }

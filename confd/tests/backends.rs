@@ -316,7 +316,7 @@ fn consul_that_hides_keys_empties_no_file() {
     scene.becomes("/app/name=first\n/app/db/user=u\n");
     // Without its token it is shown nothing, with status 404.
     let nameless = Scene::new("/app", ALL, &flags);
-    nameless.complains("does not let this token read /app/");
+    nameless.complains("the token may not read /app/");
     assert_eq!(nameless.confdir.rendered("out"), None);
     // The policy of a running one's token changes.
     let found = consul.get("/v1/acl/policies");
@@ -329,7 +329,7 @@ fn consul_that_hides_keys_empties_no_file() {
     put("/v1/kv/app/name", "second");
     scene.becomes("/app/name=second\n/app/db/user=u\n");
     put("/v1/kv/app/name", "third");
-    scene.complains("does not let this token read /app/");
+    scene.complains("the token may not read /app/");
     assert_eq!(
         scene.confdir.rendered("out").unwrap(),
         "/app/name=second\n/app/db/user=u\n"
@@ -687,10 +687,7 @@ fn changed_settings_count_at_once_and_bad_ones_never() {
             &*settings("two", "interva = 5"),
             "did you mean \"interval\"?",
         ),
-        (
-            "backend = \"env\"\n",
-            "live: is not among those of confd.toml",
-        ),
+        ("backend = \"env\"\n", "live: is not defined in confd.toml"),
     ] {
         write(text);
         scene.warns(said);

@@ -1,8 +1,8 @@
-//! [pure] The rule on what may change files, for all sources: keys count only when their source has shown that they are all
-//! there are. "Not allowed", "not now" and "not all of it" never mean "there is nothing".
+//! [pure] Ensures that only complete reads change files. A denied, failed or partial read is never taken to mean that
+//! keys do not exist.
 //!
-//! A source is read in parts (a prefix, a folder), so that one that may not be read does not hold up the others. What each
-//! source takes for proof stands in the module of the source, and in the table of `docs/confd.md`.
+//! A source is read in parts (prefixes or folders), so that one unreadable part does not block the others. Each
+//! backend's module and the table in `docs/confd.md` describe what proves a read complete.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ use super::diff::Keys;
 use super::trouble::{Reason, Trouble};
 use crate::render::tree;
 
-/// What a source has said about one part of its keys.
+/// The result of reading one part of a source.
 #[derive(Debug, Clone)]
 pub(super) struct Part {
-    /// What all its keys begin with; empty for everything.
+    /// The key prefix of the part; empty for all keys.
     pub(super) asked: String,
     pub(super) answer: Answer,
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum Answer {
-    /// Every key there is. Who builds this names the document of the source that promises it.
+    /// All keys. Code that constructs this cites the backend documentation that guarantees completeness.
     Whole(Keys),
-    /// What the source has shown, while more may be there.
+    /// The visible keys; more may exist.
     Partial {
         shown: Keys,
         /// [`Reason::Hidden`] or [`Reason::Unconfirmed`].
@@ -32,12 +32,12 @@ pub(super) enum Answer {
     },
     /// The path itself holds no key, and the client may not list what is below it.
     Unlisted(Trouble),
-    /// Nothing at all was shown.
+    /// The read was denied.
     Refused(Trouble),
 }
 
 impl Part {
-    /// A source that either shows everything or refuses has shown everything.
+    /// A complete read of a source that either returns all keys or fails.
     pub(super) fn everything(keys: Keys) -> Vec<Self> {
         vec![Self {
             asked: String::new(),
@@ -46,7 +46,7 @@ impl Part {
     }
 }
 
-/// Keys that may change files: of each part all there were when it was last known whole. Only [`Known::take`] makes them.
+/// Keys that are safe to render: the last complete read of each part. Only [`Known::take`] constructs this.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Complete(Keys);
 
@@ -56,11 +56,11 @@ impl Complete {
     }
 }
 
-/// What each part held when it was last known whole.
+/// The last complete read of each part.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     parts: BTreeMap<String, Keys>,
-    /// The user says that what the source shows is all there is (`--accept-partial`).
+    /// Treat partial reads as complete (`--accept-partial`).
     accepts_partial: bool,
 }
 
@@ -72,17 +72,14 @@ impl Known {
         }
     }
 
-    /// The keys that count after this reading, and what keeps a part of them from being newer. A part that was never whole
-    /// has a mark in place of its keys ([`tree::unread`]).
-    ///
-    /// # Errors
-    /// Nothing is known of any part.
+    /// Merges a read. Returns the keys to use and, if some part is stale, the reason. A part that was never complete
+    /// gets a [`tree::unread`] marker instead of keys. Fails if nothing is known about any part.
     pub(super) fn take(
         &mut self,
         reading: Vec<Part>,
     ) -> Result<(Complete, Option<Trouble>), Trouble> {
         let mut troubles = Vec::new();
-        // Each with whether only its listing is missing.
+        // The incomplete parts, each with whether only its listing is missing.
         let mut doubted = BTreeMap::new();
         for Part { asked, answer } in reading {
             let is_unlisted = matches!(answer, Answer::Unlisted(_));
@@ -120,7 +117,7 @@ impl Known {
             Answer::Refused(why) | Answer::Unlisted(why) => Err(why),
             Answer::Partial { shown, .. } if self.accepts_partial => Ok(shown),
             Answer::Partial { shown, why } => {
-                // A resource may name one key, and the client's rights may end there.
+                // A resource may name a single key, and the client may have access to just that key.
                 let is_named = shown.contains_key(asked.as_bytes());
                 let is_all = self
                     .parts
@@ -138,7 +135,7 @@ impl Known {
         let is_old = |asked: &String| doubted.contains_key(asked);
         let mut keys = Keys::new();
         for (asked, held) in &self.parts {
-            // Beginnings may overlap: what a newer part says of a key counts.
+            // Prefixes may overlap. A freshly read part overrides a stale one.
             let newer = |key: &Bytes| {
                 is_old(asked)
                     && self.parts.keys().any(|other| {
@@ -186,7 +183,7 @@ mod tests {
         Answer::Refused(Trouble::new("no").because(Reason::Refused))
     }
 
-    /// Each answer after a whole one and as the first: which keys count.
+    /// Checks each kind of result both after a complete read and as the first read.
     #[test]
     fn what_is_not_known_whole_changes_nothing() {
         let held = ["/a/1", "/a/2"];

@@ -1,7 +1,7 @@
-//! Keys of Consul's key-value store. Each beginning of keys is asked for with a blocking query: the server answers when
-//! something below it has another index, or after a while (<https://developer.hashicorp.com/consul/api-docs/features/blocking>).
-//! A query is kept until it is answered: the server would hold on to the connection of one that was given up (Consul's issue
-//! 8524). What proves that a listing is whole: `answers.rs`; which beginnings share a query: `watches.rs`.
+//! The Consul KV backend. Watches each prefix with a blocking query, which returns when the prefix's index changes or
+//! the wait expires (<https://developer.hashicorp.com/consul/api-docs/features/blocking>). Queries are left to
+//! complete, because the server keeps the connection of an abandoned one (Consul's issue 8524). `answers.rs` interprets
+//! responses; `watches.rs` decides which prefixes share a query.
 
 mod answers;
 mod watches;
@@ -31,21 +31,21 @@ use super::follow::{Reader, Trouble, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, prefix};
 
-/// 10 s: a server with a leader answers within milliseconds.
+/// A server with a leader responds within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Consul's own longest wait is ten minutes; so a connection that died unnoticed is noticed within one.
+/// The wait of a blocking query. Consul allows ten minutes; one minute detects a dead connection sooner.
 const BLOCK: Duration = Duration::from_secs(60);
-/// The server adds up to a sixteenth of the wait; the rest is for slow ways.
+/// The server adds up to 1/16 of the wait as jitter; the rest allows for a slow network.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(75);
-/// Listings read at once: of hundreds of resources each is short, and the way to the server may be long.
+/// Concurrent listings. With hundreds of resources each listing is small, so round trips dominate.
 const READS_MAX: usize = 4;
-/// 1 s, within which a query that many resources share is asked once, and one that was answered without any news.
+/// Delay before repeating a shared query, or a query that returned no change.
 const PAUSE: Duration = Duration::from_secs(1);
-/// 10 s between two looks at keys that no query may wait for.
+/// Poll interval for prefixes that the token may not watch.
 const POLL: Duration = Duration::from_secs(10);
-/// Listings in a row of which each lacks keys of the one before.
+/// How many consecutive listings may each lose keys before the read fails.
 const LOOKS_MAX: usize = 5;
-/// What may stand in a path as it is, slashes between its parts included.
+/// Characters to percent-encode in a path: all but the unreserved ones and `/`.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -53,18 +53,17 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~');
 
-/// How to reach Consul.
+/// Connection settings for Consul.
 #[derive(Clone)]
 pub struct Consul {
-    /// Servers or agents; the next is asked when one does not answer. Never empty.
+    /// Servers or agents, tried in turn. Never empty.
     pub servers: Vec<Target>,
-    /// Certificates.
     pub trust: TlsFiles,
-    /// Token of its access control, if it asks for one.
+    /// ACL token.
     pub token: Option<String>,
-    /// User and password for a proxy in front of it.
+    /// Basic auth credentials for a proxy in front of Consul.
     pub user: Option<(String, String)>,
-    /// Whether what the token is shown is all there is.
+    /// Treat the keys that the token can see as complete.
     pub accept_partial: bool,
 }
 
@@ -85,7 +84,9 @@ impl Consul {
         let mut headers = HeaderMap::new();
         let value = |text: &str| {
             let value = HeaderValue::from_str(text);
-            value.map_err(|_| Trouble::new("Consul: the token or password is no header's value"))
+            value.map_err(|_| {
+                Trouble::new("Consul: the token or password is not a valid HTTP header value")
+            })
         };
         if let Some(token) = &self.token {
             headers.insert("x-consul-token", value(token)?);
@@ -118,53 +119,53 @@ impl Backend for Consul {
 
 struct ConsulReader {
     options: Consul,
-    /// Sorted by their beginning.
+    /// Sorted by prefix.
     folders: Vec<Folder>,
     watches: Vec<Watch>,
-    /// Which server is next.
+    /// Index of the next server to try.
     next: usize,
-    /// Spreads what many agents do after the same event.
+    /// Jitters queries, so that many agents do not react to one event at the same time.
     spread: Backoff,
     open: Option<Open>,
 }
 
-/// All keys that begin in some way.
+/// The state of one key prefix.
 struct Folder {
-    /// The beginning as a path.
+    /// The prefix as a path.
     asked: String,
-    /// The beginning as Consul has it, without a slash in front.
+    /// The prefix in Consul's form, without the leading slash.
     beginning: String,
-    /// What a blocking query has brought and nobody has judged yet.
+    /// The result of a blocking query that has not been checked for completeness yet.
     fresh: Option<Listing>,
     /// Index of the newest listing; 0 before the first one.
     index: u64,
-    /// What the newest listing comes to; `None` if it is to be asked for.
+    /// The checked result of the newest listing; `None` if the prefix must be read again.
     answer: Option<Answer>,
-    /// The keys when they were last known whole.
+    /// The keys of the last complete listing.
     whole: Option<Keys>,
 }
 
-/// A server, and the queries that it has not answered yet.
+/// The current server and its pending blocking queries.
 struct Open {
     client: Arc<Client>,
     blocked: FuturesUnordered<BoxFuture<'static, (usize, Result<Told, Trouble>)>>,
-    /// The state of each watch, in their order.
+    /// One entry per watch, in the same order.
     watched: Vec<Watched>,
 }
 
 #[derive(Clone, Default)]
 struct Watched {
     is_blocked: bool,
-    /// Of a shared query: the index up to which its folders were read; 0 if the token may not ask.
+    /// For a shared query, the index at which its folders were read; 0 if the token may not run the query.
     index: Option<u64>,
-    /// The last answer had no news.
+    /// The last response reported no change.
     is_idle: bool,
 }
 
-/// What a blocking query has brought.
+/// The result of a blocking query.
 enum Told {
     Listing(Listing),
-    /// Something below a shared beginning may have changed.
+    /// A key under a shared prefix may have changed.
     Index(u64),
 }
 
@@ -189,7 +190,7 @@ async fn ask(
 fn unreachable(client: &Client, why: &http_client::RequestError) -> Trouble {
     Trouble::hinted(
         format!("Consul at {}: {why}", client.name()),
-        "no agent answers there; --node names others",
+        "check that Consul is running there, or set other addresses with --node",
     )
 }
 
@@ -199,8 +200,8 @@ async fn list(client: &Client, beginning: &str, index: Option<u64>) -> Result<Li
     answers::listing(&answer, &client.name())
 }
 
-/// The index of all that begins so, and whether some of it was left out. The first names are all that is sent; the index
-/// counts what is below them (<https://developer.hashicorp.com/consul/api-docs/kv>, "separator").
+/// Returns the index of a prefix and whether ACLs filtered the result. Only first-level names are transferred, but the
+/// index covers all keys below them (<https://developer.hashicorp.com/consul/api-docs/kv>, "separator").
 async fn names(
     client: &Client,
     beginning: &str,
@@ -231,7 +232,7 @@ async fn may_read(client: &Client, key: &str) -> Result<bool, Trouble> {
     answers::may_read(&answer, &client.name())
 }
 
-/// Whether the first has keys that the second has not.
+/// Whether a key of `older` is missing from `newer`.
 fn lacks(older: &Keys, newer: &Keys) -> bool {
     older.keys().any(|key| !newer.contains_key(key))
 }
@@ -254,7 +255,7 @@ impl Folder {
         self.answer = None;
     }
 
-    /// The newest listing, and its index.
+    /// Reads the prefix and checks that the listing is complete. Returns the result with its index.
     async fn look(&self, client: &Client) -> Result<(u64, Answer), Trouble> {
         let listed = match self.fresh.clone() {
             Some(listing) => Ok(listing),
@@ -270,7 +271,7 @@ impl Folder {
             let whole = self.whole.as_ref();
             let has_shrunk =
                 listing.keys.is_empty() || whole.is_some_and(|held| lacks(held, &listing.keys));
-            // Rights that end take keys away. Where none went, no question is needed.
+            // Revoked permissions look like deleted keys. If no key disappeared, the permission check is not needed.
             if (whole.is_none() || has_shrunk || listing.is_filtered)
                 && let Some(why) = self.doubt(client, &listing).await?
             {
@@ -280,7 +281,7 @@ impl Folder {
             if !has_shrunk {
                 return Ok((listing.index, Answer::Whole(listing.keys)));
             }
-            // The right may be younger than the listing.
+            // List again: the permission may have been granted after the first listing.
             let again = list(client, &self.beginning, None).await?;
             let agrees = !lacks(&listing.keys, &again.keys);
             listing = again;
@@ -289,39 +290,39 @@ impl Folder {
             }
         }
         let message = format!(
-            "Consul at {}: keys of {} go faster than they are read",
+            "Consul at {}: keys under {} are deleted faster than they can be read",
             client.name(),
             self.asked
         );
         Err(Trouble::new(message).because(Reason::Busy))
     }
 
-    /// Why more may be there than a listing shows.
+    /// Returns the reason if the listing may be incomplete.
     async fn doubt(&self, client: &Client, listing: &Listing) -> Result<Option<Trouble>, Trouble> {
         let folder = format!("{}/", self.beginning.trim_end_matches('/'));
         let (reason, what) = if !may_read(client, &folder).await? {
-            (Reason::Unconfirmed, "it does not let this token read")
+            (Reason::Unconfirmed, "the token may not read")
         } else if listing.is_filtered
-            // What was left out may be a neighbour that begins in the same way.
+            // The filtered keys may belong to a sibling with the same prefix, such as `app2` for `app`.
             && (self.beginning.is_empty()
                 || self.beginning.ends_with('/')
                 || names(client, &folder, None).await?.1)
         {
-            (Reason::Hidden, "it hides from this token some keys of")
+            (Reason::Hidden, "ACLs hide some keys under")
         } else {
             return Ok(None);
         };
         let trouble = Trouble::hinted(
             format!("Consul at {}: {what} /{folder}", client.name()),
-            "the last known keys stay. Give a token with key_prefix read on it (--auth-token or CONSUL_HTTP_TOKEN), or take \
-             what is shown for all there is with --accept-partial",
+            "the last known keys stay in use. Use a token with key_prefix read on this prefix (--auth-token or \
+             CONSUL_HTTP_TOKEN), or treat the visible keys as complete with --accept-partial",
         );
         Ok(Some(trouble.because(reason)))
     }
 }
 
 impl Open {
-    /// Asks what is not being asked.
+    /// Starts a blocking query for each watch that has none pending.
     fn block(&mut self, watches: &[Watch], folders: &[Folder], spread: &mut Backoff) {
         for (at, (watch, watched)) in watches.iter().zip(&mut self.watched).enumerate() {
             let index = match watch.is_single() {
@@ -359,7 +360,7 @@ impl Open {
 }
 
 impl ConsulReader {
-    /// The server in use, or the next one.
+    /// Returns the current session, or opens one to the next server.
     fn open(&mut self) -> Result<&mut Open, Trouble> {
         if self.open.is_none() {
             let servers = &self.options.servers;
@@ -368,7 +369,7 @@ impl ConsulReader {
             let headers = self.options.headers()?;
             let client = Client::new(target, &self.options.trust, headers);
             let client = client.map_err(|why| Trouble::new(format!("Consul: {why}")))?;
-            // Indexes are one server's, and another may know more or less.
+            // Read everything again: the new server may be ahead of the old one or behind it.
             for folder in &mut self.folders {
                 folder.forget();
             }
@@ -380,12 +381,12 @@ impl ConsulReader {
         }
         self.open
             .as_mut()
-            .ok_or_else(|| Trouble::new("Consul: no server is named"))
+            .ok_or_else(|| Trouble::new("Consul: no server is configured"))
     }
 
     async fn all(&mut self) -> Result<Vec<Part>, Trouble> {
         let client = self.open()?.client.clone();
-        // Before its folders are read, so that nothing falls between.
+        // Get a shared query's index before reading its folders, so that no change in between is missed.
         for (at, watch) in self.watches.iter().enumerate() {
             let watched = self.open.as_mut().and_then(|open| open.watched.get_mut(at));
             let Some(watched) = watched.filter(|watched| watched.index.is_none()) else {
@@ -437,7 +438,7 @@ impl ConsulReader {
         Ok(parts.collect())
     }
 
-    /// Waits for the first answer with news.
+    /// Waits until a query reports a change.
     async fn change(&mut self) -> Result<(), Trouble> {
         loop {
             let Some(open) = &mut self.open else {
@@ -445,7 +446,7 @@ impl ConsulReader {
             };
             open.block(&self.watches, &self.folders, &mut self.spread);
             let Some((at, told)) = open.blocked.next().await else {
-                // There is nothing that may be waited for.
+                // No prefix can be watched.
                 return std::future::pending().await;
             };
             let watched = &mut open.watched[at];
@@ -453,7 +454,7 @@ impl ConsulReader {
             let folders = &mut self.folders[self.watches[at].folders.clone()];
             let is_news = match told {
                 Err(trouble) => {
-                    // Asked again by the next reading, which shows whether the trouble is over.
+                    // The next read lists these folders again, which shows whether the error persists.
                     folders.iter_mut().for_each(Folder::forget);
                     return Err(trouble);
                 }
@@ -476,7 +477,7 @@ impl ConsulReader {
         }
     }
 
-    /// Whether the next server is asked. One that answers keeps its queries, unless another may know more.
+    /// Switches to the next server if that may help. Otherwise the pending queries are kept.
     fn leave(&mut self, trouble: &Trouble) {
         let has_others = self.options.servers.len() > 1;
         let leaves = match trouble.reason {
@@ -492,9 +493,10 @@ impl ConsulReader {
 }
 
 impl Folder {
-    /// Takes what a blocking query has brought; whether it is news.
+    /// Stores the result of a blocking query. Returns whether anything changed.
     fn take(&mut self, listing: Listing) -> bool {
-        // An index that goes back is a server that has forgotten: it is asked from the start (the page on blocking queries).
+        // If the index goes backwards, the server has lost state and the client must start over (see "Blocking
+        // queries").
         let went_back = listing.index < self.index;
         self.index = listing.index;
         let shown = match &self.answer {

@@ -1,5 +1,5 @@
-//! Pure: What a source that reads its keys as a whole has told so far, and the event that leads from there to what it
-//! reads now. Revisions count what was told where the stores behind such sources have none that spans all keys.
+//! Pure: Turns successive full reads of a source into change events. For backends without a global revision, the
+//! revision is the number of events emitted.
 
 use std::collections::BTreeMap;
 
@@ -12,34 +12,33 @@ use crate::render::tree;
 /// Keys and values as they were read.
 pub(super) type Keys = BTreeMap<Bytes, Bytes>;
 
-/// See the module text.
 #[derive(Debug)]
 pub(super) struct Differ {
     ranges: Vec<KeyRange>,
-    /// What was told last; revision 0 before the first reading.
+    /// The last emitted snapshot; revision 0 before the first read.
     held: Snapshot,
 }
 
 impl Differ {
-    /// Nothing was told yet. Keys outside of `ranges` never are; marks of what was not read are.
+    /// Starts empty. Keys outside `ranges` are dropped, except for unread markers.
     pub(super) fn new(ranges: Vec<KeyRange>) -> Self {
         Self::since(ranges, None)
     }
 
-    /// The same where this was told already.
+    /// Like [`Differ::new`], but continues from a snapshot that was already emitted.
     pub(super) fn since(mut ranges: Vec<KeyRange>, held: Option<Snapshot>) -> Self {
         ranges.push(KeyRange::prefix(tree::UNREAD.as_bytes()));
         let held = held.unwrap_or_else(|| Snapshot::from_entries(0, Vec::new()));
         Self { ranges, held }
     }
 
-    /// Number of the last event; 0 before the first.
+    /// Revision of the last event; 0 before the first.
     pub(super) fn revision(&self) -> i64 {
         self.held.revision()
     }
 
-    /// The event that leads from what was told to these keys; `None` if they are the same. The first is always told,
-    /// for there may be nothing to read.
+    /// Returns the event that leads to `keys`, or `None` if nothing changed. The first read always yields an event,
+    /// even if it is empty.
     pub(super) fn advance(&mut self, keys: Complete) -> Option<Event> {
         let keys = keys.into_keys();
         let (snapshot, changes) = self.next(self.revision() + 1, Vec::new(), keys);
@@ -47,8 +46,8 @@ impl Differ {
         (is_first || !changes.is_empty()).then(|| self.tell(snapshot, changes))
     }
 
-    /// The same where one of several stores has revisions: `revision` is its own, and `entries` are what it holds. Other keys
-    /// are numbered by it.
+    /// Like [`Differ::advance`], for merged sources of which one has revisions. `revision` and `entries` come from that
+    /// source; changes in `keys` get the same revision.
     pub(super) fn advance_to(
         &mut self,
         revision: i64,
@@ -73,7 +72,7 @@ impl Differ {
         }
     }
 
-    /// All keys at a revision, and what is other than before.
+    /// Builds the snapshot at `revision` and its changes from the previous one.
     fn next(
         &self,
         revision: i64,
@@ -177,16 +176,16 @@ mod tests {
         assert_eq!(snapshot.get(b"/k/1").unwrap().mod_revision, 7);
         assert_eq!(snapshot.get(b"/own/x").unwrap().mod_revision, 70);
         assert!(differ.advance_to(70, stored(7), own(1)).is_none());
-        // What others change has no number of its own.
+        // A change in another source does not advance the revision.
         let (_, snapshot, changes) = parts(differ.advance_to(70, stored(7), own(2)).unwrap());
         assert_eq!((snapshot.revision(), changes.len()), (70, 1));
-        // Something else has moved the store.
+        // An unrelated write advanced the store's revision.
         let (_, snapshot, changes) = parts(differ.advance_to(71, stored(7), own(2)).unwrap());
         assert_eq!((snapshot.revision(), changes.len()), (71, 0));
     }
 
     proptest! {
-        /// Whoever applies the changes one by one has what the snapshot holds, which is what was read.
+        /// Applying the changes one by one reproduces the snapshot, which equals the read.
         #[test]
         fn changes_lead_from_one_reading_to_the_next(
             readings in prop::collection::vec(prop::collection::vec((0..6u8, 0..3u8), 0..6), 1..8)

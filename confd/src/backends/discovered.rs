@@ -1,5 +1,5 @@
-//! A store whose servers are named by SRV records: they are looked up at the start, and again when the store is away for a
-//! while, since it may have moved.
+//! Discovers a backend's servers through SRV records. The records are resolved at startup, and again when the backend
+//! keeps failing, since it may have moved.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,23 +16,21 @@ use super::follow::{RETRY, running};
 use super::trouble::Reason;
 use super::{Backend, BackendKind, Source};
 
-/// How long a store may be away before its records are looked at again. 5 s: a restart takes less, and a name server bears a
-/// question every 5 s.
+/// How long a backend may fail before its records are resolved again. A restart takes less than 5 s, and one query
+/// every 5 s is no load for DNS.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a backend is made of, once its servers are known.
+/// Builds the backend from the discovered servers.
 pub(crate) type Make = dyn Fn(&[Found]) -> Result<BackendKind, String> + Send + Sync;
 
-/// See the module text.
 #[derive(Clone)]
 pub struct Discovered {
     /// The kind of backend, as `--backend` names it.
     pub kind: &'static str,
-    /// Names of records and whether they stand for servers over TLS; the first that has any counts.
+    /// Record names, each with whether its servers use TLS. The first name that has records is used.
     pub records: Vec<(String, bool)>,
-    /// The name server to ask; none for those of the system.
+    /// The name server to query; `None` uses the system's.
     pub server: Option<SocketAddr>,
-    /// Makes the backend.
     pub make: Arc<Make>,
 }
 
@@ -44,7 +42,7 @@ impl std::fmt::Debug for Discovered {
 
 impl Backend for Discovered {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
-        // One event, as of every source that reads its keys as a whole.
+        // Capacity 1, as for every source that reads all its keys at once.
         let (tell_event, events) = mpsc::channel(1);
         let (tell_status, status) = watch::channel(FeedStatus::default());
         let task = follow(self.clone(), (ranges, seed), tell_event, tell_status);
@@ -85,7 +83,10 @@ async fn follow(
             }
             let kind = (wanted.make)(&found)?;
             let urls: Vec<String> = found.iter().map(Found::address).collect();
-            tracing::info!("servers by their records: {}", urls.join(", "));
+            tracing::info!(
+                "discovered servers through SRV records: {}",
+                urls.join(", ")
+            );
             open = Some((found, super::of(&kind).open(ranges.clone(), seed)));
             Ok(())
         });
@@ -104,7 +105,7 @@ async fn follow(
                     status.error = Some(message);
                     status.reason = Some(Reason::Unreachable.word());
                     status.hint =
-                        Some("look at --srv-domain, --srv-record and the name server".to_owned());
+                        Some("check --srv-domain, --srv-record and the name server".to_owned());
                 });
                 sleep(backoff.delay()).await;
             }
@@ -113,7 +114,8 @@ async fn follow(
     }
 }
 
-/// Hands on what a source says, until it has been in trouble for too long; false if nobody listens any more.
+/// Forwards events and status until the source has been failing for [`PATIENCE`]. Returns false if the source or the
+/// receiver is gone.
 async fn forward(
     source: &mut Box<dyn Source>,
     tell_event: &mpsc::Sender<Event>,
@@ -135,18 +137,18 @@ async fn forward(
             }
         };
         tokio::select! {
-            // A source keeps an event until it is polled, and what is polled here is handed on.
+            // Cancel safe: an event stays in the source until a poll returns it.
             event = std::future::poll_fn(|context| source.poll_next(context)) => match event {
                 Some(event) => if tell_event.send(event).await.is_err() {
                     return false;
                 },
                 None => return false,
             },
-            // Its newest value is read above.
+            // Cancel safe: the loop reads the latest status.
             changed = status.changed() => if changed.is_err() {
                 return false;
             },
-            // Holds no state.
+            // Cancel safe: the deadline is absolute.
             () = limit => return true,
         }
     }

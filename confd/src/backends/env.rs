@@ -1,5 +1,5 @@
-//! Environment variables as keys, by confd's rule: `/app/name` is read from `APP_NAME`, and every variable shows up as a
-//! key in small letters with slashes for underscores.
+//! The environment backend. As in confd, a variable's key is its lowercase name with slashes for underscores:
+//! `APP_NAME` becomes `/app/name`.
 
 use std::task::{Context, Poll};
 
@@ -18,7 +18,6 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Keys from these variables.
     pub fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
         Self {
             variables: variables.into_iter().collect(),
@@ -29,7 +28,7 @@ impl Environment {
 impl Backend for Environment {
     fn open(&self, ranges: Vec<KeyRange>, _: u64) -> Box<dyn Source> {
         let keys = self.variables.iter().map(|(name, value)| {
-            // Several underscores are one slash.
+            // Consecutive underscores become one slash.
             let name = name.to_lowercase();
             let names: Vec<&str> = name.split('_').filter(|name| !name.is_empty()).collect();
             let key = format!("/{}", names.join("/"));
@@ -57,7 +56,7 @@ impl Backend for Environment {
 struct Listing {
     event: Option<Event>,
     status: watch::Receiver<FeedStatus>,
-    /// A receiver whose sender is gone would report a change for ever.
+    /// Keeps the channel open. Without a sender, `changed()` would always return immediately.
     _keep: watch::Sender<FeedStatus>,
 }
 
@@ -73,7 +72,7 @@ impl Source for Listing {
 
 /// The variables of this process.
 pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
-    // Variables that are not text cannot be shown by a template.
+    // Skip variables that are not UTF-8; templates cannot use them.
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }

@@ -1,7 +1,6 @@
-//! YAML and JSON files as keys: nested names become paths, positions in lists become numbers. Several files and
-//! directories lie on top of each other, the later over the earlier. Watched: a saved file is read at once, and one that
-//! does not parse leaves the keys as they were. So does an empty one: it may be half written, its disk full, or its directory
-//! not mounted yet.
+//! The file backend: YAML and JSON files as keys. Nested names become paths and list positions become numbers. Later
+//! files override earlier ones. Files are watched and reread when saved. The previous keys are kept if a file does not
+//! parse, or if it is empty: it may be half written, the disk may be full, or the directory may not be mounted yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -23,29 +22,29 @@ use super::{Backend, Source, written};
 use crate::render::glob::Glob;
 use crate::system::file_watch::{self, FileWatcher, LOOK_AGAIN};
 
-/// Levels of directories and of nested names; what lies deeper is a loop or a mistake.
+/// Maximum nesting of directories and of YAML values. Anything deeper is a loop or a mistake.
 const DEPTH_MAX: usize = 32;
-/// Editors write in several steps; what they do within this time is one change.
+/// Editors save in several steps; events within this time count as one change.
 const SETTLE: Duration = Duration::from_millis(20);
 
-/// Files and directories of YAML.
+/// Settings of the file backend.
 #[derive(Debug, Clone)]
 pub struct Files {
-    /// The files, and directories of them, in order.
+    /// Files and directories; later ones override earlier ones.
     pub paths: Vec<PathBuf>,
-    /// Names of files in directories that are read; all others are left out.
+    /// Selects the files to read inside directories, by name.
     pub filter: Glob,
-    /// Whether files without anything in them mean that there are no keys.
+    /// Treat an empty file as having no keys instead of as incomplete.
     pub accept_partial: bool,
 }
 
-/// What was read, and where something was.
+/// The result of reading all paths.
 #[derive(Debug, Default)]
 struct Found {
     keys: BTreeMap<String, String>,
-    /// Files with text, and directories with files.
+    /// Non-empty files and directories.
     full: BTreeSet<PathBuf>,
-    /// Files without a single byte, and named directories without a file.
+    /// Empty files, and configured directories without files.
     blank: BTreeSet<PathBuf>,
 }
 
@@ -58,10 +57,7 @@ pub struct FileFault {
 }
 
 impl Files {
-    /// All keys and values.
-    ///
-    /// # Errors
-    /// The first file that cannot be read.
+    /// Reads all keys. Fails at the first unreadable or invalid file.
     pub fn read(&self) -> Result<BTreeMap<String, String>, FileFault> {
         self.find().map(|found| found.keys)
     }
@@ -125,7 +121,7 @@ impl Files {
     }
 }
 
-/// Adds what is below a path.
+/// Flattens `value` into keys below `path`.
 fn plant(
     path: &str,
     value: &Value,
@@ -160,7 +156,11 @@ fn plant(
                     Value::String(name) => name.clone(),
                     Value::Number(number) => number.to_string(),
                     Value::Bool(flag) => flag.to_string(),
-                    _ => return Err(format!("below {path:?} stands a name that is no text")),
+                    _ => {
+                        return Err(format!(
+                            "a key under {path:?} is not a string, number or boolean"
+                        ));
+                    }
                 };
                 plant(
                     &format!("{path}/{}", name.trim_matches('/')),
@@ -179,7 +179,7 @@ impl Backend for Files {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
         let (moved, moves) = mpsc::channel(1);
         let reader = Watched {
-            // Kept for its life; without one, looking again now and then has to do.
+            // Held to keep the watch alive. Without a watcher the files are polled.
             _watcher: self.watcher(moved),
             files: self.clone(),
             full: BTreeSet::new(),
@@ -189,10 +189,10 @@ impl Backend for Files {
     }
 }
 
-/// Files that are read again whenever something moves.
+/// Rereads the files whenever they change.
 struct Watched {
     files: Files,
-    /// Where something was when the keys were last known whole.
+    /// The paths that were non-empty in the last complete read.
     full: BTreeSet<PathBuf>,
     moves: mpsc::Receiver<()>,
     _watcher: Option<FileWatcher>,
@@ -205,7 +205,7 @@ impl Reader for Watched {
             let found = match tokio::task::spawn_blocking(move || files.find()).await {
                 Ok(Ok(found)) => found,
                 Ok(Err(error)) => {
-                    let hint = "the keys stay as they were until the file is mended";
+                    let hint = "the last known keys stay in use until the file is fixed";
                     return Err(Trouble::hinted(error.to_string(), hint).because(Reason::Invalid));
                 }
                 Err(error) => return Err(Trouble::new(error.to_string())),
@@ -225,7 +225,8 @@ impl Reader for Watched {
             };
             let why = Trouble::hinted(
                 format!("{} is empty", blank.display()),
-                "the last known keys stay. If no keys are right, write {} into a file there, or take it so with --accept-partial",
+                "the last known keys stay in use. If there should be no keys, write {} into a file there or \
+                 pass --accept-partial",
             );
             Ok(vec![Part {
                 asked: String::new(),
@@ -268,7 +269,7 @@ impl Files {
     /// Directories are watched rather than files: editors put a new file in place of the old one.
     fn watcher(&self, moved: mpsc::Sender<()>) -> Option<FileWatcher> {
         let told = move |event: notify::Result<notify::Event>| {
-            // Reading files is what we do ourselves; a full channel means that a move is noted already.
+            // Ignore access events, which our own reads cause. A full channel means that a change is already pending.
             if event.is_ok_and(|event| !matches!(event.kind, notify::EventKind::Access(_))) {
                 let _ = moved.try_send(());
             }
@@ -288,7 +289,7 @@ impl Files {
                     place
                 };
                 match watcher.watch(place, mode) {
-                    // Told of as a fault of reading.
+                    // The read reports a missing path.
                     Err(_) if !place.exists() => {}
                     watched => watched?,
                 }
@@ -303,7 +304,7 @@ impl Files {
                 Some(watcher)
             }
             Err(error) => {
-                tracing::warn!(%error, "files are not watched; they are read every {LOOK_AGAIN:?}");
+                tracing::warn!(%error, "cannot watch the files; reading them every {LOOK_AGAIN:?}");
                 None
             }
         }

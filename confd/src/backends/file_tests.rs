@@ -83,7 +83,7 @@ fn faults_of_content_name_the_file() {
     let nested = format!("{}1{}", "[".repeat(40), "]".repeat(40));
     for (text, part) in [
         ("a: [", "x.yaml: "),
-        ("? [1]\n: 2\n", "no text"),
+        ("? [1]\n: 2\n", "is not a string"),
         (nested.as_str(), "nested deeper"),
     ] {
         std::fs::write(&path, text).unwrap();

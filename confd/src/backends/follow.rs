@@ -1,6 +1,5 @@
-//! Sources that read all their keys and then wait until something may have changed: one loop for every store that has no
-//! revisions. Whatever fails is tried again, with growing waits, for as long as the source lives; the keys stay as they
-//! were meanwhile.
+//! The loop shared by all backends without revisions: read all keys, wait for a possible change, repeat. Failures are
+//! retried indefinitely with backoff, and the last known keys stay in use meanwhile.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -16,52 +15,52 @@ use super::diff::Differ;
 use super::trouble::Reason;
 pub(super) use super::trouble::Trouble;
 
-/// 100 ms, 5 s: a store that restarts is back within seconds, and nobody minds being asked every few.
+/// Backoff bounds. A restarting server is back within seconds, and one request every 5 s is negligible load.
 pub(super) const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// 100 ms, over which the first questions of agents that start at once are spread: a hundred of them are one each
-/// millisecond, and nobody notices the wait.
+/// Jitter of the first request. 100 agents that start together send one request per millisecond, and the delay is too
+/// short to notice.
 const SPREAD: Duration = Duration::from_millis(100);
 
-/// 10 min: no server means to be left alone for longer, and a date may be wrong.
+/// Cap on `Retry-After`. More than 10 minutes is unlikely to be intended and may come from a wrong date.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// One store, read as a whole.
+/// A backend that reads all its keys at once.
 pub(super) trait Reader: Send + 'static {
-    /// All parts of its keys, in the same order each time. What changes after the call began is told by the next
-    /// [`Reader::moved`].
+    /// Reads all parts, in the same order each time. The next [`Reader::moved`] reports any change made after this call
+    /// began.
     fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, Trouble>>;
 
-    /// Waits until something may have changed since the last reading began. Dropped early, it loses nothing.
+    /// Waits until something may have changed since the last read began. Cancel safe.
     fn moved(&mut self) -> BoxFuture<'_, Result<(), Trouble>>;
 
-    /// The next reading is to ask again for the parts that were not whole.
+    /// Makes the next read fetch the incomplete parts again.
     fn doubt(&mut self) {}
 
-    /// Whether the user says that what the store shows is all there is.
+    /// Whether `--accept-partial` is set.
     fn accepts_partial(&self) -> bool {
         false
     }
 
-    /// Whether other agents ask the same server.
+    /// Whether other agents may use the same server, so that the first request needs jitter.
     fn is_shared(&self) -> bool {
         true
     }
 
-    /// Where it reads, for people.
+    /// The current server or path, for display.
     fn endpoint(&self) -> String;
 }
 
-/// How long an agent with this seed waits before its first question.
+/// The delay before the first request.
 fn first_wait(seed: u64) -> Duration {
-    // The upper half of a delay is by chance.
+    // `Backoff` randomizes only the upper half of a delay.
     let delay = Backoff::new(SPREAD * 2, SPREAD * 2, seed).delay();
     delay.saturating_sub(SPREAD)
 }
 
-/// Follows a store, in a task of its own.
+/// Spawns the task that follows a backend.
 pub(super) fn follow(reader: impl Reader, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
-    // One event: who does not take it does not need the next.
+    // Capacity 1: reading ahead of the consumer is of no use.
     let (tell_event, events) = mpsc::channel(1);
     let (tell_status, status) = watch::channel(FeedStatus::default());
     let wait = match reader.is_shared() {
@@ -83,7 +82,7 @@ pub(super) fn follow(reader: impl Reader, ranges: Vec<KeyRange>, seed: u64) -> B
     running(events, status, tokio::spawn(task))
 }
 
-/// A source that ends its task when it is dropped.
+/// Wraps a task as a source that aborts the task on drop.
 pub(super) fn running(
     events: mpsc::Receiver<Event>,
     status: watch::Receiver<FeedStatus>,
@@ -155,7 +154,7 @@ impl<R: Reader> Follower<R> {
         }
     }
 
-    /// Until something changed, or parts that were not whole are worth another question.
+    /// Waits for a change, or until it is time to retry the incomplete parts.
     async fn wait(&mut self, trouble: Option<Trouble>) -> Result<(), Trouble> {
         let Some(trouble) = trouble else {
             self.backoff.reset();
@@ -171,12 +170,12 @@ impl<R: Reader> Follower<R> {
         }
     }
 
-    /// As long as the store asks for, and then as long as chance has it: many agents wait for the same store.
+    /// The server's `Retry-After` plus a jittered backoff, so that agents do not all retry at once.
     fn pause(&mut self, trouble: &Trouble) -> Duration {
         trouble.wait.unwrap_or_default().min(WAIT_MAX) + self.backoff.delay()
     }
 
-    /// The keys are those of now, but for the parts that trouble is about.
+    /// Publishes the status after a read, with the error of any part that is stale.
     fn settled(&self, trouble: Option<&Trouble>) {
         let before = self.tell_status.borrow().clone();
         let mut now = FeedStatus {
@@ -215,7 +214,7 @@ fn tell(status: &mut FeedStatus, trouble: &Trouble) {
     status.reason = Some(trouble.reason.word());
 }
 
-/// A store that stays away, or keeps refusing, is no news.
+/// Logs an error unless it equals the previous one.
 fn warn_once(before: &FeedStatus, trouble: &Trouble) {
     if before.error.as_ref() != Some(&trouble.message) {
         tracing::warn!(

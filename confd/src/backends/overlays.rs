@@ -1,7 +1,7 @@
-//! Several backends at once: resources that name their own see these on top of each other, the later over the earlier,
-//! and all others what they always saw. Each set of backends has a space of keys of its own in front of every key, so
-//! that to everybody else there is one source. A space is told of when all its backends were read, for half of the keys would be
-//! as good as missing ones; who sees another need not wait for it (`Scope::is_read`).
+//! Combines several backends into one source. A resource that names backends sees them merged, later over earlier;
+//! other resources see the default backend. Each combination gets a key space, which is a prefix on all its keys. A
+//! space appears only once all its backends have been read, because partial keys would look like deleted ones.
+//! Resources in other spaces do not wait for it (`Scope::is_read`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use super::follow::running;
 use super::{Backend, Source};
 use crate::render::tree::UNREAD;
 
-/// Backends by name, and which of them each space shows.
+/// The backends by name, and the backends of each key space.
 pub(crate) struct Overlays {
-    /// What all resources see that name none.
+    /// The default backend, for resources that name none.
     pub(crate) rest: Arc<dyn Backend>,
-    /// The others.
+    /// The backends that resources name.
     pub(crate) backends: BTreeMap<String, Box<dyn Backend>>,
     /// Names of the backends of each space, the later over the earlier.
     pub(crate) spaces: BTreeMap<String, Vec<String>>,
 }
 
-/// One backend and what it said last.
+/// One backend's source and its latest snapshot.
 struct Part {
     source: Box<dyn Source>,
     snapshot: Option<Snapshot>,
@@ -38,7 +38,7 @@ struct Part {
 /// The name of [`Overlays::rest`].
 const REST: &str = "";
 
-/// A range without the space in front.
+/// Strips the key space from a range; `None` if the range is in another space.
 fn stripped(range: &KeyRange, space: &str) -> Option<KeyRange> {
     let start = range.start.strip_prefix(space.as_bytes())?;
     let end = range.end.as_ref();
@@ -50,7 +50,7 @@ fn stripped(range: &KeyRange, space: &str) -> Option<KeyRange> {
 }
 
 impl Overlays {
-    /// What is to be read of each backend.
+    /// The ranges to read from each backend.
     fn wishes(&self, ranges: &[KeyRange]) -> BTreeMap<String, Vec<KeyRange>> {
         let mut wishes: BTreeMap<String, Vec<KeyRange>> = BTreeMap::new();
         for range in ranges {
@@ -90,10 +90,10 @@ impl Backend for Overlays {
             };
             parts.insert(name, part);
         }
-        // One event, as of every source that reads its keys as a whole.
+        // Capacity 1, as for every source that reads all its keys at once.
         let (tell_event, events) = mpsc::channel(1);
         let (tell_status, status) = watch::channel(FeedStatus::default());
-        // Each space's own name, and what was not read in it.
+        // The marker keys of each space: its name, and its unread prefixes.
         let marks = self.spaces.keys().flat_map(|space| {
             let unread = format!("{space}{UNREAD}");
             [
@@ -113,13 +113,13 @@ impl Backend for Overlays {
     }
 }
 
-/// What came first.
+/// The next input from any of the sources.
 enum Next {
-    /// One of them said something; nothing is its end.
+    /// An event of the named source; `None` if that source has ended.
     Event(String, Option<Event>),
-    /// One of them says how it is doing.
+    /// The status of a source changed.
     Told,
-    /// One of them will say so no more.
+    /// The status channel at this index was closed.
     Silent(usize),
 }
 
@@ -146,7 +146,7 @@ impl Follower {
                         return;
                     }
                 }
-                // Its newest value is read by `tell`.
+                // `tell` reads the new status.
                 Next::Told => {}
                 Next::Silent(at) => drop(self.statuses.remove(at)),
             }
@@ -171,9 +171,9 @@ impl Follower {
         }
         let told = select_all(statuses.iter_mut().map(|status| status.changed().boxed()));
         tokio::select! {
-            // A source keeps an event until it is polled, and what is polled here is given back.
+            // Cancel safe: an event stays in the source until a poll returns it.
             (name, event) = event => Next::Event(name, event),
-            // A change that was not seen stays one.
+            // Cancel safe: an unseen change stays pending.
             (changed, at, _) = told => match changed {
                 Ok(()) => Next::Told,
                 Err(_) => Next::Silent(at),
@@ -181,7 +181,7 @@ impl Follower {
         }
     }
 
-    /// Takes an event of one of them; false if nobody listens any more.
+    /// Applies an event of one source. Returns false if the receiver is gone.
     async fn take(&mut self, name: &str, event: Option<Event>) -> bool {
         let Some(part) = self.parts.get_mut(name) else {
             return true;
@@ -201,11 +201,11 @@ impl Follower {
         }
     }
 
-    /// What is new in the spaces that were read.
+    /// Merges the spaces that have been read and returns the changes.
     fn advance(&mut self) -> Option<Event> {
         let mut keys = Keys::new();
         for (space, names) in &self.spaces {
-            // One of which nobody wants anything is not asked.
+            // A backend without requested ranges was not opened.
             let parts = names.iter().filter_map(|name| self.parts.get(name));
             let read = parts.map(|part| part.snapshot.as_ref());
             let Some(read) = read.collect::<Option<Vec<&Snapshot>>>() else {
@@ -224,7 +224,7 @@ impl Follower {
         let rest = rest.and_then(|rest| rest.snapshot.as_ref());
         let entries = rest.into_iter().flat_map(Snapshot::iter);
         let entries = entries.map(|(key, entry)| (key.clone(), entry.clone()));
-        // The numbers of the backend that most see; without it, those of the one that has counted furthest.
+        // Use the default backend's revision, or else the highest one.
         let all = self
             .parts
             .values()

@@ -1,5 +1,5 @@
-//! A server of HTTP that a test plays: it answers as the test says, also in ways that no server should, and counts its
-//! connections. One thread for each.
+//! A mock HTTP server for tests. It sends scripted responses, including malformed ones, and counts its connections.
+//! Uses one thread per connection.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// What a client wants.
 pub(super) struct Request {
     pub(super) method: String,
-    /// With what is behind the question mark.
+    /// Includes the query string.
     pub(super) path: String,
-    /// Names in small letters.
+    /// Names are lowercase.
     pub(super) headers: Vec<(String, String)>,
 }
 
@@ -23,13 +22,12 @@ impl Request {
     }
 }
 
-/// The answer to one request.
 pub(super) enum Reply {
     /// Status, headers and body.
     Page(u16, Vec<(&'static str, String)>, String),
     /// A body that is announced as longer than it is.
     CutShort(String),
-    /// A body that goes on until the client has had enough.
+    /// A body that never ends.
     Endless,
 }
 
@@ -61,7 +59,7 @@ impl Played {
                 std::thread::spawn(move || {
                     let open = counts.open.fetch_add(1, Ordering::Relaxed) + 1;
                     counts.most.fetch_max(open, Ordering::Relaxed);
-                    // Ends when either side has had enough.
+                    // Returns when either side closes.
                     let _ = serve(stream, &counts.stop, &*answer);
                     counts.open.fetch_sub(1, Ordering::Relaxed);
                 });
@@ -83,7 +81,7 @@ impl Played {
 impl Drop for Played {
     fn drop(&mut self) {
         self.counts.stop.store(true, Ordering::Relaxed);
-        // A connection has it look.
+        // Wake the accept loop.
         let _ = TcpStream::connect(self.address);
     }
 }

@@ -1,23 +1,23 @@
-//! Pure: Key ranges in the words of stores that know none: beginnings of keys, and paths.
+//! Pure: Converts key ranges to prefixes and paths, for backends without range queries.
 
 use store_client::mirror::KeyRange;
 
-/// What all keys of a range begin with. Other keys may begin with it, too.
+/// The common prefix of all keys in a range. It may also match keys outside the range.
 pub(super) fn beginning(range: &KeyRange) -> String {
     let start = &range.start[..];
     let common = match &range.end {
-        // All behind the start: only what they share with the last key there can be, which is nothing.
+        // An unbounded range has no common prefix.
         None => 0,
         Some(end) => {
             let same = start.iter().zip(end.iter()).take_while(|(a, b)| a == b);
             let same = same.count();
-            // `/a/` to `/a0`: the end is the first that begins otherwise.
+            // In a range like `/a/` to `/a0`, the end is the first key without the prefix `/a/`.
             let next = start.get(same).map(|byte| byte.saturating_add(1));
             let whole = start.len() == same + 1 && end.len() == same + 1;
             same + usize::from(whole && end.get(same).copied() == next)
         }
     };
-    // A character that is cut in two belongs to neither side.
+    // Drop an incomplete UTF-8 character at the end.
     let mut common = common;
     loop {
         match std::str::from_utf8(&start[..common]) {
@@ -27,7 +27,7 @@ pub(super) fn beginning(range: &KeyRange) -> String {
     }
 }
 
-/// The path at and below which all keys of a range lie; the root is `/`.
+/// The path whose subtree contains all keys of a range; the root is `/`.
 pub(super) fn root(range: &KeyRange) -> String {
     let start = range.start.as_ref();
     let tree = start.strip_suffix(b"/").unwrap_or(start);
@@ -87,7 +87,7 @@ mod tests {
         ] {
             for key in keys.iter().filter(|key| range.contains(key.as_bytes())) {
                 assert!(key.starts_with(&beginning(&range)), "{key} {range:?}");
-                // What sorts between a directory and its content comes along in a range and is nobody's.
+                // Keys that sort between a directory and its contents are in the range but not in the subtree.
                 if !key.starts_with("/a-") {
                     assert!(key.starts_with(root(&range).trim_end_matches('/')), "{key}");
                 }

@@ -1,6 +1,6 @@
-//! Keys of Redis: strings, and hashes as folders of their fields. Changes are told by keyspace notifications
-//! (<https://redis.io/docs/latest/develop/pubsub/keyspace-notifications/>), and where the server sends none all is read
-//! every few seconds. Of a cluster all primaries are read: `cluster.rs`.
+//! The Redis backend. Strings are keys, and hashes are folders of their fields. Changes arrive as keyspace
+//! notifications (<https://redis.io/docs/latest/develop/pubsub/keyspace-notifications/>); if those are disabled, all
+//! keys are polled. In a cluster all primaries are read; see `cluster.rs`.
 
 mod certificates;
 mod cluster;
@@ -27,21 +27,21 @@ use super::follow::{Reader, Trouble, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, prefix};
 
-/// Everything is read this often even if nothing was told: a message that a dead connection swallowed is made up for.
+/// Interval of full reads, which make up for notifications lost on a dead connection.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
-/// 1 s between two looks whether keys went without a notice: one short question.
+/// Interval of the check for keys deleted without a notification. It costs one short request.
 const PROBE: Duration = Duration::from_secs(1);
 
-/// How to reach Redis.
+/// Connection settings for Redis.
 #[derive(Clone)]
 pub struct Redis {
-    /// Servers; the next is asked when one does not answer. Never empty.
+    /// Tried in turn. Never empty.
     pub servers: Vec<Client>,
-    /// For those that are reached over TLS.
+    /// Used for TLS connections.
     pub certificates: Certificates,
-    /// What stands between the names of a path in a key.
+    /// The path separator in Redis keys.
     pub separator: String,
-    /// How often everything is read where the server tells nothing.
+    /// Poll interval if the server sends no notifications.
     pub poll: Duration,
 }
 
@@ -79,37 +79,37 @@ impl Backend for Redis {
 struct RedisReader {
     options: Redis,
     names: Names,
-    /// What the keys of the ranges begin with, as the server has them.
+    /// The prefixes of the ranges, as Redis keys.
     beginnings: Vec<String>,
     next: usize,
     open: Option<Open>,
 }
 
-/// What a server tells of.
+/// An item from a server's subscription.
 enum Notice {
-    /// Something was done to this key.
+    /// This key may have changed.
     Key(Vec<u8>),
     Nothing,
     /// The connection has ended.
     End,
 }
 
-/// The servers that hold all keys, and what was read of them.
+/// The open connections and the cached keys.
 struct Open {
     /// One, or all primaries of a cluster.
     nodes: Vec<Node>,
     told: SelectAll<BoxStream<'static, (usize, Notice)>>,
-    /// Whether the servers tell of all changes.
+    /// Whether every server has notifications enabled for all changes.
     tells: bool,
-    /// Keys, the place of their server, and what stands there.
+    /// For each key: the index of its node, and its value.
     held: BTreeMap<Vec<u8>, (usize, Held)>,
     /// Keys to be read again.
     dirty: BTreeMap<Vec<u8>, usize>,
-    /// When all keys were read last; `None` if they are to be.
+    /// Time of the last full read; `None` if one is due.
     complete: Option<Instant>,
 }
 
-/// The fault of a server.
+/// A server's name and its error.
 type Failed = (String, RedisError);
 
 impl RedisReader {
@@ -118,7 +118,7 @@ impl RedisReader {
         match error.code() {
             Some("NOAUTH" | "WRONGPASS") => Trouble::hinted(
                 message,
-                "give the password with --password, or as the original takes it with -client-key",
+                "set the password with --password, or with -client-key as in the original confd",
             )
             .because(Reason::Refused),
             Some("NOPERM") => {
@@ -134,10 +134,11 @@ impl RedisReader {
                 );
                 Trouble::hinted(message, hint).because(Reason::Refused)
             }
-            _ if error.is_io_error() || error.is_timeout() => {
-                Trouble::hinted(message, "no server answers there; --node names others")
-            }
-            // Loading its data, without its primary, or with keys on their way to another node.
+            _ if error.is_io_error() || error.is_timeout() => Trouble::hinted(
+                message,
+                "check that Redis is running there, or set other addresses with --node",
+            ),
+            // The server is loading, has lost its primary, or is migrating keys.
             Some(
                 "LOADING" | "MASTERDOWN" | "CLUSTERDOWN" | "MOVED" | "ASK" | "TRYAGAIN" | "BUSY",
             ) => Trouble::new(message).because(Reason::Busy),
@@ -159,15 +160,15 @@ impl RedisReader {
         if !open.tells {
             tracing::warn!(
                 server = name,
-                hint = "CONFIG SET notify-keyspace-events KA tells of changes at once",
-                "Redis does not say that it tells of all changes: keys are read every {:?}",
+                hint = "enable them with CONFIG SET notify-keyspace-events KA",
+                "cannot confirm that Redis sends keyspace notifications; reading all keys every {:?}",
                 self.options.poll
             );
         }
         Ok(open)
     }
 
-    /// The server, or all that hold keys of its cluster.
+    /// Connects to the server, or to all primaries of its cluster.
     async fn open_all(server: Client, beginnings: &[String]) -> Result<Open, RedisError> {
         let mut first = Node::connect(server, beginnings).await?;
         let mut nodes = Vec::new();
@@ -207,12 +208,12 @@ impl RedisReader {
         read.map_err(|why| match why {
             Unread::Failed(failed) => self.trouble(&failed),
             Unread::Detached => {
-                let hint = "check its link to the primary, and that the user may run INFO; the last known keys stay";
+                let hint = "check its link to the primary, and that the user may run INFO; the last known keys stay in use";
                 let message = format!("Redis at {}: the replica has no keys and is not known to follow its primary", open.name());
                 Trouble::hinted(message, hint).because(Reason::Unconfirmed)
             }
             Unread::Partly(why) => {
-                let hint = "the last known keys stay until it shows all";
+                let hint = "the last known keys stay in use until all slots are readable";
                 let message = format!("Redis Cluster at {}: {why}", open.name());
                 Trouble::hinted(message, hint).because(Reason::Busy)
             }
@@ -250,7 +251,7 @@ impl RedisReader {
             match tokio::time::timeout_at(probe, open.told.next()).await {
                 Ok(first) => {
                     let mut next = first;
-                    // All that is there already is one change.
+                    // Batch all queued notifications into one change.
                     while let Some((at, notice)) = next {
                         match notice {
                             Notice::Key(key) => drop(open.dirty.insert(key, at)),
@@ -285,9 +286,9 @@ impl RedisReader {
 /// Why keys were not read.
 enum Unread {
     Failed(Failed),
-    /// The nodes of a cluster do not show all keys now.
+    /// The cluster cannot provide all keys at the moment.
     Partly(String),
-    /// A replica shows no keys, and may never have received any.
+    /// A replica has no keys and may never have synchronized.
     Detached,
 }
 
@@ -297,7 +298,7 @@ impl Open {
         names.join(",")
     }
 
-    /// The slots of each node of a cluster, if together they are all.
+    /// Returns the slots of each cluster node. Fails unless they cover all slots.
     async fn slots(&mut self) -> Result<Vec<Vec<String>>, Unread> {
         let mut all = Vec::new();
         for node in self.nodes.iter_mut().filter(|node| node.is_part) {
@@ -312,7 +313,8 @@ impl Open {
         Ok(all)
     }
 
-    /// Reads what is not known. Of a cluster the slots must lie where they lay before, or keys may have passed unseen.
+    /// Reads the changed keys, or all keys if a full read is due. A full read fails if cluster slots moved meanwhile,
+    /// because it may have missed keys.
     async fn refresh(&mut self, beginnings: &[String]) -> Result<(), Unread> {
         let now = Instant::now();
         let is_whole = self.complete.is_none();
@@ -330,7 +332,7 @@ impl Open {
                 .map(|(key, _)| key)
                 .collect();
             if is_whole {
-                // Asked first: the copy may arrive during the scan.
+                // Check before the scan, because the synchronization may finish during it.
                 let is_detached = node.is_detached_replica().await.map_err(failed)?;
                 for beginning in beginnings {
                     own.extend(node.scan(beginning).await.map_err(failed)?);
@@ -364,7 +366,7 @@ impl Open {
         Ok(())
     }
 
-    /// Whether keys went without a notice.
+    /// Whether keys were deleted without a notification.
     async fn is_flushed(&mut self) -> Result<bool, Failed> {
         for (at, node) in self.nodes.iter_mut().enumerate() {
             let own = self.held.iter().filter(|(_, (place, _))| *place == at);
@@ -380,7 +382,7 @@ impl Open {
 
 impl Reader for RedisReader {
     fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, Trouble>> {
-        // What was opened is kept only if all went well.
+        // After an error the connections are dropped.
         async { self.all().await.map(Part::everything) }.boxed()
     }
 

@@ -1,11 +1,8 @@
-//! The muster store, or any etcd 3.4 and later, mirrored at one revision.
+//! The backend for muster, or etcd 3.4 and later: a mirror of all ranges at one revision.
 //!
-//! What proves that all keys of a range were shown: an answer. The store refuses the whole range unless the user may read
-//! all of it (etcd documentation, "Role-based access control"), and says so where a page is not the last one (`more`). A
-//! watch that is open goes on with true events when rights end.
-//!
-//! A range that the user may not read does not hold up the others: they are mirrored without it, and it stays as it was
-//! known last until the store lets the user read it again.
+//! Every successful read is complete: the store denies a range unless the user may read all of it (etcd documentation,
+//! "Role-based access control"), and marks unfinished pages with `more`. An open watch stays correct when permissions
+//! are revoked. A denied range keeps its last known keys until access returns, while the others are still mirrored.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -23,13 +20,12 @@ use super::follow::running;
 use super::trouble::{Reason, Trouble};
 use super::{Backend, Source, prefix};
 
-/// 1 s to 30 s between two questions whether a range may be read by now.
+/// Backoff bounds for checking whether a denied range has become readable.
 const AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// Mirrors key ranges of a store.
 #[derive(Debug, Clone)]
 pub struct Store {
-    /// How to reach it.
     pub connect: connect::Options,
 }
 
@@ -37,14 +33,14 @@ impl Backend for Store {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
         let ranges = KeyRange::normalise(ranges);
         if ranges.len() < 2 {
-            // It is read as a whole, or it stays as it is.
+            // A single range is either readable or not, so the plain mirror is enough.
             return Box::new(Feed::start(FeedOptions {
                 connect: self.connect.clone(),
                 ranges,
                 seed,
             }));
         }
-        // One event: the mirror has room for those behind it.
+        // Capacity 1: the mirror buffers later events.
         let (tell_event, events) = mpsc::channel(1);
         let (tell_status, status) = watch::channel(FeedStatus::default());
         let follower = Follower {
@@ -74,22 +70,22 @@ impl Source for Feed {
 
 struct Follower {
     connect: connect::Options,
-    /// In normal form.
+    /// Normalized.
     ranges: Vec<KeyRange>,
-    /// Which of them the store does not let the user read. Never all: then there is nothing to tell them apart for.
+    /// For each range, whether the store denies it. Never all true: the mirror itself reports that case.
     refused: Vec<bool>,
     seed: u64,
     again: Backoff,
-    /// What the mirror said last.
+    /// The mirror's latest snapshot.
     last: Option<Snapshot>,
-    /// What was told since some range was refused for the first time.
+    /// The merged state; present while some range is denied.
     merged: Option<(Known, Differ)>,
     tell_event: mpsc::Sender<Event>,
     tell_status: watch::Sender<FeedStatus>,
 }
 
 impl Follower {
-    /// One mirror after the other, each of what may be read then.
+    /// Mirrors the readable ranges, and restarts the mirror whenever that set changes.
     async fn run(mut self) {
         loop {
             let readable = self.ranges.iter().zip(&self.refused);
@@ -106,18 +102,19 @@ impl Follower {
         }
     }
 
-    /// Hands on what a mirror says until other ranges may be read than before; `None` when nobody listens any more.
+    /// Forwards the mirror's events until the set of denied ranges changes, and returns the new set. Returns `None` if
+    /// the mirror or the receiver is gone.
     async fn forward(&mut self, mut feed: Feed) -> Option<Vec<bool>> {
         let mut status = feed.status();
         let mut is_refused = self.tell(&status.borrow_and_update().clone());
-        // Between two refusals a mirror connects again, which says nothing about rights. An event does.
+        // The mirror reconnects between denials, so only an event proves that access has returned.
         let mut due: Option<Instant> = None;
         loop {
             if is_refused || self.refused.contains(&true) {
                 due = due.or_else(|| Some(Instant::now() + self.again.delay()));
             }
             tokio::select! {
-                // A mirror keeps an event until it is taken, and what is taken here is handed on.
+                // Cancel safe: an event stays in the mirror until it is returned.
                 event = feed.next() => {
                     is_refused = false;
                     due = due.filter(|_| self.refused.contains(&true));
@@ -125,18 +122,18 @@ impl Follower {
                         return None;
                     }
                 }
-                // Its newest value is read here.
+                // Cancel safe: an unseen change stays pending.
                 changed = status.changed() => {
                     changed.ok()?;
                     is_refused |= self.tell(&status.borrow_and_update().clone());
                 }
-                // Holds no state.
+                // Cancel safe: the deadline is absolute.
                 Some(()) = OptionFuture::from(due.map(sleep_until)) => {
                     due = None;
-                    // A store that is away or busy says so to the mirror.
+                    // Errors are ignored here; the mirror reports an unreachable or busy store.
                     let may = mirror::may_read(&self.connect, &self.ranges).await;
                     let refused: Vec<bool> = may.unwrap_or_default().iter().map(|may| !may).collect();
-                    // Where no range may be read, there is nothing to go on with.
+                    // Restart the mirror only if at least one range is readable.
                     if refused.contains(&false) && refused != self.refused {
                         self.again.reset();
                         return Some(refused);
@@ -146,7 +143,7 @@ impl Follower {
         }
     }
 
-    /// The event as it is, or with the ranges that may not be read as they were known last.
+    /// Adds the last known keys of any denied ranges to an event.
     fn take(&mut self, event: Event) -> Option<Event> {
         let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) = &event;
         let snapshot = snapshot.clone();
@@ -162,7 +159,7 @@ impl Follower {
         let (known, differ) = self.merged.get_or_insert_with(|| {
             let mut known = Known::default();
             if let Some(before) = &before {
-                // They were all read at that revision.
+                // All ranges were complete at that revision.
                 let parts = self.ranges.iter().map(|range| whole(range, before));
                 drop(known.take(parts.collect()));
             }
@@ -176,7 +173,7 @@ impl Follower {
             },
             false => whole(range, &snapshot),
         });
-        // One range at least was read, so there are keys that count.
+        // Cannot fail, because at least one range is complete.
         let (keys, _) = known.take(parts.collect()).ok()?;
         let mut others = keys.into_keys();
         others.retain(|key, _| snapshot.get(key).is_none());
@@ -184,14 +181,15 @@ impl Follower {
         let entries = entries.map(|(key, entry)| (key.clone(), entry.clone()));
         let event = differ.advance_to(snapshot.revision(), entries.collect(), others);
         if !self.refused.contains(&true) {
-            // What the mirror says next follows from this.
+            // From this snapshot on, the mirror's events can be forwarded unchanged.
             self.merged = None;
             self.last = Some(snapshot);
         }
         event
     }
 
-    /// Says how the mirror is doing, and what it goes without. Whether the store refuses a range to it.
+    /// Publishes the mirror's status, or the error of a denied range. Returns whether the mirror itself is being
+    /// denied.
     fn tell(&self, status: &FeedStatus) -> bool {
         let is_refused = status.reason == Some(Reason::Refused.word());
         let mut status = status.clone();
@@ -220,7 +218,7 @@ impl Follower {
     }
 }
 
-/// What all keys of a range begin with, exactly where the range is a path.
+/// The prefix of a range, with a trailing slash if the range is a path's subtree.
 fn beginning(range: &KeyRange) -> String {
     let beginning = prefix::beginning(range);
     match KeyRange::tree(&beginning) == *range {
@@ -246,8 +244,8 @@ fn refusal(range: &KeyRange) -> Trouble {
     Trouble::hinted(
         format!("the store does not let this user read {beginning}"),
         format!(
-            "the last known keys stay. Give a role of the user the right: muster ctl role grant-permission ROLE read {beginning} \
-             --prefix"
+            "the last known keys stay in use. Grant access to one of the user's roles: muster ctl role \
+             grant-permission ROLE read {beginning} --prefix"
         ),
     )
     .because(Reason::Refused)

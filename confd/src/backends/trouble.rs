@@ -1,26 +1,25 @@
-//! [pure] Why a source has no answer, or none that may be used: a line for people, and one word of a short list for programs.
+//! [pure] The error of a backend read: a message for users and a machine-readable reason.
 
 use std::time::Duration;
 
-/// Kinds of trouble, as `/status` and the metrics name them.
+/// The error categories that `/status` and the metrics report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reason {
-    /// No connection, or one that ended before the answer did.
+    /// The connection failed, or closed before the response was complete.
     Unreachable,
-    /// The client has no right to read.
+    /// The client lacks read permission.
     Refused,
     /// The source leaves out keys that the client may not read.
     Hidden,
-    /// The source shows nothing, and does not say whether the client could see what is there.
+    /// The result is empty, and the source does not confirm that the client could see existing keys.
     Unconfirmed,
-    /// The source cannot answer now: sealed, standby, without a leader, or asked too often.
+    /// The source is temporarily unavailable: sealed, on standby, without a leader, or rate limiting.
     Busy,
-    /// The answer does not follow the source's documents: a page of a proxy, a value that cannot be read.
+    /// The response violates the source's API, such as a proxy's error page or an undecodable value.
     Invalid,
 }
 
 impl Reason {
-    /// All there are.
     pub(crate) const ALL: [Self; 6] = [
         Self::Unreachable,
         Self::Refused,
@@ -30,7 +29,7 @@ impl Reason {
         Self::Invalid,
     ];
 
-    /// The word for it.
+    /// The label in `/status` and the metrics.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Unreachable => "unreachable",
@@ -49,14 +48,14 @@ pub(crate) struct Trouble {
     pub(crate) reason: Reason,
     /// One line.
     pub(crate) message: String,
-    /// What a person can do about it.
+    /// How to fix the error.
     pub(crate) hint: Option<String>,
-    /// How long the source wants to be left alone, if it says so.
+    /// The delay that the source requested with `Retry-After`.
     pub(crate) wait: Option<Duration>,
 }
 
 impl Trouble {
-    /// Without a better reason: [`Reason::Unreachable`].
+    /// The reason defaults to [`Reason::Unreachable`].
     pub(crate) fn new(message: impl Into<String>) -> Self {
         Self {
             reason: Reason::Unreachable,

@@ -1,6 +1,6 @@
-//! Secrets of Vault over its HTTP API (<https://developer.hashicorp.com/vault/api-docs>). Vault sends no notice of changes, so
-//! all secrets are read every few seconds. Renews the token before it expires; logs in again if it has expired. What answers
-//! mean: `answers.rs`.
+//! The Vault backend, over its HTTP API (<https://developer.hashicorp.com/vault/api-docs>). Vault has no change
+//! notifications, so all secrets are polled. Renews the token before it expires; logs in again if it has expired.
+//! `answers.rs` interprets responses.
 
 mod answers;
 mod login;
@@ -27,24 +27,21 @@ use super::follow::{Reader, Trouble, follow};
 use super::trouble::Reason;
 use super::{Backend, Source};
 
-/// 1 min between logins that do not help.
+/// Minimum interval between logins while new tokens are denied too.
 const LOGIN_AGAIN: Duration = Duration::from_secs(60);
-/// How to reach Vault.
+/// Connection settings for Vault.
 #[derive(Clone)]
 pub struct Vault {
-    /// Servers; the next is asked when one does not answer. Never empty.
+    /// Tried in turn. Never empty.
     pub servers: Vec<Target>,
-    /// Certificates.
     pub trust: TlsFiles,
-    /// Who we say we are.
     pub login: Login,
-    /// Where that method is mounted, if not at its usual place.
+    /// Mount path of the auth method, if not the default.
     pub mount: Option<String>,
-    /// Its namespace, if it has any.
     pub namespace: Option<String>,
-    /// How often all is read.
+    /// Interval between full reads.
     pub poll: Duration,
-    /// Whether what the token is shown is all there is.
+    /// Treat the secrets that the token can see as complete.
     pub accept_partial: bool,
 }
 
@@ -82,9 +79,9 @@ struct VaultReader {
     roots: Vec<Root>,
     next: usize,
     open: Option<Open>,
-    /// The server did not answer; the next is to be asked.
+    /// The current server failed, so the next read switches servers.
     is_away: bool,
-    /// When all was read last.
+    /// Start of the last read.
     read: Instant,
 }
 
@@ -101,7 +98,8 @@ impl VaultReader {
         if let Some(namespace) = &options.namespace {
             let namespace = HeaderValue::from_str(namespace);
             let namespace = namespace.map_err(|_| {
-                Trouble::new("Vault: VAULT_NAMESPACE is no header's value").because(Reason::Invalid)
+                Trouble::new("Vault: VAULT_NAMESPACE is not a valid HTTP header value")
+                    .because(Reason::Invalid)
             })?;
             headers.insert("x-vault-namespace", namespace);
         }
@@ -126,8 +124,8 @@ impl VaultReader {
         Ok(())
     }
 
-    /// What a failed reading leaves behind. A token is kept, whatever the server is busy with: each new one is the server's to
-    /// remember.
+    /// Decides after a failed read whether to switch servers. The token is kept when a server is busy, because Vault
+    /// has to store every token that it issues.
     fn leave(&mut self, trouble: &Trouble) {
         let has_others = self.options.servers.len() > 1;
         self.is_away = match trouble.reason {
@@ -142,7 +140,7 @@ impl VaultReader {
         }
     }
 
-    /// Has a token that counts.
+    /// Obtains a token, or looks up the TTL of the configured one.
     async fn log_in(&mut self) -> Result<(), Trouble> {
         let login = &self.options.login;
         let Some(open) = &mut self.open else {
@@ -154,7 +152,7 @@ impl VaultReader {
                 lives: None,
                 renewable: false,
             });
-            // Some policies do not let a token look at itself; then it is used as long as it counts.
+            // Some policies deny `lookup-self`. The token is then used without renewal until it expires.
             match open.get("auth/token/lookup-self").await {
                 Ok(answer) => {
                     let said = answer.as_ref();
@@ -194,7 +192,7 @@ impl VaultReader {
         let answer = answer.map_err(|trouble| match trouble.reason {
             Reason::Refused | Reason::Invalid => Trouble::hinted(
                 trouble.message,
-                format!("the login by auth type {method} was refused"),
+                format!("Vault rejected the login with auth type {method}"),
             )
             .because(Reason::Refused),
             _ => trouble,
@@ -206,12 +204,12 @@ impl VaultReader {
                 Ok(())
             }
             None => Err(Trouble::new(format!(
-                "Vault: the login by auth type {method} gave no token"
+                "Vault: the login with auth type {method} returned no token"
             ))),
         }
     }
 
-    /// Whether the token ended or soon will.
+    /// Whether the token has expired or is due for renewal.
     fn needs_care(&self) -> bool {
         let care = self.open.as_ref().and_then(|open| open.care);
         care.is_some_and(|care| care <= Instant::now())
@@ -224,14 +222,14 @@ impl VaultReader {
         let lives = open.granted.as_ref().and_then(|granted| granted.lives);
         let renewable = open.granted.as_ref().is_some_and(|held| held.renewable);
         if renewable && open.renew().await.is_ok() {
-            // One that reached its longest life is renewed for less and less: a new one is had in time.
+            // Near the token's maximum TTL each renewal gets shorter. Log in again before it runs out.
             let left = open.granted.as_ref().and_then(|granted| granted.lives);
             if left.zip(lives).is_none_or(|(left, lives)| left * 2 > lives) {
                 return Ok(());
             }
         }
         match self.options.login {
-            // Nobody gives us another; it is used to its end.
+            // A configured token cannot be replaced, so use it until it expires.
             Login::Token(_) => {
                 if let Some(open) = &mut self.open {
                     open.care = None;
@@ -264,8 +262,8 @@ impl VaultReader {
         Ok(parts)
     }
 
-    /// Whether another token is worth a try: the last one may have ended or been taken back. One that never was enough is
-    /// a policy's fault.
+    /// Whether a new login may help, because the token may have expired or been revoked. If a fresh token never worked,
+    /// the policy is the cause.
     fn may_log_in(&self) -> bool {
         let worth = self.open.as_ref().is_some_and(|open| {
             let lives = open.granted.as_ref().and_then(|granted| granted.lives);

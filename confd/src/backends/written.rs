@@ -1,14 +1,12 @@
-//! Pure: YAML with numbers as they are written, since a version of `1.10` is not `1.1`, and with `<<` merged.
+//! Pure: Parses YAML, applies `<<` merges and keeps decimal numbers verbatim, so that version `1.10` does not become
+//! `1.1`.
 
 use serde::de::{
     DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor,
 };
 use serde_yaml::{Error, Value};
 
-/// Reads one document.
-///
-/// # Errors
-/// It is no YAML, or merges what cannot be merged.
+/// Parses one document. Fails on invalid YAML or an invalid merge.
 pub(super) fn parse(text: &str) -> Result<Value, Error> {
     let text = &textfile::json_as_yaml(text);
     let mut value: Value = serde_yaml::from_str(text)?;
@@ -28,7 +26,7 @@ fn holds_decimal(value: &Value) -> bool {
     }
 }
 
-/// Digits, a point and digits, with a sign or without; `1e3` and `.inf` are numbers only.
+/// Whether the text is a plain decimal such as `-1.10`. Forms like `1e3` and `.inf` stay numbers.
 fn is_plain(text: &str) -> bool {
     let digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let text = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -36,8 +34,7 @@ fn is_plain(text: &str) -> bool {
         .is_some_and(|(whole, rest)| digits(whole) && digits(rest))
 }
 
-/// Goes through the document a second time, now that it is known what stands where, and puts the text of each decimal number
-/// in its place.
+/// A second pass over the document, guided by the parsed value, that replaces each decimal number with its source text.
 struct Rewrite<'a>(&'a mut Value);
 
 impl<'de> DeserializeSeed<'de> for Rewrite<'_> {

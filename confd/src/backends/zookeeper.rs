@@ -1,5 +1,5 @@
-//! Keys of ZooKeeper: the nodes that have none below them, as the original reads them. One recursive watch for each tree
-//! (ZooKeeper 3.6) tells which nodes to read again; before 3.6 all are read every few seconds.
+//! The ZooKeeper backend. As in the original confd, only leaf nodes are keys. One recursive watch per tree reports
+//! which nodes to reread. Servers before 3.6 lack such watches and are polled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,23 +19,23 @@ use super::follow::{Reader, Trouble, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, prefix};
 
-/// 10 s: how long a session outlives its connection; nothing hangs on ours but watches.
+/// Session timeout. Only watches depend on our session.
 const SESSION: Duration = Duration::from_secs(10);
-/// 10 s: servers with a leader answer within milliseconds, and an election takes seconds.
+/// Servers with a leader respond within milliseconds, and an election takes seconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Everything is read this often even if nothing was told.
+/// Interval of full reads, even without watch events.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
-/// Questions under way at once.
+/// Maximum requests in flight.
 const ASKED_MAX: usize = 64;
 
-/// How to reach `ZooKeeper`.
+/// Connection settings for `ZooKeeper`.
 #[derive(Clone)]
 pub struct ZooKeeper {
-    /// Servers, `host:port` with commas between, a path below which all is at the end.
+    /// Comma-separated `host:port` pairs, optionally followed by a chroot path.
     pub servers: String,
-    /// User and password, where nodes are not for everybody (its scheme `digest`).
+    /// User and password for the `digest` auth scheme.
     pub user: Option<(String, String)>,
-    /// How often everything is read where the server tells nothing.
+    /// Poll interval if the server has no recursive watches.
     pub poll: Duration,
 }
 
@@ -69,25 +69,24 @@ struct ZooKeeperReader {
     open: Option<Open>,
 }
 
-/// A session, and what was read in it.
+/// A session and its cached nodes.
 struct Open {
     client: Client,
     told: UnboundedReceiver<Told>,
-    /// Hand on what the watches tell; end with the session.
+    /// The tasks that forward watch events; aborted with the session.
     _watches: JoinSet<()>,
-    /// Whether the server tells of everything.
+    /// Whether the server supports recursive watches.
     tells: bool,
     nodes: BTreeMap<String, Vec<u8>>,
     /// Nodes to be read again.
     dirty: BTreeSet<String>,
-    /// When all nodes were read last; `None` if they are to be.
+    /// Time of the last full read; `None` if one is due.
     complete: Option<Instant>,
 }
 
-/// What a watch tells.
 #[derive(Debug)]
 enum Told {
-    /// Something was done to this node.
+    /// This node may have changed.
     Node(String),
     /// The connection is lost, and the watch with it: everything is read again in a new session.
     Over,
@@ -98,12 +97,13 @@ fn trouble(error: &Error) -> Trouble {
     match error {
         Error::NoAuth => Trouble::hinted(
             message,
-            "give --username and --password of who may read these nodes",
+            "set --username and --password of a user that may read these nodes",
         )
         .because(Reason::Refused),
-        Error::ConnectionLoss | Error::SessionExpired | Error::Unreachable(_) => {
-            Trouble::hinted(message, "no server answers; --node names others")
-        }
+        Error::ConnectionLoss | Error::SessionExpired | Error::Unreachable(_) => Trouble::hinted(
+            message,
+            "check that ZooKeeper is running, or set other addresses with --node",
+        ),
         _ => Trouble::new(message),
     }
 }
@@ -112,7 +112,7 @@ async fn answered<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, 
     match timeout(CALL_TIMEOUT, call).await {
         Ok(answer) => answer,
         Err(_) => Err(Error::Unreachable(format!(
-            "nothing within {CALL_TIMEOUT:?}"
+            "no response within {CALL_TIMEOUT:?}"
         ))),
     }
 }
@@ -136,7 +136,7 @@ impl ZooKeeperReader {
                 Err(Error::Unimplemented) => {
                     tells = false;
                     tracing::warn!(
-                        "ZooKeeper before 3.6 does not tell of whole trees: nodes are read every {:?}",
+                        "ZooKeeper before 3.6 has no recursive watches; reading all nodes every {:?}",
                         self.options.poll
                     );
                     break;
@@ -146,7 +146,7 @@ impl ZooKeeperReader {
         }
         if !tells {
             watches.abort_all();
-            // Whoever listens waits for the next reading rather than for an end.
+            // Keep the channel open: the receiver treats a closed one as a lost connection.
             watches.spawn(async move {
                 let _kept = tell;
                 std::future::pending::<()>().await;
@@ -198,7 +198,7 @@ impl ZooKeeperReader {
                 None
             }
         };
-        // All that is there already is one change.
+        // Batch all queued events into one change.
         while let Some(one) = told {
             match one {
                 Told::Node(path) => {
@@ -213,7 +213,7 @@ impl ZooKeeperReader {
 }
 
 impl Open {
-    /// Reads the nodes again that something was done to.
+    /// Rereads the changed nodes.
     async fn refresh(&mut self) -> Result<(), Error> {
         let paths: Vec<String> = std::mem::take(&mut self.dirty).into_iter().collect();
         for some in paths.chunks(ASKED_MAX) {
@@ -230,19 +230,19 @@ impl Open {
     }
 }
 
-/// Tells what a watch tells until the session is over.
+/// Forwards watch events until the session ends.
 async fn hand_on(mut watcher: Watch, tell: tokio::sync::mpsc::UnboundedSender<Told>) {
     loop {
         let told = watcher.changed().await.map_or(Told::Over, Told::Node);
         let over = matches!(told, Told::Over);
-        // Fails only if the session was given up.
+        // Sending fails only if the session was dropped.
         if tell.send(told).is_err() || over {
             return;
         }
     }
 }
 
-/// The value of a node and how many are below it; `None` if there is none.
+/// A node's value and number of children; `None` if the node does not exist.
 async fn value(client: &Client, path: &str) -> Result<Option<(Vec<u8>, i32)>, Error> {
     match answered(client.get_data(path)).await {
         Ok((value, stat)) => Ok(Some((value, stat.num_children))),
@@ -251,7 +251,7 @@ async fn value(client: &Client, path: &str) -> Result<Option<(Vec<u8>, i32)>, Er
     }
 }
 
-/// All nodes at and below these.
+/// Reads all nodes at and below `roots`.
 async fn walk(client: &Client, roots: &[String]) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     let mut nodes = BTreeMap::new();
     let mut ahead: Vec<String> = roots.to_vec();
@@ -278,13 +278,13 @@ async fn walk(client: &Client, roots: &[String]) -> Result<BTreeMap<String, Vec<
 
 async fn children(client: &Client, path: &str) -> Result<Vec<String>, Error> {
     match answered(client.list_children(path)).await {
-        // It went meanwhile; the watch tells.
+        // The node was deleted meanwhile; the watch reports that.
         Err(Error::NoNode) => Ok(Vec::new()),
         other => other,
     }
 }
 
-/// The nodes that have none below them.
+/// The nodes without children.
 fn leaves(nodes: &BTreeMap<String, Vec<u8>>) -> Keys {
     let folders: BTreeSet<&str> = nodes
         .keys()
@@ -295,7 +295,7 @@ fn leaves(nodes: &BTreeMap<String, Vec<u8>>) -> Keys {
     nodes
         .iter()
         .filter(|(path, _)| !folders.contains(path.as_str()))
-        // What the servers keep about themselves.
+        // Skip ZooKeeper's internal nodes.
         .filter(|(path, _)| !path.starts_with("/zookeeper/"))
         .map(|(path, value)| (Bytes::from(path.clone()), Bytes::copy_from_slice(value)))
         .collect()

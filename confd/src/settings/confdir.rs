@@ -1,5 +1,5 @@
-//! Reads the configuration directory: `conf.d/` with resources, `templates/` with their templates, and compiles each
-//! resource by itself, so that a fault stays where it is.
+//! Loads the configuration directory: resources from `conf.d/` and templates from `templates/`. Each resource is
+//! compiled separately, so an error in one does not affect the others.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,26 +13,24 @@ use crate::decide::resource::{self, Resource};
 use crate::render::engine::{self, CompileOptions, Sources, Template};
 use crate::render::hash::ContentHash;
 
-/// Largest template or resource file. 16 MiB: anything larger is not one.
+/// Maximum size of a template or resource file. Anything above 16 MiB is there by mistake.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// Levels of directories below the two; a loop of links ends here.
+/// Maximum depth of subdirectories. This also stops symlink loops.
 const DEPTH_MAX: usize = 8;
 
 /// A resource ready to be rendered.
 #[derive(Clone)]
 pub struct Unit {
-    /// The resource.
     pub resource: Arc<Resource>,
-    /// Its compiled template.
     pub template: Arc<dyn Template>,
-    /// Hash of the resource file and all template files behind it.
+    /// Hash of the resource file and all templates that it uses.
     pub version: ContentHash,
-    /// The files of a set, in the order of the resource's; empty for a single file.
+    /// The files of a set, in the resource's order; empty for a single file.
     pub files: Vec<Unit>,
 }
 
 impl Unit {
-    /// Its files, each as a unit: those of a set, or itself.
+    /// The files of a set, or just `self` for a single file.
     pub fn parts(&self) -> &[Self] {
         match self.files.is_empty() {
             true => std::slice::from_ref(self),
@@ -56,10 +54,10 @@ impl From<&Unit> for Loaded {
     }
 }
 
-/// All resources by name, the faulty ones with their fault.
+/// All resources by name, each compiled or with its error.
 pub type Units = BTreeMap<String, Result<Unit, Fault>>;
 
-/// What is wrong with a configuration directory that exists and has no `conf.d`: the original refuses it.
+/// Returns an error if the directory exists but has no `conf.d`, which the original confd rejects.
 pub fn missing(confdir: &Path) -> Option<ConfdirError> {
     let path = confdir.join("conf.d");
     let source = std::fs::metadata(&path).err()?;
@@ -67,10 +65,7 @@ pub fn missing(confdir: &Path) -> Option<ConfdirError> {
     is_so.then_some(ConfdirError { path, source })
 }
 
-/// Reads everything below a configuration directory. A directory that does not exist holds nothing.
-///
-/// # Errors
-/// One of the two directories cannot be listed.
+/// Loads all resources. A missing directory counts as empty. Fails only if `conf.d` or `templates` cannot be listed.
 pub fn load(confdir: &Path, defaults: &Defaults) -> Result<Units, ConfdirError> {
     let templates = confdir.join("templates");
     let (mut sources, mut unreadable) = sources(&templates)?;
@@ -109,7 +104,7 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<Units, ConfdirError> 
             Err(fault) => vec![(stem.to_owned(), Err(fault))],
         };
         for (short, unit) in parts {
-            // `a.yaml` beside `a.toml`: both keep their full names then.
+            // If both `a.toml` and `a.yaml` exist, the later one keeps its extension.
             let key = if units.contains_key(&short) {
                 short.replacen(stem, &name, 1)
             } else {
@@ -122,15 +117,15 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<Units, ConfdirError> 
     Ok(units)
 }
 
-/// What only the file system can say of a resource in TOML: where a relative destination is, and what its template says that
-/// stands outside of the template directory or under a name that begins with a dot.
+/// Completes a TOML resource from the file system: makes `dest` absolute, and loads a template that is outside the
+/// template directory or whose name starts with a dot.
 fn settle(
     resource: &mut Resource,
     templates: &Path,
     sources: &mut Sources,
     unreadable: &mut BTreeMap<String, String>,
 ) {
-    // Fails only without a working directory; then the destination is refused when it is written.
+    // Fails only without a working directory. Writing the file reports the error then.
     if let Ok(dest) = std::path::absolute(&resource.dest) {
         resource.dest = dest;
     }
@@ -147,12 +142,12 @@ fn settle(
     }
 }
 
-/// Keeps only the resource called `only`. If no resource has that name, keeps the resources of the file called so.
+/// Keeps only the resource named `only`, or else the resources from the file of that name.
 pub(crate) fn only_of(units: &mut Units, only: &str) {
     if units.contains_key(only) {
         return units.retain(|name, _| name == only);
     }
-    // The name may have lost an ending that it has from the file it keeps.
+    // `only` has had its extension stripped, but a resource's name may include one.
     let is_it = |name: &str| resource::without_ending(name) == only;
     let is_within = |name: &str| {
         name.strip_prefix(only)
@@ -161,10 +156,7 @@ pub(crate) fn only_of(units: &mut Units, only: &str) {
     units.retain(|name, _| is_it(name) || is_within(name));
 }
 
-/// A resource that stands in no file, with its templates.
-///
-/// # Errors
-/// What is wrong with it.
+/// Compiles a resource that muster generates instead of reading it from a file.
 pub(crate) fn built_in(
     name: &str,
     text: &str,
@@ -175,7 +167,7 @@ pub(crate) fn built_in(
     compiled(resource, text, sources, &BTreeMap::new())
 }
 
-/// Turns what wants another's destination into a fault; of two in TOML the later one has it.
+/// Marks a resource as failed if another has the same destination. Between two TOML resources, the later one wins.
 pub(crate) fn refuse_duplicates(units: &mut Units) {
     let resources = |units: &Units| -> Vec<Resource> {
         let good = units.values().flatten();
@@ -194,7 +186,7 @@ pub(crate) fn refuse_duplicates(units: &mut Units) {
     }
 }
 
-/// What a service has its environment from may hold nothing else.
+/// Makes the resource that writes the `--exec-env` file validate its output as `NAME=value` lines.
 pub(crate) fn hold_environment(units: &mut Units, file: &Path) {
     let Ok(file) = std::path::absolute(file) else {
         return;
@@ -210,7 +202,7 @@ pub(crate) fn hold_environment(units: &mut Units, file: &Path) {
     }
 }
 
-/// A resource with its template, or those of its files; `said` is what it was read from.
+/// Compiles the templates of a resource or set. `said` is the resource's source text, for the version hash.
 fn compiled(
     resource: Resource,
     said: &str,
@@ -281,8 +273,8 @@ fn read(path: &Path) -> Result<String, String> {
     textfile::decode(read_bytes(path)?).map_err(|why| why.to_string())
 }
 
-/// Regular files below a directory by their path relative to it, links followed. Names that begin with a dot are left
-/// out: editors' and mounts' own files (`..data`) are among them.
+/// Lists regular files by relative path, following symlinks. Skips names that start with a dot, such as editor files
+/// and the `..data` of mounted volumes.
 fn files(directory: &Path) -> Result<BTreeMap<String, PathBuf>, ConfdirError> {
     let mut found = BTreeMap::new();
     walk(directory, "", 0, &mut found).map_err(|source| ConfdirError {
@@ -312,7 +304,7 @@ fn walk(
         else {
             continue;
         };
-        // What vanishes between listing and looking is not there.
+        // Skip entries that were removed after the listing.
         let Ok(meta) = std::fs::metadata(&path) else {
             continue;
         };
@@ -336,7 +328,6 @@ pub struct ConfdirError {
 }
 
 impl ConfdirError {
-    /// What to do about it.
     pub fn hint(&self) -> Option<String> {
         Some("confd needs to read conf.d and templates below --confdir".to_owned())
     }

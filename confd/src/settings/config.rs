@@ -1,5 +1,5 @@
-//! What the user asked for: command line and environment (one declaration, [`Args`]), the file `confd.toml`, and
-//! defaults, merged into [`Config`]. The command line wins over the environment, that over the file, that over defaults.
+//! Merges confd's settings into [`Config`]. In order of precedence: command line, environment, `confd.toml`, defaults.
+//! [`Args`] declares both the flags and the environment variables.
 
 mod access;
 mod again;
@@ -42,32 +42,31 @@ use crate::render::hash::ContentHash;
 use crate::settings::dialect;
 use crate::settings::front::{Front, Wish};
 
-/// Where resources and templates are.
 pub const CONFDIR_DEFAULT: &str = "/etc/confd";
 /// Where the state of applied files is kept.
 pub const STATE_DIR_DEFAULT: &str = "/var/lib/muster/confd";
-/// How long the original waits for an answer of etcd.
+/// The original confd's timeout for etcd.
 const ORIGINAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// confd's own default for polling; here it is the slow comparison of every file with its render.
+/// The original's poll interval. Here it is the interval of the full comparison of every file with its render.
 pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(600);
 
-/// Command line of confd. Of a flag that is given twice the last counts, as in Go's programs.
+/// confd's command line. If a flag is repeated, the last value wins, as in Go programs.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(args_override_self = true)]
 pub struct Args {
-    /// Something else than running: what is asked
+    /// A command to run instead of the agent
     #[arg(value_enum)]
     pub verb: Option<Verb>,
-    /// The resource it is asked about [default: all of them]; with check-migration a configuration directory
+    /// The resource to act on [default: all of them]; for check-migration, a configuration directory
     #[arg(value_name = "NAME", conflicts_with = "resource")]
     pub subject: Option<PathBuf>,
-    /// With render: also which key at which revision was read by which line; with --listen how the agent there stands
+    /// With render: show which line read which key at which revision; with --listen also the status of the agent there
     #[arg(long)]
     pub explain: bool,
-    /// With diff: a list of all files in JSON, each with what would become of it
+    /// With diff: list all files and their outcomes as JSON
     #[arg(long)]
     pub json: bool,
-    /// With rollback: the generation to go back to, as history shows it [default: the one before]
+    /// With rollback: the generation to restore, as listed by history [default: the one before]
     #[arg(long, value_name = "GENERATION")]
     pub to: Option<u64>,
     /// Store members, separated by commas [default: http://127.0.0.1:2379]
@@ -88,22 +87,22 @@ pub struct Args {
     /// Configuration file, TOML or YAML [default: confd.toml or confd.yaml in that directory, if it exists]
     #[arg(long, value_name = "FILE", env = "CONFD_CONFIG_FILE")]
     pub config_file: Option<PathBuf>,
-    /// Files and directories of YAML for the backend file, separated by commas; later ones win
+    /// YAML files and directories for the file backend, separated by commas; later ones win
     #[arg(long, value_name = "PATHS", env = "CONFD_FILE")]
     pub file: Option<String>,
-    /// Names of files in such directories that are read [default: *]
+    /// Pattern for the file names to read in --file directories [default: *]
     #[arg(long, value_name = "PATTERN", env = "CONFD_FILTER")]
     pub filter: Option<String>,
-    /// Scheme of members that are named without one [default: http]
+    /// URL scheme for endpoints without one [default: http]
     #[arg(long, value_name = "NAME", env = "CONFD_SCHEME")]
     pub scheme: Option<String>,
     /// Key prefix for all resources
     #[arg(long, value_name = "PATH", env = "CONFD_PREFIX")]
     pub prefix: Option<String>,
-    /// What it does to a resource's own prefix: replace (as confd) or join (as its fork) [default: replace]
+    /// How --prefix combines with a resource's prefix: replace (as confd) or join (as its fork) [default: replace]
     #[arg(long, value_name = "RULE", env = "CONFD_PREFIX_RULE")]
     pub prefix_rule: Option<String>,
-    /// Armored PGP keys that open sealed values (cgetv and its like, and the filter unseal); GnuPG is needed
+    /// Armored PGP secret keys for decrypting values (cget, cgetv, cgets, cgetvs and the unseal filter); requires GnuPG
     #[arg(long, value_name = "FILE", env = "CONFD_SECRET_KEYRING")]
     pub secret_keyring: Option<PathBuf>,
     /// Render everything once and exit: 0, or 1 if a resource failed
@@ -118,64 +117,64 @@ pub struct Args {
     /// Write files, but run neither check_cmd nor reload_cmd
     #[arg(long, env = "CONFD_SYNC_ONLY", value_parser = switch)]
     pub sync_only: bool,
-    /// Leave a staged file that did not pass its check where it is, to be looked at
+    /// Keep a staged file that failed its check, for inspection
     #[arg(long, env = "CONFD_KEEP_STAGE_FILE", value_parser = switch)]
     pub keep_stage_file: bool,
     /// Let a group of servers lose more than a guard allows
     #[arg(long)]
     pub accept_loss: bool,
-    /// Read resources and templates, say what is wrong with them, and exit: 0, or 1 if something is
+    /// Validate resources and templates and exit: 0, or 1 if there are errors
     #[arg(long, env = "CONFD_CHECK_CONFIG", value_parser = switch)]
     pub check_config: bool,
-    /// As --check-config, and read the keys as well, for no longer than --startup-timeout
+    /// Like --check-config, and also read the keys, waiting up to --startup-timeout
     #[arg(long)]
     pub preflight: bool,
     /// Only this resource: its name, or its file in conf.d
     #[arg(long, value_name = "NAME")]
     pub resource: Option<PathBuf>,
-    /// With --onetime, after a resource failed: best-effort (do the others) or fail-fast [default: best-effort]
+    /// With --onetime, what to do after a resource fails: best-effort (continue) or fail-fast [default: best-effort]
     #[arg(long, value_name = "MODE", env = "CONFD_FAILURE_MODE")]
     pub failure_mode: Option<String>,
-    /// Time to wait for more changes after one, unless a resource says otherwise [default: 50ms, and none for the first
-    /// change after a quiet time]
+    /// Time to wait for further changes before rendering; a resource can override it [default: 50ms, and none for the
+    /// first change after a quiet time]
     #[arg(long, value_name = "TIME", env = "CONFD_DEBOUNCE")]
     pub quiet_min: Option<String>,
-    /// Longest a change waits while more keep coming [default: 1s]
+    /// Maximum delay of a change while more keep arriving [default: 1s]
     #[arg(long, value_name = "TIME", env = "CONFD_BATCH_INTERVAL")]
     pub quiet_max: Option<String>,
-    /// A change waits up to this much longer, on each host another time, unless a resource says otherwise [default: 0s]
+    /// Maximum extra delay of a change, different on each host; a resource can override it [default: 0s]
     #[arg(long, value_name = "TIME", env = "CONFD_SPLAY")]
     pub splay: Option<String>,
-    /// Longest a check_cmd may run, unless a resource says otherwise [default: 30s]
+    /// Timeout of check_cmd; a resource can override it [default: 30s]
     #[arg(long, value_name = "TIME", env = "CONFD_CHECK_CMD_TIMEOUT")]
     pub check_cmd_timeout: Option<String>,
-    /// Longest a reload_cmd may run, unless a resource says otherwise [default: 60s]
+    /// Timeout of reload_cmd; a resource can override it [default: 60s]
     #[arg(long, value_name = "TIME", env = "CONFD_RELOAD_CMD_TIMEOUT")]
     pub reload_cmd_timeout: Option<String>,
     /// Compare every file with its render this often; 0 turns it off [default: 600s]
     #[arg(long, value_name = "TIME", env = "CONFD_INTERVAL")]
     pub interval: Option<String>,
-    /// Longest to wait for the store with --onetime [default: 30s]
+    /// How long --onetime waits for the store [default: 30s]
     #[arg(long, value_name = "TIME")]
     pub startup_timeout: Option<String>,
-    /// Started under the name confd: --onetime gives up on a store that cannot be reached as soon as the original does
+    /// Set when started as `confd`: --onetime gives up on an unreachable store as early as the original does
     #[arg(long, hide = true)]
     pub as_original: bool,
     /// Directory for the state of applied files [default: /var/lib/muster/confd]
     #[arg(long, value_name = "DIR", env = "CONFD_STATE_DIR")]
     pub state_dir: Option<PathBuf>,
-    /// Serve /livez, /readyz, /status and /metrics on this address; on all of them with a port alone (:9190)
+    /// Serve /livez, /readyz, /status and /metrics on this address; a port alone (:9190) listens on all interfaces
     #[arg(long, value_name = "HOST:PORT", env = "CONFD_LISTEN")]
     pub listen: Option<String>,
-    /// /readyz says no while a file has been stale for longer [default: only until all were applied once]
+    /// Fail /readyz while a file has been stale for longer than this [default: ready once all files were applied]
     #[arg(long, value_name = "TIME", env = "CONFD_STALE_MAX")]
     pub stale_max: Option<String>,
-    /// Say in the store how this agent is doing (key /muster/status/confd/<host>/<confdir>, under a lease; `muster agents`
-    /// shows it); not with --onetime or --noop [default: true]
+    /// Publish this agent's status for `muster agents` in the leased key /muster/status/confd/<host>/<confdir>; not
+    /// with --onetime or --noop [default: true]
     #[arg(long, value_name = "BOOL", env = "CONFD_PUBLISH_STATUS", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = switch)]
     pub publish_status: Option<bool>,
-    /// Name of this host in that key [default: the host's name]
+    /// Host name in the status key [default: the host's name]
     #[arg(long, value_name = "NAME", env = "CONFD_STATUS_NAME")]
     pub status_name: Option<String>,
     /// User of the store
@@ -195,16 +194,16 @@ pub struct Args {
     /// Client certificate (PEM)
     #[arg(long, value_name = "FILE", env = "CONFD_CLIENT_CERT")]
     pub cert: Option<PathBuf>,
-    /// Key of the client certificate (PEM); with the backend redis and no certificate: its password, as in confd
+    /// Key of the client certificate (PEM); for redis without a certificate, the password, as in confd
     #[arg(long, value_name = "FILE", env = "CONFD_CLIENT_KEY")]
     pub key: Option<PathBuf>,
-    /// The service it keeps
+    /// The supervised service
     #[command(flatten)]
     pub exec: Exec,
-    /// The proxy it keeps
+    /// The built-in proxy
     #[command(flatten)]
     pub front: FrontArgs,
-    /// What single backends take
+    /// Backend-specific flags
     #[command(flatten)]
     pub access: Access,
     /// error, warn, info, debug or trace [default: info]
@@ -215,34 +214,33 @@ pub struct Args {
     pub log_format: Option<String>,
 }
 
-/// A checked configuration.
+/// A validated configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Where keys come from.
     pub backend: BackendKind,
     /// Backends that resources name.
     pub layers: BTreeMap<String, BackendKind>,
     /// Directory with `conf.d/` and `templates/`.
     pub confdir: PathBuf,
-    /// What resources that do not say otherwise have.
+    /// Defaults for settings that a resource omits.
     pub defaults: Defaults,
     /// Only the resource of this name.
     pub only: Option<String>,
-    /// Something else than running.
+    /// The command to run instead of the agent.
     pub request: Option<Request>,
-    /// Say what is wrong with the resources and end.
+    /// Validate the resources and exit.
     pub check_config: bool,
-    /// The same, and whether their keys can be read.
+    /// Like `check_config`, and also check that the keys can be read.
     pub preflight: bool,
-    /// With `onetime`, begin nothing more once a resource failed.
+    /// With `onetime`, start no more work after a resource fails.
     pub fail_fast: bool,
-    /// Guards against the loss of servers let everything pass.
+    /// Disables the guards against losing servers.
     pub accept_loss: bool,
     /// Leave staged files that were not used.
     pub keep_stage_file: bool,
-    /// Keys that open sealed values.
+    /// PGP secret keys for decrypting sealed values.
     pub secret_keyring: Option<PathBuf>,
-    /// One pass per resource, then end.
+    /// Run one pass per resource, then exit.
     pub onetime: bool,
     /// Change nothing.
     pub noop: bool,
@@ -250,36 +248,34 @@ pub struct Config {
     pub sync_only: bool,
     /// Time between full comparisons; zero for none.
     pub interval: Duration,
-    /// Longest `onetime` waits for the store.
+    /// How long `onetime` waits for the store.
     pub startup_timeout: Duration,
-    /// Longest `onetime` waits for a store that cannot be reached.
+    /// How long `onetime` waits for an unreachable store.
     pub connect_timeout: Duration,
     /// Where the state is kept; `None` keeps it in memory only (a crash between replace and reload is then not noticed).
     pub state_dir: Option<PathBuf>,
-    /// The service that is started after the first render and kept.
+    /// The service to start after the first render and then supervise.
     pub child: Option<crate::decide::child::Settings>,
-    /// The proxy that is wished for.
+    /// The proxy requested with `--proxy`.
     pub wish: Option<Wish>,
-    /// That proxy with its place on this machine, see [`crate::with_front`].
+    /// That proxy with its program, folder and ports resolved; see [`crate::with_front`].
     pub front: Option<Front>,
     /// Where the status is served.
     pub listen: Option<SocketAddr>,
-    /// Longest a file may be stale before the agent counts as not ready any more; `None`: for ever.
+    /// How long a file may be stale before the agent is no longer ready; `None` for no limit.
     pub stale_max: Option<Duration>,
-    /// Log level.
     pub log_level: String,
-    /// Whether the log is JSON; `None` if nothing was said.
+    /// Whether to log JSON; `None` if not configured.
     pub log_json: Option<bool>,
-    /// Whether the agent says in the store how it is doing, see [`registrator_catalog::agent`].
+    /// Whether the agent publishes its status in the store; see [`registrator_catalog::agent`].
     pub publish_status: bool,
-    /// Name of this host there; `None` takes the host's name.
+    /// Host name in the status key; `None` uses the system's.
     pub status_name: Option<String>,
-    /// What it was made of; `None` if it was not made of a command line.
+    /// The command line that this was resolved from, if any.
     pub origin: Option<Origin>,
-    /// What the configuration file says without effect, and why; a line each.
+    /// One warning for each setting that has no effect.
     pub notes: Vec<String>,
-    /// Hash of all that says where keys come from and how resources are read: the configuration file and the files of
-    /// certificates.
+    /// Hash of the configuration file and the certificate files, to detect changed settings.
     pub said: ContentHash,
 }
 
@@ -323,12 +319,9 @@ impl Config {
 }
 
 impl Args {
-    /// Merges command line, environment and file.
-    ///
-    /// # Errors
-    /// The first value that cannot be used.
+    /// Merges command line, environment and file. Fails at the first invalid value.
     pub fn resolve(&self) -> Result<Config, ConfigError> {
-        // What this verb is about is a directory, not a resource.
+        // The argument of this command is a directory, not a resource.
         if let (Some(Verb::CheckMigration), Some(confdir)) = (self.verb, &self.subject) {
             let of_directory = Self {
                 confdir: Some(confdir.clone()),
@@ -426,7 +419,7 @@ impl Args {
         }
     }
 
-    /// The backend of a name, with the servers that are named.
+    /// Builds the named backend with the configured servers, without SRV discovery.
     fn with_servers(&self, file: &File, backend: &str) -> Result<BackendKind, ConfigError> {
         Ok(match backend {
             "env" => BackendKind::Environment,
@@ -455,12 +448,12 @@ impl Args {
             return Err(value(
                 "--file",
                 String::new(),
-                "names no files for the backend file",
+                "names no files; the file backend needs at least one",
             ));
         }
         let filter = or(&self.filter, file.text("filter")?).unwrap_or_else(|| "*".to_owned());
-        let filter =
-            Glob::parse(&filter).map_err(|_| value("--filter", filter, "is no pattern"))?;
+        let filter = Glob::parse(&filter)
+            .map_err(|_| value("--filter", filter, "is not a valid pattern"))?;
         Ok(Files {
             paths,
             filter,
@@ -480,7 +473,7 @@ impl Args {
         }
     }
 
-    /// A name as it is; of a file, what stands behind `conf.d/`, without the ending.
+    /// The name of the selected resource. For a file, that is its path after `conf.d/` without the extension.
     fn only(&self) -> Option<String> {
         let given = self.resource.as_ref().or(self.subject.as_ref())?;
         let given = given.to_string_lossy().into_owned();
@@ -523,7 +516,7 @@ impl Args {
     }
 }
 
-/// A switch of the command line or the environment; set to nothing it is off.
+/// Parses a boolean flag or variable. An empty value is false.
 fn switch(text: &str) -> Result<bool, String> {
     match text {
         "" => Ok(false),

@@ -128,12 +128,12 @@ fn faults_say_where_and_what_to_do() {
             Some("text or json"),
         ),
         ("a = 1\nb = \"\n", "not TOML", None),
-        ("prefix = 3\n", "prefix is not text", None),
-        ("nodes = [1]\n", "nodes is not a list of texts", None),
+        ("prefix = 3\n", "prefix is not a string", None),
+        ("nodes = [1]\n", "nodes is not a list of strings", None),
         (
             "interval = \"soon\"\n",
-            "--interval \"soon\" is not a time",
-            Some("write a time like"),
+            "--interval \"soon\" is not a duration",
+            Some("write a duration like"),
         ),
         (
             "backend = \"ftp\"\n",
@@ -142,7 +142,7 @@ fn faults_say_where_and_what_to_do() {
         ),
         (
             "listen = \"9190\"\n",
-            "--listen \"9190\" is no address",
+            "--listen \"9190\" is not a valid address",
             Some("write it like"),
         ),
         (

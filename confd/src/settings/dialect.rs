@@ -1,51 +1,49 @@
-//! Pure: The command lines that people bring along, rewritten into ours.
+//! Pure: Translates the command lines of confd and its fork into the flags that `config.rs` declares.
 //!
-//! confd takes Go's flags: one dash or two, `-x=v` or `-x v`, switches as `-x` or `-x=true`. Its fork takes the backend as a
-//! subcommand and long flags of its own. Both are read here and nowhere else; what comes out is what clap declares
-//! in `config.rs`. A flag that has no meaning here is told of, never swallowed.
+//! confd uses Go's flag syntax: one dash or two, `-x=v` or `-x v`, booleans as `-x` or `-x=true`. Its fork takes the
+//! backend as a subcommand and has additional flags. Only this module knows these dialects. A flag without effect
+//! always produces a warning.
 
 use std::ffi::OsString;
 
-/// A command line in our own words.
+/// A command line in muster's syntax.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Translated {
-    /// The words.
     pub words: Vec<OsString>,
-    /// What was given and has no effect, and why; a line each.
+    /// One warning for each flag that has no effect.
     pub notes: Vec<String>,
 }
 
-/// What follows a flag.
+/// Whether a flag takes a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Takes {
     /// Nothing, or `=true`, `=false`.
     Nothing,
-    /// A value.
     Value,
 }
 use Takes::{Nothing, Value};
 
-/// What becomes of a flag.
+/// How a flag is translated.
 #[derive(Clone, Copy)]
 pub(crate) enum Becomes {
-    /// Ours of this name.
+    /// Maps to our flag of this name.
     Flag(&'static str),
-    /// One of a list that ours takes in one word, separated by commas.
+    /// Repeatable; the values are joined with commas for our flag of this name.
     Listed(&'static str),
-    /// Nothing, for this reason.
+    /// Ignored, with this explanation.
     Note(&'static str),
-    /// Nothing by itself, for this reason: the flag of this name does it anyway.
+    /// Implied by the named flag. Without that flag it is ignored, with this explanation.
     Within(&'static str, &'static str),
 }
 use Becomes::{Flag, Listed, Note, Within};
 
-const NO_FIXED_WAIT: &str = "failed passes are tried again with growing waits until they hold";
+const NO_FIXED_WAIT: &str = "failed passes are retried with backoff until they succeed";
 const OWN_STATE: &str =
     "templates are compiled when they change, and files compared when a pass needs it";
-const OF_AWS: &str = "it is for a backend that is not here";
-const ONE_STREAM: &str = "the store is watched over one connection with deadlines of its own";
+const OF_AWS: &str = "it belongs to an unsupported backend";
+const ONE_STREAM: &str = "the store is watched over one connection with built-in timeouts";
 
-/// Every flag that is not ours by name, or not in this form. Ours alone (`--state-dir`, …) pass as they are.
+/// The flags whose name or syntax needs translation. muster's own flags (`--state-dir`, …) pass through.
 pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
     // The original's, confd 0.16.
     ("backend", Value, Flag("backend")),
@@ -66,7 +64,7 @@ pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
     (
         "client-insecure",
         Nothing,
-        Note("a certificate that is not checked protects nothing; give its CA with --cacert"),
+        Note("certificates are always verified; pass the CA with --cacert"),
     ),
     (
         "basic-auth",
@@ -96,7 +94,7 @@ pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
     (
         "diff-context",
         Value,
-        Note("a difference shows three lines of context"),
+        Note("diffs always show three lines of context"),
     ),
     (
         "color",
@@ -119,17 +117,17 @@ pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
     (
         "shutdown-timeout",
         Value,
-        Note("steps under way have five seconds to end"),
+        Note("running steps get five seconds to finish"),
     ),
     (
         "systemd-notify",
         Nothing,
-        Note("systemd is told whenever NOTIFY_SOCKET is set"),
+        Note("systemd is notified whenever NOTIFY_SOCKET is set"),
     ),
     (
         "watchdog-interval",
         Value,
-        Note("systemd says it in WATCHDOG_USEC"),
+        Note("the interval comes from systemd's WATCHDOG_USEC"),
     ),
     ("acm-export-private-key", Nothing, Note(OF_AWS)),
     ("certificate-arn", Value, Note(OF_AWS)),
@@ -138,12 +136,12 @@ pub(crate) const FLAGS: &[(&str, Takes, Becomes)] = &[
     ("secretsmanager-version-stage", Value, Note(OF_AWS)),
 ];
 
-/// What a setting of the configuration file is here.
+/// How a key of the configuration file is translated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setting {
-    /// One of ours, by the name of its flag.
+    /// Maps to the setting of our flag of this name.
     Ours(&'static str),
-    /// Nothing, for this reason.
+    /// Ignored, with this explanation.
     Without(&'static str),
 }
 
@@ -174,8 +172,7 @@ pub(crate) const SUBCOMMANDS: &[&str] = &[
     "file",
 ];
 
-/// Rewrites the words behind the program's name. Words that cannot be read are left as they are: clap says what
-/// is wrong with them.
+/// Translates the arguments after the program name. Invalid arguments pass through for clap to report.
 pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
     let mut out = Translated::default();
     let mut lists: Vec<(&str, Vec<String>)> = Vec::new();
@@ -197,7 +194,7 @@ pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
             let text = word.to_str().unwrap_or_default();
             let is_flag = text.starts_with('-');
             if !is_flag && std::mem::take(&mut is_first) && SUBCOMMANDS.contains(&text) {
-                // Its prefix stands before a resource's own.
+                // The fork prepends the global prefix to a resource's own.
                 let joins = "--prefix-rule=join".into();
                 out.words.extend(["--backend".into(), word, joins]);
                 continue;
@@ -207,13 +204,13 @@ pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
             out.words.extend(words.by_ref().take(usize::from(takes)));
             continue;
         };
-        // Several are a list, by this name as well.
+        // `--endpoints` is repeatable like `--node`.
         let name = match given.name {
             "endpoints" => "node",
             name => name,
         };
         let Some((_, takes, becomes)) = FLAGS.iter().find(|(known, ..)| *known == name) else {
-            // Ours: with one dash it is meant as with two.
+            // Our own flags are accepted with one dash too.
             let takes = given.value.is_none() && takes_value(&ours, given.name);
             out.words.push(given.with_two_dashes());
             out.words.extend(words.by_ref().take(usize::from(takes)));
@@ -228,7 +225,7 @@ pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
             (Value, None) => words.next().and_then(|value| value.into_string().ok()),
         };
         let Some(value) = value else {
-            // No value, or one that is no text: clap names it.
+            // The value is missing or not UTF-8; clap reports it.
             out.words.push(given.with_two_dashes());
             continue;
         };
@@ -237,7 +234,7 @@ pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
                 .notes
                 .push(format!("--{} has no effect: {why}", given.name)),
             (_, Nothing) if value == "off" => {}
-            // What Go's programs have when nothing is said.
+            // In Go programs an empty value means unset.
             (_, Value) if value.is_empty() => {}
             (Within(other, why), _) => within.push((given.name.to_owned(), *other, *why)),
             (Flag(name) | Listed(name), Nothing) => out.words.push(format!("--{name}").into()),
@@ -262,7 +259,7 @@ pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
     out
 }
 
-/// Whether the next word belongs to a flag of ours.
+/// Whether our flag `name` consumes the next argument.
 fn takes_value(ours: &clap::Command, name: &str) -> bool {
     let is_it = |flag: &&clap::Arg| {
         let longs = flag.get_long_and_visible_aliases().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Pure: A proxy that confd starts and keeps, for routes that containers claim: its resource, made of the shipped one, and
-//! its command. Nothing of it is written by the user. `front/place.rs` finds out what is there on the machine.
+//! Pure: The built-in proxy for the routes that containers claim. Derives its resource from the shipped one and builds
+//! its command line, so the user configures nothing. `front/place.rs` finds its program, folder and ports.
 
 pub(crate) mod certificates;
 pub(crate) mod place;
@@ -16,25 +16,23 @@ use crate::render::engine::{Sources, shell_quote};
 
 /// Name of the resource.
 pub(crate) const NAME: &str = "proxy";
-/// 30 s: requests that are under way have so long to end.
+/// How long requests in flight may take to finish at shutdown.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Longest silence of a service: a request of a full minute must pass.
+/// Upstream timeout. Long enough for a request that takes a full minute.
 const SILENCE_MAX: &str = "75s";
 /// How long connections outlive a reload. Any container may cause one, which must not end the WebSockets of the others.
 const OLD_WORKERS_MAX: &str = "1h";
 
-/// The proxies there are.
+/// The supported proxies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Proxy {
-    /// nginx.
     Nginx,
-    /// haproxy.
     Haproxy,
 }
 
 impl Proxy {
-    /// In the order in which they are looked for.
+    /// In order of preference.
     pub const ALL: [Self; 2] = [Self::Nginx, Self::Haproxy];
 
     /// Name of the program.
@@ -47,44 +45,42 @@ impl Proxy {
     }
 }
 
-/// What was asked for.
+/// The proxy settings from the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wish {
-    /// Which proxy; `None` is the first that is found.
+    /// `None` selects the first installed one.
     pub proxy: Option<Proxy>,
-    /// Where it listens; `None` is port 80, or the next one from 8080 on that can be had.
+    /// HTTP address; `None` means port 80, or else the first free port from 8080.
     pub listen: Option<SocketAddr>,
-    /// Where it speaks TLS; `None` is port 443, or the next one from 8443 on that can be had.
+    /// HTTPS address; `None` means port 443, or else the first free port from 8443.
     pub listen_tls: Option<SocketAddr>,
-    /// Folder with certificates and their keys; without one it speaks HTTP only.
+    /// Folder with certificates and their keys. Without it the proxy serves only HTTP.
     pub certificates: Option<PathBuf>,
 }
 
-/// A proxy with its place on this machine.
+/// The proxy with its program, folder and ports resolved for this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Front {
-    /// nginx or haproxy.
     pub(crate) proxy: Proxy,
-    /// Its program.
     pub(crate) program: PathBuf,
     /// Folder for everything that it reads and writes.
     pub(crate) folder: PathBuf,
-    /// Where it listens.
+    /// HTTP address.
     pub(crate) listen: SocketAddr,
-    /// Where it speaks TLS, and the folder with the certificates for it.
+    /// HTTPS address and certificate folder.
     pub(crate) tls: Option<(SocketAddr, PathBuf)>,
-    /// Whether nginx can be told to log to standard error from its first moment on (`-e`, since 1.19.5).
+    /// Whether nginx supports `-e` (since 1.19.5), which sends even startup errors to stderr.
     pub(crate) has_error_flag: bool,
-    /// Whether haproxy has an HTTP client of its own (since 2.6).
+    /// Whether haproxy has a built-in HTTP client (since 2.6).
     pub(crate) has_http_client: bool,
-    /// User and group of that name, whose rights haproxy takes; `None` keeps those that it was started with.
+    /// The user and group that haproxy switches to; `None` keeps the current ones.
     pub(crate) user: Option<&'static str>,
-    /// Why it does not listen on port 80.
+    /// Why the default port is not used.
     pub(crate) why: Option<String>,
 }
 
 impl Front {
-    /// Where it listens, and why there, in one line.
+    /// One line with the listen addresses, and the reason for any fallback port.
     #[must_use]
     pub fn told(&self) -> String {
         let why = self.why.as_ref().map(|why| format!(" ({why})"));
@@ -99,29 +95,27 @@ impl Front {
         )
     }
 
-    /// Where it listens.
     #[must_use]
     pub fn listen(&self) -> SocketAddr {
         self.listen
     }
 
-    /// The file it runs on.
+    /// The proxy's configuration file.
     pub(crate) fn file(&self) -> PathBuf {
         self.folder.join(format!("{}.cfg", self.proxy.name()))
     }
 
-    /// Where its process number stands.
     pub(crate) fn pid_file(&self) -> PathBuf {
         self.folder.join("pid")
     }
 
-    /// A path in the folder as one word for a shell.
+    /// Quotes a path for the shell.
     fn word(path: &Path) -> String {
-        // No path holds a NUL.
+        // Quoting fails only for NUL, which a path cannot contain.
         shell_quote(&path.to_string_lossy()).unwrap_or_default()
     }
 
-    /// The program with what each call of it needs.
+    /// The program with the flags that every invocation needs.
     fn program(&self) -> String {
         let program = Self::word(&self.program);
         match self.proxy {
@@ -137,7 +131,7 @@ impl Front {
         }
     }
 
-    /// How it is started and ended. It is told of changes by its resource.
+    /// The supervisor settings for starting and stopping the proxy. Its resource handles reloads.
     pub(crate) fn service(&self) -> Settings {
         let (program, file) = (self.program(), Self::word(&self.file()));
         let (command, end) = match self.proxy {
@@ -161,7 +155,7 @@ impl Front {
         }
     }
 
-    /// The resource as a file of it would say it, and the templates that it names.
+    /// Generates the text of the resource file, and returns it with its templates.
     pub(crate) fn resource(&self, certificates: Option<&Certificates>) -> (String, Sources) {
         let (shipped, name, template) = match self.proxy {
             Proxy::Nginx => (
@@ -175,7 +169,7 @@ impl Front {
                 include_str!("../../../templates/haproxy/haproxy.cfg.tera"),
             ),
         };
-        // A test reads both.
+        // Cannot fail: a test parses both shipped resources.
         let mut resource: Value = serde_yaml::from_str(shipped).unwrap_or_default();
         resource["dest"] = json!(self.file());
         let vars = &mut resource["vars"];

@@ -1,4 +1,4 @@
-//! The backends that resources name for themselves, laid over the one of the command line.
+//! Validates and opens the backends that individual resources name, alongside the default backend.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::decide::resource::{Layer, Resource};
 use crate::settings::confdir::Units;
 use crate::settings::config::Config;
 
-/// Turns resources into faults whose own backends cannot be.
+/// Marks resources with an invalid backend as failed.
 pub(crate) fn refuse(config: &Config, units: &mut Units) {
     for unit in units.values_mut() {
         let Ok(good) = unit else { continue };
@@ -33,7 +33,7 @@ pub(crate) fn refuse(config: &Config, units: &mut Units) {
     }
 }
 
-/// Opens what resources see: `rest`, and on top of each other what they name themselves.
+/// Opens one source for all resources: the default backend `rest` plus the backends that they name.
 pub(crate) fn open<'a>(
     rest: &Arc<dyn Backend>,
     config: &Config,
@@ -45,7 +45,7 @@ pub(crate) fn open<'a>(
     for resource in resources.filter(|resource| !resource.layers.is_empty()) {
         let names: Vec<String> = resource.layers.iter().map(Layer::name).collect();
         for (layer, name) in resource.layers.iter().zip(&names) {
-            // One that cannot be is the resource's fault, which then is not among these.
+            // Cannot fail: `refuse` has excluded the resources with invalid backends.
             if let Ok(kind) = config.layer(layer) {
                 backends.insert(name.clone(), of(&kind));
             }

@@ -1,25 +1,25 @@
-//! Notices changes of files: by inotify, or, where the system gives no more of it, by looking every few seconds.
+//! Watches files with inotify, and falls back to polling if the inotify limits are exhausted.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use notify::{Config, ErrorKind, Event, PollWatcher, Watcher, recommended_watcher};
 
-/// 10 s: some hundred files are looked at without any load, and a person who saved one waits that long at most.
+/// Polling a few hundred files every 10 s causes no load, and a saved file waits at most that long.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
-/// What watches; dropping it ends that.
+/// Dropping the watcher stops it.
 pub(crate) type FileWatcher = Box<dyn Watcher + Send>;
 
-/// Why changes are noticed late.
+/// The warning that the watcher fell back to polling.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Slow {
     pub(crate) message: String,
     pub(crate) hint: &'static str,
 }
 
-/// Calls `tell` for each change. `begin` names the files and folders to a watcher, to another one if the first cannot watch
-/// them.
+/// Calls `tell` for each change. `begin` registers the paths with the watcher; it is called again on a fallback to
+/// polling.
 pub(crate) fn watch<T>(
     tell: impl Fn(notify::Result<Event>) + Send + Sync + 'static,
     begin: impl FnMut(&mut dyn Watcher) -> notify::Result<T>,
@@ -49,22 +49,22 @@ fn watch_every<T>(
     let mut watcher = PollWatcher::new(move |event| tell(event), config)?;
     let begun = begin(&mut watcher)?;
     let slow = Slow {
-        message: format!("changes of files are noticed within {interval:?} only: inotify: {error}"),
+        message: format!("cannot use inotify, checking files every {interval:?} instead: {error}"),
         hint,
     };
     Ok((Box::new(watcher), begun, Some(slow)))
 }
 
-/// What gives more of what the system has no more of; `None` for other faults. inotify(7), "/proc interfaces" and "Errors".
+/// Returns a hint if the error is an exhausted inotify limit (inotify(7), "/proc interfaces" and "Errors").
 fn used_up(error: &notify::Error) -> Option<&'static str> {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
     match &error.kind {
-        ErrorKind::MaxFilesWatch => {
-            Some("this user's watches are used up: sysctl fs.inotify.max_user_watches gives more")
-        }
+        ErrorKind::MaxFilesWatch => Some(
+            "this user has reached the limit of inotify watches; raise sysctl fs.inotify.max_user_watches",
+        ),
         ErrorKind::Io(error) if matches!(error.raw_os_error(), Some(ENFILE | EMFILE)) => Some(
-            "this user's instances are used up: sysctl fs.inotify.max_user_instances gives more",
+            "this user has reached the limit of inotify instances; raise sysctl fs.inotify.max_user_instances",
         ),
         _ => None,
     }

@@ -1,5 +1,5 @@
-//! Opens values that were sealed for a PGP key, as the tool `crypt` writes them: gzip in a PGP message in base64. GnuPG does
-//! it, from the armored file of secret keys that confd's 0.14 to 0.16 take, in a home of its own that is gone afterwards.
+//! Decrypts values in the format of the `crypt` tool: gzip inside a PGP message inside base64. Runs GnuPG in a
+//! temporary home directory, with the armored secret keyring that confd 0.14 to 0.16 accept.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -13,22 +13,19 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::render::hash::ContentHash;
 
-/// What was opened, by the hash of key file and message: each costs GnuPG a tenth of a second. Also what must not be shown.
+/// Decrypted values by the hash of keyring and message, cached because each takes GnuPG 0.1 s. Also used for redaction.
 static OPENED: Mutex<BTreeMap<ContentHash, String>> = Mutex::new(BTreeMap::new());
-/// More are opened anew.
+/// The cache is cleared when it reaches this size.
 const OPENED_MAX: usize = 10_000;
 
-/// Imports the keys, opens the message, and ends the agent that GnuPG leaves behind.
+/// Imports the keys, decrypts the message, and stops the agent that GnuPG leaves running.
 const SCRIPT: &str = r#"gpg --batch --quiet --import "$KEYRING" >&2 &&
 gpg --batch --quiet --pinentry-mode loopback --passphrase '' --decrypt "$GNUPGHOME/message" | gzip -dc
 status=$?
 gpgconf --kill all
 exit $status"#;
 
-/// A value in the clear.
-///
-/// # Errors
-/// One line for people.
+/// Decrypts a value. The error is a one-line message.
 pub(crate) fn open(keyring: &Path, sealed: &str) -> Result<String, String> {
     let keys = std::fs::read(keyring)
         .map_err(|error| format!("read the keyring {}: {error}", keyring.display()))?;
@@ -40,7 +37,8 @@ pub(crate) fn open(keyring: &Path, sealed: &str) -> Result<String, String> {
     let message = STANDARD
         .decode(sealed.replace(['\r', '\n'], ""))
         .map_err(|error| format!("the value is not sealed: illegal base64 data: {error}"))?;
-    let home = Home::new(&hash).map_err(|error| format!("make a folder for GnuPG: {error}"))?;
+    let home =
+        Home::new(&hash).map_err(|error| format!("create a home directory for GnuPG: {error}"))?;
     let text = run(keyring, &home.0, &message)?;
     let mut opened = opened();
     if opened.len() >= OPENED_MAX {
@@ -50,7 +48,7 @@ pub(crate) fn open(keyring: &Path, sealed: &str) -> Result<String, String> {
     Ok(text)
 }
 
-/// Everything that was opened.
+/// All cached plaintexts, for redaction.
 pub(crate) fn secrets() -> Vec<String> {
     opened().values().cloned().collect()
 }
@@ -59,12 +57,12 @@ fn opened() -> std::sync::MutexGuard<'static, BTreeMap<ContentHash, String>> {
     OPENED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A folder for nobody else; goes with the value.
+/// A private temporary directory, removed on drop.
 struct Home(PathBuf);
 
 impl Home {
     fn new(hash: &ContentHash) -> std::io::Result<Self> {
-        // Short: the path of a socket file has 108 bytes at most.
+        // Keep the name short: GnuPG's socket paths are limited to 108 bytes.
         let name = format!("muster-{}-{}", std::process::id(), &hash.to_string()[..8]);
         let path = std::env::temp_dir().join(name);
         std::fs::DirBuilder::new().mode(0o700).create(&path)?;
@@ -93,11 +91,11 @@ fn run(keyring: &Path, home: &Path, message: &[u8]) -> Result<String, String> {
         let said = String::from_utf8_lossy(&output.stderr);
         let line = said.lines().find(|line| !line.trim().is_empty());
         return Err(format!(
-            "the value cannot be opened: {}",
-            line.unwrap_or("GnuPG said nothing")
+            "cannot decrypt the value: {}",
+            line.unwrap_or("GnuPG failed without a message")
         ));
     }
-    String::from_utf8(output.stdout).map_err(|_| "the opened value is not UTF-8 text".to_owned())
+    String::from_utf8(output.stdout).map_err(|_| "the decrypted value is not UTF-8 text".to_owned())
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Answers what templates ask of the machine: its files, and names of hosts through the system's resolver, which may
-//! take seconds. Renders run beside the agent's task and may wait.
+//! Implements the host queries of templates: files, DNS, interfaces and decryption. Lookups use the system's resolver
+//! and may block for seconds, which is acceptable because renders run outside the agent's task.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -10,7 +10,7 @@ use store_discovery::srv::{self, Found};
 use crate::render::engine::{Outside, Service};
 use crate::system::keyring;
 
-/// The machine this runs on.
+/// The real host.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Machine {
     /// The file of secret keys, if there is one.
@@ -19,12 +19,12 @@ pub(crate) struct Machine {
 
 impl Outside for Machine {
     fn file_exists(&self, path: &str) -> bool {
-        // As confd: what cannot be looked at exists.
+        // As in confd, any error other than "not found" counts as existing.
         !matches!(std::fs::metadata(Path::new(path)), Err(error) if error.kind() == ErrorKind::NotFound)
     }
 
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
-        // The port is only there because the resolver wants one.
+        // The resolver API requires a port.
         match (host, 0).to_socket_addrs() {
             Ok(found) => found.map(|address| address.ip()).collect(),
             Err(_) => Vec::new(),
@@ -33,7 +33,8 @@ impl Outside for Machine {
 
     fn services(&self, record: &str) -> Vec<Service> {
         let record = record.to_owned();
-        // A render may be on the agent's own task, which must not wait for another of its runtime.
+        // Use a separate thread and runtime: the caller may be on the agent's runtime and must not block on another of
+        // its tasks.
         let asking = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -46,7 +47,7 @@ impl Outside for Machine {
     fn open(&self, sealed: &str) -> Result<String, String> {
         match &self.keyring {
             Some(keyring) => keyring::open(keyring, sealed),
-            None => Err("there is no keyring to open sealed values with".to_owned()),
+            None => Err("cannot decrypt the value: no keyring is configured".to_owned()),
         }
     }
 
@@ -57,11 +58,11 @@ impl Outside for Machine {
     }
 }
 
-/// SRV records by the system's name servers.
+/// Resolves SRV records with the system's name servers.
 async fn look_up(record: &str) -> Vec<Service> {
     let found = srv::named(record, false, None).await.unwrap_or_default();
     let service = |one: Found| Service {
-        // As Go has it: a whole name ends with a dot.
+        // Go returns fully qualified names, with a trailing dot.
         target: format!("{}.", one.host),
         port: one.port,
         priority: one.priority,

@@ -1,8 +1,9 @@
-//! [pure] What answers of Consul's key-value store mean. A listing leaves out what the token may not read and says so since
-//! Consul 1.11 only, and to tokens only; where that is everything the status is 404, as if there were no keys
-//! (<https://developer.hashicorp.com/consul/api-docs/kv>, <https://developer.hashicorp.com/consul/api-docs/features/filtering>).
-//! So the right to read is asked for by itself: a transaction that checks the index of a key is refused without it, whether
-//! or not the key exists (<https://developer.hashicorp.com/consul/api-docs/txn>).
+//! [pure] Interprets Consul KV responses. A listing omits keys that the token may not read, and is a 404 if it omits
+//! all. Consul reports this only since 1.11, and not to anonymous clients
+//! (<https://developer.hashicorp.com/consul/api-docs/kv>,
+//! <https://developer.hashicorp.com/consul/api-docs/features/filtering>). So read access is probed separately: without
+//! it a `check-index` transaction is denied, whether or not the key exists
+//! (<https://developer.hashicorp.com/consul/api-docs/txn>).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,37 +15,37 @@ use serde_json::{Value, json};
 use crate::backends::diff::Keys;
 use crate::backends::trouble::{Reason, Trouble};
 
-/// Keys below a beginning, at an index.
+/// The keys under a prefix at one index.
 #[derive(Debug, Clone)]
 pub(super) struct Listing {
-    /// Never 0: with that a query does not block.
+    /// Never 0, because a query with index 0 does not block.
     pub(super) index: u64,
     pub(super) keys: Keys,
-    /// The server says that it has left something out.
+    /// The server reported that ACLs filtered the result.
     pub(super) is_filtered: bool,
 }
 
-/// A key as the server shows it.
+/// One entry of a KV response.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Shown {
     key: String,
-    /// In base64; none if it is empty.
+    /// Base64; `None` for an empty value.
     value: Option<String>,
 }
 
-/// The index and whether something was left out, of any listing; `None` where the status says that nothing is shown.
+/// Parses the status and headers of a listing into `(index, is_filtered, has_keys)`.
 fn head(answer: &Response, name: &str) -> Result<(u64, bool, bool), Trouble> {
     let index = answer.header("x-consul-index");
     let index = index.and_then(|index| index.parse::<u64>().ok());
     let is_there = match (answer.status, index) {
         (200, Some(_)) => true,
         (404, Some(_)) => false,
-        // An answer without an index does not come from Consul, which adds one at every such endpoint
+        // A response without an index is not from Consul, which sets one on every such endpoint
         // (https://developer.hashicorp.com/consul/api-docs/features/blocking).
         (200 | 404, None) => {
             let what = format!(
-                "status {} without an index of Consul: {}",
+                "status {} without an X-Consul-Index header: {}",
                 answer.status,
                 answer.excerpt()
             );
@@ -68,7 +69,7 @@ fn invalid(name: &str, why: &str) -> Trouble {
     trouble.because(Reason::Invalid)
 }
 
-/// Anything but a listing.
+/// Converts an error response.
 fn refused(answer: &Response, name: &str) -> Trouble {
     let message = format!(
         "Consul at {name}: status {}: {}",
@@ -78,10 +79,10 @@ fn refused(answer: &Response, name: &str) -> Trouble {
     match answer.status {
         401 | 403 => Trouble::hinted(
             message,
-            "give a token that may list these keys: --auth-token or CONSUL_HTTP_TOKEN",
+            "set a token that may list these keys with --auth-token or CONSUL_HTTP_TOKEN",
         )
         .because(Reason::Refused),
-        // Too many requests, or connections; no leader; a proxy without a server behind it
+        // A rate or connection limit, no leader, or a proxy without an upstream
         // (https://developer.hashicorp.com/consul/docs/agent/limits).
         429 | 500..=599 => Trouble {
             wait: http_client::retry_after(&answer.headers),
@@ -95,7 +96,7 @@ pub(super) fn listing(answer: &Response, name: &str) -> Result<Listing, Trouble>
     let (index, is_filtered, is_there) = head(answer, name)?;
     let shown: Vec<Shown> = match is_there {
         true => serde_json::from_slice(&answer.body)
-            .map_err(|error| invalid(name, &format!("not the answer its API promises: {error}")))?,
+            .map_err(|error| invalid(name, &format!("invalid response: {error}")))?,
         false => Vec::new(),
     };
     let mut keys = Keys::new();
@@ -113,24 +114,23 @@ pub(super) fn listing(answer: &Response, name: &str) -> Result<Listing, Trouble>
     })
 }
 
-/// The index of a listing of names, and whether something was left out.
+/// Returns the index of a keys-only listing and whether ACLs filtered it.
 pub(super) fn names(answer: &Response, name: &str) -> Result<(u64, bool), Trouble> {
     head(answer, name).map(|(index, is_filtered, _)| (index, is_filtered))
 }
 
-/// The body of a transaction that only who may read the key is told something by.
+/// The body of a transaction that probes read access to `key`.
 pub(super) fn right_to_read(key: &str) -> Value {
     json!([{"KV": {"Verb": "check-index", "Key": key, "Index": 1}}])
 }
 
-/// Whether its answer says that the key may be read. Anything else than a word about the index does not.
+/// Interprets the probe's response. Only success or an index error proves read access.
 pub(super) fn may_read(answer: &Response, name: &str) -> Result<bool, Trouble> {
     match answer.status {
         200 => Ok(true),
         409 => {
-            let said: Value = serde_json::from_slice(&answer.body).map_err(|error| {
-                invalid(name, &format!("not the answer its API promises: {error}"))
-            })?;
+            let said: Value = serde_json::from_slice(&answer.body)
+                .map_err(|error| invalid(name, &format!("invalid response: {error}")))?;
             let what = said.pointer("/Errors/0/What").and_then(Value::as_str);
             Ok(what.is_some_and(|what| what.contains("index")))
         }

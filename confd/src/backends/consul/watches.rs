@@ -1,28 +1,28 @@
-//! [pure] Which beginnings of keys share a blocking query, so that their number is bounded whatever the number of resources:
-//! an agent of Consul takes 200 connections from one address (`limits.http_max_conns_per_client`), those of others included.
+//! [pure] Groups key prefixes into a bounded number of blocking queries. A Consul agent accepts 200 connections per
+//! client address (`limits.http_max_conns_per_client`), and other programs on the host share that limit.
 
 use std::ops::Range;
 
-/// 8: all beginnings of most set-ups, and a twenty-fifth of what an agent of Consul takes.
+/// 8 gives most setups one query per prefix and uses 4 % of Consul's connection limit.
 pub(super) const WATCHES_MAX: usize = 8;
 
 /// One blocking query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Watch {
-    /// What it is about: all that its folders' keys begin with.
+    /// The common prefix of its folders.
     pub(super) beginning: String,
-    /// Places of the folders in their list.
+    /// Indexes into the sorted list of folders.
     pub(super) folders: Range<usize>,
 }
 
 impl Watch {
-    /// Whether the query's answer holds the keys themselves.
+    /// Whether the query covers one folder. Its response then contains the keys themselves.
     pub(super) fn is_single(&self) -> bool {
         self.folders.len() == 1
     }
 }
 
-/// Queries for these beginnings, which are sorted: neighbours that share the most share one.
+/// Plans the queries for sorted prefixes. The neighbours with the longest common prefix share a query.
 pub(super) fn plan(beginnings: &[&str]) -> Vec<Watch> {
     let shared = beginnings.windows(2).enumerate();
     let mut cuts: Vec<(usize, usize)> = shared
@@ -38,7 +38,7 @@ pub(super) fn plan(beginnings: &[&str]) -> Vec<Watch> {
         .zip(ends)
         .filter(|(start, end)| start < end)
         .map(|(start, end)| Watch {
-            // Of a sorted list the first and the last share what all do.
+            // In a sorted list, the common prefix of the first and last item is common to all.
             beginning: common(beginnings[start], beginnings[end - 1]).to_owned(),
             folders: start..end,
         })
@@ -72,7 +72,7 @@ mod tests {
         let watches = plan(&names);
         assert_eq!(watches.len(), WATCHES_MAX);
         assert_eq!(watches[WATCHES_MAX - 1].beginning, "web/");
-        // Each folder has one query, which is about it.
+        // Exactly one query covers each folder.
         let mut next = 0;
         for watch in &watches {
             assert_eq!(watch.folders.start, next);

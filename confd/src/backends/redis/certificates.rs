@@ -1,24 +1,20 @@
-//! Certificates towards Redis. They are read for each connection, because they are replaced while confd runs.
+//! TLS certificates for Redis. They are read for each connection, because they may be rotated while confd runs.
 
 use std::io;
 use std::path::PathBuf;
 
 use redis::{Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, RedisError, TlsCertificates};
 
-/// Where they are.
 #[derive(Clone, Debug, Default)]
 pub struct Certificates {
-    /// Those that may have signed the servers'.
+    /// CA certificates to verify the servers.
     pub authorities: Option<PathBuf>,
-    /// Our own, and its key.
+    /// The client certificate and its key.
     pub own: Option<(PathBuf, PathBuf)>,
 }
 
 impl Certificates {
-    /// A client for a server, with the certificates of this moment.
-    ///
-    /// # Errors
-    /// A certificate or key file cannot be read, or holds no certificate or key.
+    /// Builds a client with the current contents of the files. Fails if a file is unreadable or invalid.
     pub fn client(&self, server: ConnectionInfo) -> Result<Client, RedisError> {
         let ConnectionAddr::TcpTls { .. } = server.addr() else {
             return Client::open(server);

@@ -1,12 +1,11 @@
-//! [pure] Redis Cluster as its nodes describe it: which of them hold keys, and whether together they show all
-//! (<https://redis.io/docs/latest/commands/cluster-nodes/>). Each node scans its own slots only, and a slot on its way from one
-//! to another may be seen by neither.
+//! [pure] Parses `CLUSTER NODES` (<https://redis.io/docs/latest/commands/cluster-nodes/>) to find the primaries and to
+//! check that they cover all slots. Each node scans only its own slots, so both nodes can miss the keys of a migrating
+//! slot.
 
 /// Slots of a cluster (Redis Cluster specification, "Key distribution model").
 const SLOTS: usize = 16384;
 
-/// Hosts and ports of the primaries that one node knows. A node that does not know its own address leaves it out: then the host
-/// is empty.
+/// The host and port of each primary with slots. The host is empty for a node that does not know its own address.
 pub(super) fn primaries(nodes: &str) -> Vec<(String, u16)> {
     let lines = nodes
         .lines()
@@ -26,10 +25,7 @@ fn is_primary(flags: &str) -> bool {
     flags.split(',').any(|flag| flag == "master")
 }
 
-/// The slots that a node says it serves itself.
-///
-/// # Errors
-/// Why its keys may not be all that belong to them.
+/// The slots of the responding node. Fails if it is not a primary or a slot is migrating.
 pub(super) fn own(nodes: &str) -> Result<Vec<String>, String> {
     let lines = nodes
         .lines()
@@ -38,7 +34,9 @@ pub(super) fn own(nodes: &str) -> Result<Vec<String>, String> {
         let flags = words.get(2).copied().unwrap_or_default();
         flags.split(',').any(|flag| flag == "myself")
     });
-    let words = own.next().ok_or("a node does not describe itself")?;
+    let words = own
+        .next()
+        .ok_or("a node is missing from its own CLUSTER NODES output")?;
     if !is_primary(words[2]) {
         return Err("another node takes over as primary".to_owned());
     }
@@ -49,23 +47,20 @@ pub(super) fn own(nodes: &str) -> Result<Vec<String>, String> {
     }
 }
 
-/// Checks that the slots of all nodes are all slots.
-///
-/// # Errors
-/// Why not.
+/// Checks that the ranges cover every slot.
 pub(super) fn are_all<'a>(slots: impl IntoIterator<Item = &'a String>) -> Result<(), String> {
     let mut served = vec![false; SLOTS];
     for slots in slots {
         let (first, last) = slots.split_once('-').unwrap_or((slots, slots));
         let bounds = first.parse::<usize>().ok().zip(last.parse::<usize>().ok());
         let range = bounds.and_then(|(first, last)| served.get_mut(first..=last));
-        let range = range.ok_or_else(|| format!("{slots:?} is no range of slots"))?;
+        let range = range.ok_or_else(|| format!("invalid slot range {slots:?}"))?;
         range.fill(true);
     }
     match served.iter().filter(|served| !**served).count() {
         0 => Ok(()),
         missing => Err(format!(
-            "{missing} of its {SLOTS} slots are served by no node that answers"
+            "{missing} of its {SLOTS} slots have no reachable node"
         )),
     }
 }
@@ -74,7 +69,7 @@ pub(super) fn are_all<'a>(slots: impl IntoIterator<Item = &'a String>) -> Result
 mod tests {
     use super::*;
 
-    /// As Redis 7.0 writes it, with a slot on its way.
+    /// Output of Redis 7.0 with a migrating slot.
     const NODES: &str = "\
 a1 127.0.0.1:7001@17001,one.example myself,master - 0 0 1 connected 0-8191 [8000->-b2]
 b2 127.0.0.1:7002@17002 master - 0 1700000000000 2 connected 8192-16382 16383

@@ -1,14 +1,14 @@
-//! Pure: Paths as Redis has them: names with a separator between, patterns, and the channels on which it tells of them.
+//! Pure: Converts between paths and Redis keys, and builds key patterns and notification channels.
 
-/// What stands between names.
+/// Maps paths to Redis keys and back.
 #[derive(Debug, Clone)]
 pub(super) struct Names {
-    /// `/` for keys that are paths as they stand.
+    /// With `/`, keys and paths are identical.
     separator: String,
 }
 
 impl Names {
-    /// With this separator; empty is the original's default, a slash.
+    /// An empty separator means `/`, the original's default.
     pub(super) fn new(separator: &str) -> Self {
         let separator = match separator {
             "" => "/",
@@ -19,10 +19,10 @@ impl Names {
         }
     }
 
-    /// What keys begin with whose paths begin so.
+    /// Converts a path prefix to a key prefix.
     pub(super) fn beginning(&self, path: &str) -> String {
         if self.separator == "/" {
-            // The root is everything, also what has no slash in front.
+            // An empty prefix matches all keys, including those without a leading slash.
             return path.to_owned();
         }
         path.trim_start_matches('/').replace('/', &self.separator)
@@ -50,7 +50,7 @@ impl Names {
     }
 }
 
-/// The pattern of all keys that begin so.
+/// The glob pattern for all keys with this prefix.
 pub(super) fn pattern(beginning: &str) -> String {
     let mut pattern = String::with_capacity(beginning.len() + 1);
     for letter in beginning.chars() {
@@ -63,18 +63,18 @@ pub(super) fn pattern(beginning: &str) -> String {
     pattern
 }
 
-/// The pattern of the channels on which a database tells of such keys.
+/// The channel pattern for notifications about keys with this prefix.
 pub(super) fn notices(database: i64, beginning: &str) -> String {
     format!("__keyspace@{database}__:{}", pattern(beginning))
 }
 
-/// The key that a channel is about.
+/// Extracts the key from the name of a notification channel.
 pub(super) fn noticed(channel: &str) -> Option<Vec<u8>> {
     let (_, key) = channel.split_once("__:")?;
     Some(key.as_bytes().to_vec())
 }
 
-/// Whether these classes of notices are all that can happen to texts and hashes.
+/// Whether a `notify-keyspace-events` value covers every change to strings and hashes.
 pub(super) fn are_all(classes: &str) -> bool {
     classes.contains('K')
         && (classes.contains('A')

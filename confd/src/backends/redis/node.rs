@@ -1,4 +1,4 @@
-//! One server of Redis: its connection, the keys it has, and what stands under them.
+//! The connection to one Redis server: scans keys, reads values and subscribes to notifications.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -13,32 +13,32 @@ use tokio::time::timeout;
 
 use super::{cluster, names};
 
-/// 5 s: a server on the same network answers within a millisecond.
+/// A server on the same network responds within a millisecond.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Names asked for at once.
+/// Keys requested per `SCAN` page.
 const SCAN_COUNT: usize = 1000;
 /// 100,000 pages: a hundred million keys. A longer scan counts as one that never ends.
 const SCAN_PAGES_MAX: usize = 100_000;
-/// 16 of a server's keys are looked for now and then: when all are gone at once it tells of none.
+/// Number of keys sampled to detect a flush, which sends no notifications.
 const PROBED_MAX: usize = 16;
 
 /// A connected server.
 pub(super) struct Node {
-    /// Where it is, for people.
+    /// Address and database, for display.
     pub(super) name: String,
     client: Client,
     connection: MultiplexedConnection,
-    /// Whether its keys are some of a cluster's.
+    /// Whether the server belongs to a cluster.
     pub(super) is_part: bool,
 }
 
-/// What stands under a key.
+/// The value of a key.
 pub(super) enum Held {
     Text(Vec<u8>),
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
 }
 
-/// Where a server is, for people.
+/// Formats a server as `address/database`.
 pub(super) fn shown(server: &Client) -> String {
     let info = server.get_connection_info();
     format!("{}/{}", info.addr(), info.redis_settings().db())
@@ -62,8 +62,8 @@ impl Node {
         Ok(node)
     }
 
-    /// The server says so itself since Redis 6 (<https://redis.io/docs/latest/commands/hello/>). Another one, and one that
-    /// does not let this user ask, refuses keys that are on other nodes.
+    /// Since Redis 6, `HELLO` reports the mode (<https://redis.io/docs/latest/commands/hello/>). If that is
+    /// unavailable, probes keys in different slots: a cluster node rejects keys that belong to other nodes.
     async fn is_part_of_cluster(&mut self, beginnings: &[String]) -> Result<bool, RedisError> {
         if let Some(mode) = self.hello("mode").await? {
             return Ok(mode == "cluster");
@@ -81,8 +81,8 @@ impl Node {
         Ok(false)
     }
 
-    /// Whether it is a replica that is not known to follow its primary. Such a replica answers from what it has, and that is
-    /// nothing before its first synchronisation (`redis.conf`, `replica-serve-stale-data`).
+    /// Whether the server is a replica without a confirmed link to its primary. Such a replica serves stale data, and
+    /// no data before its first synchronization (`redis.conf`, `replica-serve-stale-data`).
     pub(super) async fn is_detached_replica(&mut self) -> Result<bool, RedisError> {
         match cmd("INFO")
             .arg("replication")
@@ -93,11 +93,11 @@ impl Node {
             Err(error) if error.is_io_error() || error.is_timeout() => return Err(error),
             Err(_) => {}
         }
-        // Every user may ask for the role.
+        // Unlike `INFO`, `HELLO` is allowed for every user.
         Ok(self.hello("role").await?.as_deref() == Some("replica"))
     }
 
-    /// A field of the answer to `HELLO`; `None` where the server does not have the command or the field.
+    /// A field of the `HELLO` response; `None` if the server lacks the command or the field.
     async fn hello(&mut self, field: &str) -> Result<Option<String>, RedisError> {
         match cmd("HELLO").query_async(&mut self.connection).await {
             Ok(answer) => {
@@ -112,13 +112,13 @@ impl Node {
         }
     }
 
-    /// What it says of the cluster.
+    /// The output of `CLUSTER NODES`.
     pub(super) async fn nodes(&mut self) -> Result<String, RedisError> {
         let mut asked = cmd("CLUSTER");
         asked.arg("NODES").query_async(&mut self.connection).await
     }
 
-    /// Another server of the cluster, reached in the same way.
+    /// A client for another cluster node, with the same settings.
     pub(super) fn neighbour(&self, host: &str, port: u16) -> Result<Client, RedisError> {
         let info = self.client.get_connection_info().clone();
         let own = |own: &String| match host {
@@ -143,12 +143,13 @@ impl Node {
         Client::open(info.set_addr(address))
     }
 
-    /// The slots it serves, or why they may not show all their keys.
+    /// The node's slots, or the reason why a scan of them may be incomplete.
     pub(super) async fn slots(&mut self) -> Result<Result<Vec<String>, String>, RedisError> {
         self.nodes().await.map(|nodes| cluster::own(&nodes))
     }
 
-    /// Keys are read in transactions. A user that may not is told so here: the library cannot say it of a whole one.
+    /// Checks that the user may run transactions, which reads need. The library does not report a denied transaction as
+    /// a permission error.
     pub(super) async fn try_transaction(&mut self) -> Result<(), RedisError> {
         for word in ["MULTI", "DISCARD"] {
             cmd(word).query_async::<()>(&mut self.connection).await?;
@@ -156,7 +157,7 @@ impl Node {
         Ok(())
     }
 
-    /// Names of keys that something is done to, until the connection ends.
+    /// Subscribes to notifications. The stream yields the changed keys until the connection closes.
     pub(super) async fn listen(
         &self,
         beginnings: &[String],
@@ -179,18 +180,18 @@ impl Node {
             .boxed())
     }
 
-    /// Whether it tells of all that can happen to single keys.
+    /// Whether notifications are enabled for every change to single keys.
     pub(super) async fn tells(&mut self) -> bool {
         let asked = cmd("CONFIG")
             .arg("GET")
             .arg("notify-keyspace-events")
             .query_async::<Vec<String>>(&mut self.connection)
             .await;
-        // A server that does not say may still tell.
+        // If `CONFIG` fails, notifications may still arrive, but we cannot rely on them.
         asked.is_ok_and(|answer| answer.get(1).is_some_and(|classes| names::are_all(classes)))
     }
 
-    /// Whether some of its keys are gone. `FLUSHALL`, `FLUSHDB` and `SWAPDB` send no notice for any key
+    /// Whether any key of a sample is gone. `FLUSHALL`, `FLUSHDB` and `SWAPDB` send no notifications
     /// (<https://redis.io/docs/latest/develop/pubsub/keyspace-notifications/>).
     pub(super) async fn lost(&mut self, held: &[&Vec<u8>]) -> Result<bool, RedisError> {
         let step = held.len().div_ceil(PROBED_MAX).max(1);
@@ -204,13 +205,13 @@ impl Node {
         match asked.query_async::<Vec<u64>>(&mut self.connection).await {
             Ok(there) => Ok(there.contains(&0)),
             Err(error) if error.is_io_error() || error.is_timeout() => Err(error),
-            // A user without the right to ask learns of it when all is read again.
+            // Without permission for `EXISTS`, the next full read detects the flush.
             Err(_) => Ok(false),
         }
     }
 
-    /// All keys that begin so. A scan that came to its end has seen every key that was there all the time
-    /// (<https://redis.io/docs/latest/commands/scan/>, "Scan guarantees"), whatever the user may read.
+    /// Lists the keys with this prefix, regardless of the user's read permissions. A finished scan returns every key
+    /// that existed throughout (<https://redis.io/docs/latest/commands/scan/>, "Scan guarantees").
     pub(super) async fn scan(&mut self, beginning: &str) -> Result<Vec<Vec<u8>>, RedisError> {
         let mut found = Vec::new();
         let mut cursor = 0_u64;
@@ -230,16 +231,12 @@ impl Node {
             }
             cursor = next;
         }
-        Err((
-            ErrorKind::UnexpectedReturnType,
-            "SCAN does not come to an end",
-        )
-            .into())
+        Err((ErrorKind::UnexpectedReturnType, "SCAN does not terminate").into())
     }
 
-    /// What stands under these keys, of one moment unless they are a cluster's, whose slots know no common transaction; `None`
-    /// for nothing, or for what is neither a text nor a hash. A key whose kind changes between the two questions is an error,
-    /// and asked for again. So is one that the user may not read.
+    /// Reads the values in one transaction, except in a cluster, where transactions cannot span slots. Yields `None`
+    /// for a missing key or a type other than string and hash. Fails if the user may not read a key, or if its type
+    /// changes after `TYPE`; the caller retries.
     pub(super) async fn values(
         &mut self,
         keys: &[Vec<u8>],

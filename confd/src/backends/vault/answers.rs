@@ -1,13 +1,13 @@
-//! [pure] What answers of Vault mean (<https://developer.hashicorp.com/vault/api-docs>, "HTTP status codes"). A path without
-//! anything and one that may not be known to have anything can both be a 404, so emptiness takes a word about the token's
-//! rights (<https://developer.hashicorp.com/vault/api-docs/system/capabilities-self>).
+//! [pure] Interprets Vault's responses (<https://developer.hashicorp.com/vault/api-docs>, "HTTP status codes"). A 404
+//! can mean an empty path or a hidden one, so an empty result must be confirmed by the token's capabilities
+//! (<https://developer.hashicorp.com/vault/api-docs/system/capabilities-self>).
 
 use http_client::Response;
 use serde_json::Value;
 
 use crate::backends::trouble::{Reason, Trouble};
 
-/// What the server gives; `None` where there is nothing.
+/// Returns the JSON body, or `None` if nothing is stored at the path.
 pub(super) fn judged(answer: &Response, name: &str, path: &str) -> Result<Option<Value>, Trouble> {
     let said = serde_json::from_slice::<Value>(&answer.body).ok();
     let fault = said
@@ -28,17 +28,18 @@ pub(super) fn judged(answer: &Response, name: &str, path: &str) -> Result<Option
     };
     match answer.status {
         204 => Ok(None),
-        // Vault's own says no error; what was deleted in KV 2 comes with its metadata. An error is a mount that is not there.
+        // For a missing secret, Vault's 404 lists no errors; a deleted KV 2 secret comes with metadata. An error means
+        // that the mount is missing.
         404 => match (&said, fault) {
             (Some(Value::Object(_)), None) => Ok(None),
             (Some(_), Some(_)) => Err(Trouble::hinted(
                 message(),
-                "nothing is mounted there; the last known keys stay",
+                "no secrets engine is mounted there; the last known keys stay in use",
             )
             .because(Reason::Refused)),
             _ => Err(invalid()),
         },
-        // The path takes other questions than this one, so that nothing is kept there.
+        // The path does not support this operation, so it stores nothing.
         405 if said.is_some() => Ok(None),
         200..=299 => match &said {
             Some(value) => Ok(Some(value.clone())),
@@ -46,17 +47,19 @@ pub(super) fn judged(answer: &Response, name: &str, path: &str) -> Result<Option
         },
         401 | 403 => Err(Trouble::hinted(
             message(),
-            "the token has ended, or its policy lacks read and list on this path",
+            "the token has expired, or its policy lacks read and list on this path",
         )
         .because(Reason::Refused)),
-        503 => Err(busy(Some("vault operator unseal opens a sealed server"))),
-        // What the token is about has not reached this server yet; too many requests; a server in trouble.
+        503 => Err(busy(Some(
+            "if the server is sealed, run vault operator unseal",
+        ))),
+        // Replication lag, a rate limit, or a server error.
         412 | 429 | 472 | 473 | 500..=599 => Err(busy(None)),
         _ => Err(invalid()),
     }
 }
 
-/// Whether the token may list a path, by the answer of `sys/capabilities-self`.
+/// Whether a `sys/capabilities-self` response allows listing.
 pub(super) fn may_list(answer: &Value) -> bool {
     let named = answer
         .get("capabilities")
@@ -67,8 +70,9 @@ pub(super) fn may_list(answer: &Value) -> bool {
         .any(|named| matches!(named, "list" | "root"))
 }
 
-/// Scheme, host and port of the active server, to which a standby sends its clients, as Vault's own does
-/// (<https://developer.hashicorp.com/vault/docs/concepts/ha>, "Client redirection"). Never from TLS to none: the token goes along.
+/// The origin of the active server that a standby redirects to
+/// (<https://developer.hashicorp.com/vault/docs/concepts/ha>, "Client redirection"). A redirect from HTTPS to HTTP is
+/// not followed, because it would expose the token.
 pub(super) fn redirect(answer: &Response, is_secure: bool) -> Option<String> {
     let place = answer
         .header("location")
@@ -99,7 +103,7 @@ mod tests {
         }
     }
 
-    /// Bodies as the documents show them.
+    /// The bodies are from Vault's documentation.
     #[test]
     fn only_vault_s_own_word_says_that_there_is_nothing() {
         let deleted =

@@ -1,59 +1,49 @@
-//! Pure: How a token is had from Vault: which request each method makes, and what the answer says of the token.
+//! Pure: Builds the login request of each Vault auth method, and parses the token from the response.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// Who we say we are. The names are the original's.
+/// An auth method with its credentials. The names follow the original confd.
 #[derive(Clone)]
 pub enum Login {
-    /// A token that somebody gave us.
+    /// A configured token; no login is needed.
     Token(String),
-    /// An application and who it runs for.
     AppId {
-        /// The application.
         app_id: String,
-        /// The one it runs for.
         user_id: String,
     },
-    /// A role and its secret.
     AppRole {
-        /// The role.
         role_id: String,
-        /// The secret; some roles need none.
+        /// Not every role requires one.
         secret_id: Option<String>,
     },
-    /// Name and password.
     UserPass {
-        /// The name.
         name: String,
-        /// The password.
         password: String,
     },
-    /// A personal token of GitHub.
+    /// A GitHub personal access token.
     GitHub(String),
     /// The service account of the pod we run in.
     Kubernetes {
-        /// The role asked for.
         role: String,
-        /// The account's token; read anew at each login, as it changes.
+        /// The service account's token file. It is read at each login, because the token rotates.
         token: std::path::PathBuf,
     },
     /// The client certificate.
     Certificate,
 }
 
-/// One request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Request {
-    /// Behind `/v1/`.
+    /// Relative to `/v1/`.
     pub(super) path: String,
     pub(super) body: Value,
 }
 
 impl Login {
-    /// What is asked for a token, at the method's mount, or its usual one. `account` is the token of a service account.
-    /// `None` if there is a token already.
+    /// Builds the login request for `mount` or the method's default mount. `account` is the service account token.
+    /// Returns `None` for a configured token.
     pub(super) fn request(&self, mount: Option<&str>, account: &str) -> Option<Request> {
         let (usual, rest, body) = match self {
             Self::Token(_) => return None,
@@ -89,7 +79,7 @@ impl Login {
         })
     }
 
-    /// The method's name, for people.
+    /// The name used with `--auth-type`.
     pub(super) fn method(&self) -> &'static str {
         match self {
             Self::Token(_) => "token",
@@ -103,18 +93,17 @@ impl Login {
     }
 }
 
-/// A token and how long it lives.
+/// A token with its TTL.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Granted {
     pub(super) token: String,
-    /// Time until it ends; `None` if it does not.
+    /// Time to live; `None` if the token never expires.
     pub(super) lives: Option<Duration>,
-    /// Whether it can be made to live longer.
     pub(super) renewable: bool,
 }
 
 impl Granted {
-    /// What a login or a renewal answers.
+    /// Parses a login or renewal response.
     pub(super) fn read(answer: &Value) -> Option<Self> {
         let auth = answer.get("auth")?;
         Some(Self {
@@ -124,7 +113,7 @@ impl Granted {
         })
     }
 
-    /// What the server says of a token that was given to us.
+    /// Parses the `lookup-self` response for a configured token.
     pub(super) fn looked_up(token: &str, answer: &Value) -> Option<Self> {
         let data = answer.get("data")?;
         Some(Self {
@@ -134,13 +123,13 @@ impl Granted {
         })
     }
 
-    /// When to see to it: at two thirds of its life, so that a try that fails is not the last.
+    /// When to renew: after two thirds of the TTL, which leaves time to retry.
     pub(super) fn care(&self) -> Option<Duration> {
         self.lives.map(|lives| lives * 2 / 3)
     }
 }
 
-/// 0 stands for a token that never ends.
+/// 0 means that the token never expires.
 fn seconds(value: Option<&Value>) -> Option<Duration> {
     let seconds = value?.as_u64().filter(|seconds| *seconds > 0)?;
     Some(Duration::from_secs(seconds))

@@ -1,22 +1,22 @@
-//! Pure: What Vault holds under a path, as keys: a secret with nothing but a `value` is that text (as in the original), any
-//! other is its JSON, and each of its fields a key below (as in the original's fork).
+//! Pure: Converts Vault secrets to keys. A secret whose only field is `value` becomes that string, as in the original
+//! confd. Any other secret becomes its JSON plus one key per field, as in confd's fork.
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use crate::backends::diff::Keys;
 
-/// How secrets are kept below a mount.
+/// The mount of a secrets engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Mount {
-    /// Its path, with a slash at the end and none in front.
+    /// With a trailing slash and no leading one.
     pub(super) path: String,
-    /// Whether it keeps versions (KV 2), so that what is to be read stands behind `data/`.
+    /// Whether the engine is KV 2, whose secrets are read under `data/`.
     pub(super) versioned: bool,
 }
 
 impl Mount {
-    /// What `sys/internal/ui/mounts/<path>` says.
+    /// Parses the response of `sys/internal/ui/mounts/<path>`.
     pub(super) fn read(answer: &Value) -> Option<Self> {
         let data = answer.get("data")?;
         let path = data.get("path")?.as_str()?.trim_matches('/');
@@ -27,13 +27,13 @@ impl Mount {
         })
     }
 
-    /// Whether the path stands below this mount.
+    /// Whether the path is inside this mount.
     pub(super) fn holds(&self, path: &str) -> bool {
         format!("{path}/").starts_with(&self.path)
     }
 
-    /// Where to read the secret at `path`, and whether it comes with its version around it. Who writes KV 2's own `data/`
-    /// into the path reads what the original would.
+    /// The API path of a secret, and whether the response must be unwrapped from KV 2's envelope. A path that already
+    /// has `data/` is read verbatim, as in the original.
     pub(super) fn secret(&self, path: &str) -> (String, bool) {
         match self.behind(path) {
             Some(rest) => (format!("{}data/{rest}", self.path), true),
@@ -41,7 +41,7 @@ impl Mount {
         }
     }
 
-    /// Where to list what is below `path`; none where the mount itself does not list.
+    /// The API path that lists the children of `path`.
     pub(super) fn list(&self, path: &str) -> String {
         match self.behind(path) {
             Some(rest) => format!("{}metadata/{rest}", self.path),
@@ -49,7 +49,7 @@ impl Mount {
         }
     }
 
-    /// What stands behind the mount, if it is to be told which part of a secret is asked for.
+    /// The path relative to the mount, if `data/` or `metadata/` must be inserted before it.
     fn behind<'a>(&self, path: &'a str) -> Option<&'a str> {
         if !self.versioned {
             return None;
@@ -60,14 +60,14 @@ impl Mount {
     }
 }
 
-/// Adds what a secret holds; `path` with a slash in front.
+/// Adds the keys of a secret. `path` has a leading slash.
 pub(super) fn plant(path: &str, secret: &Map<String, Value>, keys: &mut Keys) {
     if let (1, Some(Value::String(text))) = (secret.len(), secret.get("value")) {
         keys.insert(Bytes::from(path.to_owned()), Bytes::from(text.clone()));
         return;
     }
     let mut json = Value::Object(secret.clone());
-    // As Go writes maps, and so that another order is no change.
+    // Sort as Go does, and so that reordered fields do not count as a change.
     json.sort_all_objects();
     keys.insert(Bytes::from(path.to_owned()), Bytes::from(json.to_string()));
     flatten(path, secret, keys);
@@ -89,7 +89,7 @@ fn flatten(path: &str, values: &Map<String, Value>, keys: &mut Keys) {
     }
 }
 
-/// Adds what a secret holds at and below `path`, which names one of its fields.
+/// Adds only the keys at and below `path`, which names a field of the secret.
 pub(super) fn plant_field(
     secret_path: &str,
     secret: &Map<String, Value>,

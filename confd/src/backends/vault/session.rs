@@ -1,4 +1,4 @@
-//! A server of Vault, the token that counts there, and what it shows below a path.
+//! An authenticated session with a Vault server: sends requests and reads all secrets below a path.
 
 use std::time::Duration;
 
@@ -19,16 +19,16 @@ use crate::backends::diff::Keys;
 use crate::backends::prefix;
 use crate::backends::trouble::{Reason, Trouble};
 
-/// 10 s: a server that is unsealed answers within milliseconds.
+/// An unsealed server responds within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Folders below one path; more are a loop of a proxy or a mistake.
+/// Maximum folders below one path. More indicates a looping proxy or a mistake.
 const FOLDERS_MAX: usize = 10_000;
-/// Servers that a request is sent on to: a standby names the active one, which may have changed meanwhile.
+/// Redirects per request. A standby redirects to the active server, which may have changed meanwhile.
 const REDIRECTS_MAX: usize = 2;
-/// What to do about secrets that may be hidden.
-const HINT: &str = "the last known keys stay. Give the token's policy read and list on this path, or take what is shown for all \
-                    there is with --accept-partial";
-/// What may stand in a path as it is, slashes between its parts included.
+/// The hint for a read that may be incomplete.
+const HINT: &str = "the last known keys stay in use. Grant the token's policy read and list on this path, or \
+                    treat the visible keys as complete with --accept-partial";
+/// Characters to percent-encode in a path: all but the unreserved ones and `/`.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -40,7 +40,7 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Root {
     pub(super) path: String,
-    /// The path itself is not asked for, as with `/secret/app/`.
+    /// Only the children are requested, as with `/secret/app/`.
     is_only_folder: bool,
 }
 
@@ -53,19 +53,19 @@ impl Root {
     }
 }
 
-/// A server, and what lets us in. The token counts for all servers of a cluster.
+/// The current server and token. The token is valid on all servers of the cluster.
 pub(super) struct Open {
     pub(super) client: Client,
     pub(super) trust: TlsFiles,
     pub(super) headers: HeaderMap,
     pub(super) granted: Option<Granted>,
-    /// When the token needs care; `None` if it never does.
+    /// When to renew or replace the token; `None` for never.
     pub(super) care: Option<Instant>,
-    /// What is known of mounts.
+    /// Cache of mount lookups.
     pub(super) mounts: Vec<Mount>,
-    /// When the token was had.
+    /// When the token was obtained.
     pub(super) since: Instant,
-    /// Whether everything was read with it once.
+    /// Whether a complete read has succeeded with this token.
     pub(super) proven: bool,
 }
 
@@ -78,7 +78,7 @@ pub(super) fn is_denied(trouble: &Trouble) -> bool {
 }
 
 impl Open {
-    /// One question; `None` where there is nothing.
+    /// Sends one request and follows redirects. Returns `None` if nothing is stored at the path.
     pub(super) async fn ask(
         &mut self,
         method: Method,
@@ -86,12 +86,13 @@ impl Open {
         body: &Value,
     ) -> Result<Option<Value>, Trouble> {
         let mut headers = HeaderMap::new();
-        // What browsers cannot be made to send; a proxy of Vault's may ask for it.
+        // Vault Proxy may require this header as protection against request forgery.
         headers.insert("x-vault-request", HeaderValue::from_static("true"));
         if let Some(granted) = &self.granted {
             let token = HeaderValue::from_str(&granted.token);
             let token = token.map_err(|_| {
-                Trouble::new("Vault: the token is no header's value").because(Reason::Invalid)
+                Trouble::new("Vault: the token is not a valid HTTP header value")
+                    .because(Reason::Invalid)
             })?;
             headers.insert("x-vault-token", token);
         }
@@ -109,7 +110,10 @@ impl Open {
                 .await;
             let answer = answer.map_err(|why| {
                 let message = format!("Vault at {name}: {why}");
-                Trouble::hinted(message, "no server answers there; --node names others")
+                Trouble::hinted(
+                    message,
+                    "check that Vault is running there, or set other addresses with --node",
+                )
             })?;
             let active = answers::redirect(&answer, name.starts_with("https://"));
             let Some(active) = active.filter(|_| sent_on < REDIRECTS_MAX) else {
@@ -128,7 +132,7 @@ impl Open {
         self.ask(Method::GET, path, &Value::Null).await
     }
 
-    /// The mount that holds a path. A token that may not know it gets one without versions.
+    /// Looks up the mount of a path. Assumes KV 1 if the token may not look it up.
     async fn mount(&mut self, path: &str) -> Result<Mount, Trouble> {
         if let Some(mount) = self.mounts.iter().find(|mount| mount.holds(path)) {
             return Ok(mount.clone());
@@ -148,13 +152,13 @@ impl Open {
         }))
     }
 
-    /// Everything at and below a path.
+    /// Reads all secrets at and below a path.
     pub(super) async fn walk(&mut self, root: &Root) -> Result<Answer, Trouble> {
         let path = root.path.trim_matches('/');
         if path.is_empty() {
             return Err(Trouble::hinted(
-                "Vault: the keys of a resource begin at the root",
-                "name at least the mount: keys: [/secret]",
+                "Vault: a resource cannot read from the root path",
+                "include at least the mount, as in keys: [/secret]",
             )
             .because(Reason::Invalid));
         }
@@ -162,7 +166,7 @@ impl Open {
         let mut keys = Keys::new();
         match self.secret(&mount, path, &mut keys).await {
             Err(trouble) if is_denied(&trouble) && root.is_only_folder => {}
-            // A token for the secret `app` may not ask for `app/host`, which is a field of it.
+            // A token for the secret `app` is denied `app/host`, although that may be a field of the secret.
             Err(trouble) if is_denied(&trouble) => {
                 self.field(&mount, path, &mut keys).await?;
                 return match keys.is_empty() {
@@ -184,7 +188,7 @@ impl Open {
             let names = match self.list(&mount, &folder).await {
                 Ok(names) => names,
                 Err(trouble) if is_denied(&trouble) => {
-                    // A token for a single secret may read and not list.
+                    // A token for a single secret may have read but not list permission.
                     let reason = match folder == path {
                         true => Reason::Unconfirmed,
                         false => Reason::Hidden,
@@ -210,8 +214,8 @@ impl Open {
                 }
                 shows_all &= keys.len() > count;
             }
-            // A secret that is listed and not there was deleted in KV 2, or something has changed in between: the names, or
-            // what the token may see.
+            // A listed secret without data is either soft-deleted in KV 2, or the names or permissions changed during
+            // the read. A second listing distinguishes the two.
             if !shows_all && hidden.is_none() && self.list(&mount, &folder).await? != names {
                 let name = self.client.name();
                 let message = format!("Vault at {name}: {folder} changed while it was read");
@@ -231,7 +235,7 @@ impl Open {
         }
         if hidden.is_none() && keys.is_empty() && !self.may_list(&mount, path).await? {
             let message = format!(
-                "Vault at {}: {path}: nothing is there, or the token may not know",
+                "Vault at {}: {path}: the path is empty, or hidden from this token",
                 self.client.name()
             );
             hidden = Some(Trouble::new(message).because(Reason::Unconfirmed));
@@ -261,7 +265,7 @@ impl Open {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// Whether a path that shows nothing would show what is there.
+    /// Whether the token may list the path, which proves that an empty result is really empty.
     async fn may_list(&mut self, mount: &Mount, path: &str) -> Result<bool, Trouble> {
         let folder = format!("{}/", mount.list(path).trim_end_matches('/'));
         let body = serde_json::json!({"paths": [folder]});
@@ -297,7 +301,7 @@ impl Open {
         Ok(answer.pointer(data).and_then(Value::as_object).cloned())
     }
 
-    /// What the secret above a path holds in the field that its last name is.
+    /// Reads the last element of `path` as a field of the parent secret.
     async fn field(&mut self, mount: &Mount, path: &str, keys: &mut Keys) -> Result<(), Trouble> {
         let Some((above, _)) = path.rsplit_once('/') else {
             return Ok(());
@@ -313,7 +317,7 @@ impl Open {
         }
     }
 
-    /// Makes the token live longer.
+    /// Extends the token's TTL.
     pub(super) async fn renew(&mut self) -> Result<(), Trouble> {
         let renewed = self
             .ask(
@@ -338,7 +342,7 @@ impl Open {
     }
 }
 
-/// Vault's own verb for reading what is below a path.
+/// Vault's custom HTTP method for listing.
 fn method_list() -> Method {
     Method::from_bytes(b"LIST").unwrap_or(Method::GET)
 }

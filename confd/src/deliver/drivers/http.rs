@@ -1,4 +1,4 @@
-//! Services behind HTTP: a request that reloads, and the engine that signals containers.
+//! Reload drivers that use HTTP: a request to the service itself, or to the Docker engine to signal containers.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,15 +14,15 @@ use crate::decide::agent::Fault;
 use crate::decide::reload::DockerAction;
 use crate::decide::resource::socket_file;
 
-/// Longest for one question; the reload of a service may take that long.
+/// Long enough for a service that reloads before it responds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A request that must be answered with a status of 200 to 299; what it says.
+/// Sends a request and returns the response body. Fails unless the status is 2xx.
 pub(super) async fn ask(method: &str, url: &str) -> Result<String, Fault> {
     let failed = |cause: String| {
         hinted(
             format!("{method} {url}: {cause}"),
-            "the service does not run, or listens somewhere else",
+            "check that the service is running and listens on this address",
         )
     };
     let (target, path) = parse(url).map_err(fault)?;
@@ -38,18 +38,16 @@ pub(super) async fn ask(method: &str, url: &str) -> Result<String, Fault> {
     )))
 }
 
-/// Where an address leads, and what is asked for there. A socket file is written as nginx writes it:
-/// `http://unix:/run/web.sock:/path`.
-///
-/// # Errors
-/// What it lacks.
+/// Splits a URL into target and request path. A Unix socket is written as in nginx: `http://unix:/run/web.sock:/path`.
 pub(crate) fn parse(url: &str) -> Result<(Target, String), String> {
     if let Some(socket) = socket_file(url) {
         let (socket, path) = socket?;
         return Ok((through(Path::new(socket), "localhost"), path.to_owned()));
     }
     let bad = || format!("{url:?} does not begin with http:// or https:// and a host");
-    let uri: Uri = url.parse().map_err(|_| format!("{url:?} is no address"))?;
+    let uri: Uri = url
+        .parse()
+        .map_err(|_| format!("{url:?} is not a valid URL"))?;
     let (Some(scheme @ ("http" | "https")), Some(host)) = (uri.scheme_str(), uri.host()) else {
         return Err(bad());
     };
@@ -60,7 +58,7 @@ pub(crate) fn parse(url: &str) -> Result<(Target, String), String> {
     Ok((target, path.to_owned()))
 }
 
-/// The way through a socket file.
+/// The target for a Unix socket.
 fn through(socket: &Path, authority: &str) -> Target {
     Target {
         secure: Some(false),
@@ -69,13 +67,13 @@ fn through(socket: &Path, authority: &str) -> Target {
     }
 }
 
-/// Signals or restarts every running container with the label. None is no fault: one that starts later reads the new
-/// file by itself.
+/// Signals or restarts every running container with the label. Finding none is not an error: a container that starts
+/// later reads the new file anyway.
 pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) -> Result<(), Fault> {
     let failed = |cause: String| {
         hinted(
             format!("Docker at {}: {cause}", socket.display()),
-            "the engine does not run, or confd may not use its socket",
+            "check that Docker is running and that confd may access its socket",
         )
     };
     let client = Client::new(
@@ -105,7 +103,7 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
             DockerAction::Restart => format!("/containers/{id}/restart"),
         };
         let answer = call("POST", path).await?;
-        // 404, 409: it ended meanwhile, and reads the file when it starts.
+        // 404, 409: the container has stopped meanwhile and reads the file on its next start.
         if !matches!(answer.status, 200..=299 | 404 | 409) {
             return Err(fault(format!(
                 "Docker on container {id}: status {}: {}",
@@ -117,7 +115,7 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
     Ok(())
 }
 
-/// Text as part of a query (RFC 3986, 2.1).
+/// Percent-encodes a query value (RFC 3986, 2.1).
 fn escaped(text: &str) -> String {
     text.bytes()
         .map(|byte| match byte {
@@ -142,7 +140,7 @@ async fn send(client: &Client, method: &str, path: &str) -> Result<Response, Str
 mod tests {
     use super::*;
 
-    /// Answers one request on each connection with this status and body; what was asked.
+    /// Serves one response per connection and returns the request lines.
     fn serving<S: std::io::Read + std::io::Write>(
         mut accept: impl FnMut() -> S,
         answers: &[(u16, &str)],

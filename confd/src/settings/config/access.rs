@@ -1,6 +1,5 @@
-//! What single backends take beside their address: the flags of confd's Vault, Redis and DynamoDB, and how each backend is
-//! made of them, of the common ones and of `confd.toml`. Flags of a backend that is not the one in use are refused: they
-//! are a mistake about where keys come from.
+//! Backend-specific flags, and the construction of each backend from flags and `confd.toml`. Flags of a backend that is
+//! not in use are rejected, because they suggest that the user expects keys from another source.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,9 +17,9 @@ use crate::decide::resource::Layer;
 
 /// Where a pod finds the token of its service account (Kubernetes documentation, "Service accounts").
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
-/// 10 s: as old a secret may be, and a hundred of them are ten questions a second.
+/// Secrets are at most 10 s stale, and 100 secrets cost 10 requests per second.
 const POLL_DEFAULT: Duration = Duration::from_secs(10);
-/// The backends there are.
+/// The supported backends.
 pub(super) const BACKENDS: &[&str] = &[
     "store",
     "etcd",
@@ -32,7 +31,7 @@ pub(super) const BACKENDS: &[&str] = &[
     "file",
     "env",
 ];
-/// Those that have servers.
+/// The backends that connect to servers.
 pub(super) const WITH_SERVERS: &[&str] = &[
     "store",
     "etcd",
@@ -42,35 +41,35 @@ pub(super) const WITH_SERVERS: &[&str] = &[
     "vault",
     "zookeeper",
 ];
-/// Backends of confd and of its fork that are not here, and what to do instead.
+/// Unsupported backends of confd and its fork, each with a hint.
 const ELSEWHERE: &[(&str, &str)] = &[
     (
         "rancher",
-        "its metadata service belongs to Rancher 1, which has ended",
+        "its metadata service was part of Rancher 1, which is discontinued",
     ),
     (
         "dynamodb",
-        "AWS's services are not spoken to; aws dynamodb scan into a file, and --backend file",
+        "export the keys with aws dynamodb scan and use --backend file",
     ),
     (
         "ssm",
-        "AWS's services are not spoken to; aws ssm get-parameters-by-path into a file, and --backend file",
+        "export the keys with aws ssm get-parameters-by-path and use --backend file",
     ),
     (
         "acm",
-        "AWS's services are not spoken to; aws acm export-certificate into a file, and --backend file",
+        "export the certificate with aws acm export-certificate and use --backend file",
     ),
     (
         "secretsmanager",
-        "AWS's services are not spoken to; aws secretsmanager into a file, and --backend file",
+        "export the secrets with aws secretsmanager and use --backend file",
     ),
     (
         "imds",
-        "AWS's services are not spoken to; write the metadata into a file, and --backend file",
+        "write the instance metadata to a file and use --backend file",
     ),
 ];
 
-/// What single backends take.
+/// Backend-specific flags.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Access {
     /// Token for Consul or Vault [default: CONSUL_HTTP_TOKEN or VAULT_TOKEN]
@@ -81,14 +80,14 @@ pub struct Access {
         hide_env_values = true
     )]
     pub auth_token: Option<String>,
-    /// How Vault is logged in to: token, app-role, app-id, userpass, github, kubernetes or cert [default: token if there
-    /// is one]
+    /// Vault auth method: token, app-role, app-id, userpass, github, kubernetes or cert [default: token if there is
+    /// one]
     #[arg(long, value_name = "NAME", env = "CONFD_AUTH_TYPE")]
     pub auth_type: Option<String>,
-    /// With auth type app-id: the application
+    /// With auth type app-id: the application ID
     #[arg(long, value_name = "TEXT", env = "CONFD_APP_ID")]
     pub app_id: Option<String>,
-    /// With auth type app-id: who it runs for
+    /// With auth type app-id: the user ID
     #[arg(
         long,
         value_name = "TEXT",
@@ -110,36 +109,36 @@ pub struct Access {
     /// Where the auth type is mounted in Vault [default: the type's name]
     #[arg(long, value_name = "PATH", env = "CONFD_PATH")]
     pub path: Option<String>,
-    /// What stands between the names of a path in keys of Redis [default: /]
+    /// Path separator in Redis keys [default: /]
     #[arg(long, value_name = "TEXT", env = "CONFD_SEPARATOR")]
     pub separator: Option<String>,
-    /// How often Vault is read, and any backend that cannot tell of changes [default: 10s]
+    /// Poll interval for Vault and other backends without change notifications [default: 10s]
     #[arg(long, value_name = "TIME", env = "CONFD_POLL_INTERVAL")]
     pub poll_interval: Option<String>,
-    /// Take what Consul, Vault or files show for all keys there are, also where some may be hidden: without rights, or in an
-    /// empty file
+    /// Treat the keys visible in Consul, Vault or files as complete, even if missing permissions or an empty file may
+    /// hide some
     #[arg(long, env = "CONFD_ACCEPT_PARTIAL")]
     pub accept_partial: bool,
-    /// Domain whose SRV records name the servers, in place of --node: _etcd-client-ssl._tcp, _etcd-client._tcp or, as in confd,
-    /// _<backend>._tcp below it
+    /// Discover the servers through this domain's SRV records instead of --node: _etcd-client-ssl._tcp,
+    /// _etcd-client._tcp or, as in confd, _<backend>._tcp
     #[arg(long, value_name = "DOMAIN", env = "CONFD_SRV_DOMAIN")]
     pub srv_domain: Option<String>,
-    /// Whole name of such a record; it wins over the domain
+    /// Full name of the SRV record; overrides --srv-domain
     #[arg(long, value_name = "NAME", env = "CONFD_SRV_RECORD")]
     pub srv_record: Option<String>,
-    /// Name server to ask for them [default: the system's]
+    /// Name server for SRV lookups [default: the system's]
     #[arg(long, value_name = "ADDRESS:PORT", env = "CONFD_SRV_SERVER")]
     pub srv_server: Option<SocketAddr>,
-    /// What etcdctl of version 2 takes, and confd without a node
+    /// Endpoints in the variable of etcdctl 2; used if no node is set, as in confd
     #[arg(long, value_name = "URLS", env = "ETCDCTL_PEERS", hide = true)]
     pub etcdctl_peers: Option<String>,
-    /// The fork's name of --listen
+    /// The name of --listen in confd's fork
     #[arg(long, value_name = "ADDRESS", env = "CONFD_METRICS_ADDR", hide = true)]
     pub metrics_addr: Option<String>,
-    /// The fork's file of keys for a trial, which is not here
+    /// The mock data file of confd's fork; not supported
     #[arg(long, value_name = "FILE", hide = true)]
     pub mock_data: Option<PathBuf>,
-    /// Table of the backend dynamodb, which is not here
+    /// Table of the dynamodb backend; not supported
     #[arg(long, value_name = "NAME", hide = true)]
     pub table: Option<String>,
 }
@@ -152,14 +151,14 @@ pub(super) fn fault(backend: &str, message: impl Into<String>, hint: &str) -> Co
     }
 }
 
-/// Says why there is no such backend.
+/// Rejects an unknown or unsupported backend.
 pub(super) fn refuse_unknown(name: &str) -> Result<(), ConfigError> {
     if BACKENDS.contains(&name) {
         return Ok(());
     }
     let known = || format!("known: {}", BACKENDS.join(", "));
     Err(match ELSEWHERE.iter().find(|(other, _)| *other == name) {
-        Some((_, instead)) => fault(name, "is confd's and not here", instead),
+        Some((_, instead)) => fault(name, "is not supported", instead),
         None => match crate::render::spelling::nearest(name, BACKENDS.iter().copied()) {
             Some(near) => fault(name, "is not known", &format!("did you mean {near:?}?")),
             None => fault(name, "is not known", &known()),
@@ -168,27 +167,27 @@ pub(super) fn refuse_unknown(name: &str) -> Result<(), ConfigError> {
 }
 
 impl Access {
-    /// Flags without a meaning for this backend that neither of the two confds would take.
+    /// Rejects flags that do not apply to this backend and that are errors even when running as `confd`.
     pub(super) fn refuse_unfit(&self, backend: &str) -> Result<(), ConfigError> {
         if self.mock_data.is_some() {
             return Err(fault(
                 backend,
-                "--mock-data is not for it",
-                "confd test renders fixtures; --backend file --file FILE takes keys from a file of JSON or YAML",
+                "--mock-data is not supported",
+                "use confd test to render fixtures, or --backend file --file FILE to read keys from JSON or YAML",
             ));
         }
         let may_hide = ["consul", "vault", "file"];
         if self.accept_partial && !may_hide.contains(&backend) {
             return Err(fault(
                 backend,
-                "--accept-partial is not for it",
-                "it shows all keys or refuses; the flag belongs to --backend consul, vault or file",
+                "--accept-partial does not apply",
+                "this backend never returns partial results; the flag belongs to --backend consul, vault or file",
             ));
         }
         Ok(())
     }
 
-    /// What was given of another backend.
+    /// Rejects flags that belong to another backend.
     pub(super) fn refuse_foreign(&self, backend: &str) -> Result<(), ConfigError> {
         let of_vault = [
             ("--auth-type", &self.auth_type),
@@ -218,8 +217,8 @@ impl Access {
         match given {
             Some((flag, _, backends)) => Err(fault(
                 backend,
-                format!("{flag} is not for it"),
-                &format!("it belongs to --backend {}", backends.join(" or ")),
+                format!("{flag} does not apply"),
+                &format!("the flag belongs to --backend {}", backends.join(" or ")),
             )),
             None => Ok(()),
         }
@@ -235,18 +234,16 @@ pub(super) fn layers(file: &File) -> Result<BTreeMap<String, BackendKind>, Confi
 }
 
 impl Config {
-    /// The backend that a resource names or describes.
-    ///
-    /// # Errors
-    /// There is none of the name, or it cannot be made of the settings.
+    /// Resolves a backend that a resource names or defines inline. Fails if the name is unknown or the settings are
+    /// invalid.
     pub fn layer(&self, layer: &Layer) -> Result<BackendKind, ConfigError> {
         let settings = match layer {
             Layer::Named(name) => {
                 return self.layers.get(name).cloned().ok_or_else(|| {
                     let known: Vec<&str> = self.layers.keys().map(String::as_str).collect();
                     let known = known.join(", ");
-                    let hint = format!("known: {known}; others stand there as [backends.NAME]");
-                    fault(name, "is not among those of confd.toml", &hint)
+                    let hint = format!("known: {known}; define others as [backends.NAME]");
+                    fault(name, "is not defined in confd.toml", &hint)
                 });
             }
             Layer::Own(settings) => settings,
@@ -254,7 +251,7 @@ impl Config {
         Args::default().backend(&own(settings)?)
     }
 
-    /// What has no effect in the settings of a resource's own backend, and why; a line each.
+    /// One warning for each setting of a resource's inline backend that has no effect.
     pub fn notes_on(&self, layer: &Layer) -> Vec<String> {
         match layer {
             Layer::Own(settings) => own(settings)
@@ -265,7 +262,7 @@ impl Config {
     }
 }
 
-/// The settings that a resource has for itself.
+/// Parses the inline backend settings of a resource.
 fn own(settings: &serde_json::Map<String, serde_json::Value>) -> Result<File, ConfigError> {
     let table = toml::Table::try_from(settings)
         .map_err(|error| fault("of the resource", error.to_string(), ""))?;
@@ -290,13 +287,13 @@ impl Args {
         })
     }
 
-    /// Whether this is what the original calls its backend etcd, which it has by default.
+    /// Whether the backend is `etcd`, by name or as the original's default.
     pub(super) fn is_etcd(&self, file: &File) -> Result<bool, ConfigError> {
         let backend = or(&self.backend, file.text("backend")?);
         Ok(backend.is_none_or(|backend| backend == "etcd"))
     }
 
-    /// The members that the environment names for it.
+    /// The endpoints from `ETCDCTL_PEERS`, which apply only to the etcd backend.
     pub(super) fn peers(&self, file: &File) -> Result<Option<String>, ConfigError> {
         let is_etcd = self.is_etcd(file)?;
         let peers = self.access.etcdctl_peers.clone();
@@ -318,7 +315,7 @@ impl Args {
         })
     }
 
-    /// What the original ignores where it is started under its name; each is an error under ours.
+    /// Warnings for flags that the original ignores. They are errors unless muster was started as `confd`.
     pub(super) fn ignored(&self, file: &File) -> Vec<String> {
         if !self.as_original {
             return Vec::new();
@@ -326,7 +323,7 @@ impl Args {
         let backend = or(&self.backend, file.text("backend").ok().flatten());
         let backend = backend.as_deref().unwrap_or("store");
         let foreign = self.access.refuse_foreign(backend).err();
-        // The original's password for Redis stands under the name of a key.
+        // For Redis, the original takes the password from `-client-key`, so a key alone is valid.
         let alone = self.pair(file).err().filter(|_| backend != "redis");
         let errors = foreign.into_iter().chain(alone);
         errors
@@ -334,7 +331,7 @@ impl Args {
             .collect()
     }
 
-    /// Our certificate and its key, which only count together.
+    /// The client certificate and its key, which must be set together.
     pub(super) fn identity(&self, file: &File) -> Result<Option<(PathBuf, PathBuf)>, ConfigError> {
         match self.pair(file) {
             Err(ConfigError::Value { .. }) if self.as_original => Ok(None),
@@ -351,12 +348,12 @@ impl Args {
             (Some(path), None) => Err(ConfigError::Value {
                 option: "--cert",
                 value: path.display().to_string(),
-                problem: "needs its --key",
+                problem: "requires --key",
             }),
             (None, Some(path)) => Err(ConfigError::Value {
                 option: "--key",
                 value: path.display().to_string(),
-                problem: "needs its --cert",
+                problem: "requires --cert",
             }),
         }
     }
@@ -368,7 +365,7 @@ impl Args {
         })
     }
 
-    /// A user and password, in two settings or in one with a colon.
+    /// The user and password, from two settings or from `NAME:PASSWORD`.
     fn user(&self, file: &File) -> Result<Option<(String, String)>, ConfigError> {
         let user = or(&self.user, file.text("username")?).filter(|user| !user.is_empty());
         let password = or(&self.password, file.text("password")?);
@@ -393,7 +390,7 @@ impl Args {
 
     fn poll(&self, file: &File) -> Result<Duration, ConfigError> {
         let Some(text) = or(&self.access.poll_interval, file.time("poll_interval")?) else {
-            // Who asks for all files to be looked at more often than that wants them to follow as soon.
+            // A short `--interval` asks for files to follow that quickly, so poll at least as often.
             let interval = or(&self.interval, file.time("interval")?);
             let interval = interval.and_then(|text| store_duration::setting(&text));
             let interval = interval.filter(|time| !time.is_zero());
@@ -404,12 +401,11 @@ impl Args {
             None => Err(ConfigError::Value {
                 option: "--poll-interval",
                 value: text,
-                problem: "is not a time above zero",
+                problem: "is not a positive duration",
             }),
         }
     }
 
-    /// Whether what the source shows is all there is.
     pub(super) fn accepts_partial(&self, file: &File) -> Result<bool, ConfigError> {
         Ok(self.access.accept_partial || file.flag("accept_partial")?)
     }
@@ -429,8 +425,8 @@ impl Args {
         if self.trust(file)? != TlsFiles::default() {
             return Err(fault(
                 "zookeeper",
-                "is spoken to in the clear",
-                "leave the certificates out; stunnel or a proxy beside confd can speak TLS for it",
+                "TLS is not supported",
+                "remove the certificate settings; stunnel or a local proxy can provide TLS",
             ));
         }
         let nodes = self.nodes(file, "127.0.0.1:2181")?;
@@ -438,7 +434,7 @@ impl Args {
         if let Some(node) = named {
             return Err(fault(
                 "zookeeper",
-                format!("{node:?} is no host with a port"),
+                format!("{node:?} is not a valid host:port"),
                 "write it like zk1:2181, without a scheme",
             ));
         }
@@ -454,7 +450,7 @@ impl Args {
         let cert = self.file_of(&self.cert, file, "client_cert")?;
         let password = or(&self.password, file.text("password")?);
         let user = self.user(file)?;
-        // The original takes the password there.
+        // The original takes the password from `-client-key`.
         let (password, identity) = match (key, cert) {
             (Some(key), None) => (password.or_else(|| Some(key.display().to_string())), None),
             (None, None) => (password, None),
@@ -498,7 +494,7 @@ impl Args {
             trust: self.trust(file)?,
             login: self.login(file)?,
             mount: or(&self.access.path, file.text("path")?).filter(|path| !path.is_empty()),
-            // As Vault's own clients take it.
+            // The variable that Vault's own clients read.
             namespace: std::env::var("VAULT_NAMESPACE")
                 .ok()
                 .filter(|name| !name.is_empty()),
@@ -525,8 +521,8 @@ impl Args {
             None | Some("token") => Login::Token(token.ok_or_else(|| {
                 fault(
                     "vault",
-                    "there is no token to log in with",
-                    "give --auth-token or VAULT_TOKEN, or another --auth-type",
+                    "no token is configured",
+                    "set --auth-token or VAULT_TOKEN, or choose another --auth-type",
                 )
             })?),
             Some("app-role" | "approle") => Login::AppRole {
@@ -540,7 +536,7 @@ impl Args {
             Some("userpass") => match self.user(file)? {
                 Some((name, password)) => Login::UserPass { name, password },
                 None => {
-                    let hint = "give --username and --password";
+                    let hint = "set --username and --password";
                     return Err(fault("vault", "auth type userpass needs a user", hint));
                 }
             },

@@ -111,25 +111,21 @@ fn what_cannot_be_is_refused_with_its_reason() {
     for (line, said, hint) in [
         (
             "-backend dynamodb -table t",
-            "is confd's and not here",
+            "is not supported",
             "aws dynamodb",
         ),
         (
             "-backend etcd -table t",
-            "--table is not for it",
+            "--table does not apply",
             "--backend dynamodb",
         ),
-        (
-            "-backend ssm",
-            "backend ssm: is confd's and not here",
-            "aws ssm",
-        ),
+        ("-backend ssm", "backend ssm: is not supported", "aws ssm"),
         (
             "etcd --mock-data keys.json",
-            "--mock-data is not for it",
-            "confd test renders fixtures",
+            "--mock-data is not supported",
+            "confd test to render fixtures",
         ),
-        ("-backend rancher", "is confd's and not here", "Rancher 1"),
+        ("-backend rancher", "is not supported", "Rancher 1"),
         (
             "-backend consool",
             "is not known",
@@ -137,17 +133,17 @@ fn what_cannot_be_is_refused_with_its_reason() {
         ),
         (
             "-backend redis -node h:x",
-            "has no number for a port",
+            "has an invalid port",
             "127.0.0.1:6379/2",
         ),
         (
             "-backend redis -auth-type token",
-            "--auth-type is not for it",
+            "--auth-type does not apply",
             "--backend vault",
         ),
         (
             "-backend etcd -separator :",
-            "--separator is not for it",
+            "--separator does not apply",
             "--backend redis",
         ),
         (
@@ -165,16 +161,16 @@ fn what_cannot_be_is_refused_with_its_reason() {
             "scheme",
             "127.0.0.1:8500",
         ),
-        ("-backend consul -client-cert c", "needs its --key", ""),
-        ("-backend etcd -client-key k", "needs its --cert", ""),
+        ("-backend consul -client-cert c", "requires --key", ""),
+        ("-backend etcd -client-key k", "requires --cert", ""),
         (
             "-backend zookeeper -node http://z:1",
-            "no host with a port",
+            "not a valid host:port",
             "zk1:2181",
         ),
         (
             "-backend vault -auth-token t --poll-interval 0",
-            "is not a time above zero",
+            "is not a positive duration",
             "",
         ),
     ] {

@@ -1,4 +1,4 @@
-//! Settings that are read again while an agent runs on them.
+//! Reloads the settings while the agent is running.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use super::file::default_path;
 use super::{Args, CONFDIR_DEFAULT, Config, ConfigError, File};
 use crate::render::hash::ContentHash;
 
-/// The command line, to read the configuration file again by.
+/// The original command line, kept to resolve the configuration again.
 #[derive(Clone)]
 pub struct Origin(pub(super) Arc<Args>);
 
@@ -19,10 +19,10 @@ impl std::fmt::Debug for Origin {
 }
 
 impl Config {
-    /// The same with the configuration file as it is now; `None` if there was no command line.
+    /// Resolves the configuration again with the current file; `None` if it did not come from a command line.
     pub fn again(&self) -> Option<Result<Self, ConfigError>> {
         let new = self.origin.as_ref()?.0.resolve();
-        // Its place was found at the start, and is taken by itself now.
+        // Keep the proxy as it was resolved at startup, since it now occupies its ports.
         Some(new.map(|new| match &self.front {
             None => new,
             Some(front) => Self {
@@ -33,26 +33,26 @@ impl Config {
         }))
     }
 
-    /// The configuration file that was named.
+    /// The file given with `--config-file`.
     pub fn config_file(&self) -> Option<&Path> {
         let origin = self.origin.as_ref()?;
         origin.0.config_file.as_deref()
     }
 
-    /// The folder with certificates for the proxy that confd keeps.
+    /// The certificate folder of the built-in proxy.
     pub fn certificates(&self) -> Option<&Path> {
         let (_, folder) = self.front.as_ref()?.tls.as_ref()?;
         Some(folder)
     }
 
-    /// The configuration file that is read, if it exists: the one that was named, or that beside `conf.d/`.
+    /// The path of the configuration file: `--config-file`, or the default next to `conf.d/`. The file need not exist.
     pub fn settings_file(&self) -> Option<PathBuf> {
         let args = &self.origin.as_ref()?.0;
         let beside = || default_path(&args.confdir_or_default()).ok();
         args.config_file.clone().or_else(beside)
     }
 
-    /// Whether keys come from what the original calls its backend etcd, by name or by default.
+    /// Whether the backend is `etcd`, by name or as the original's default.
     pub fn is_etcd(&self) -> bool {
         let Some(Origin(args)) = &self.origin else {
             return false;
@@ -61,7 +61,7 @@ impl Config {
         file.and_then(|file| args.is_etcd(&file)).unwrap_or(false)
     }
 
-    /// With what can change while an agent runs.
+    /// Returns a copy with the reloadable settings taken from `new`.
     pub fn with_settings_of(&self, new: Self) -> Self {
         Self {
             backend: new.backend,
@@ -74,7 +74,7 @@ impl Config {
 }
 
 impl Args {
-    /// Where the configuration file is looked for.
+    /// The directory of the default configuration file.
     pub(super) fn confdir_or_default(&self) -> PathBuf {
         let given = self.confdir.clone();
         given.unwrap_or_else(|| CONFDIR_DEFAULT.into())
@@ -85,7 +85,7 @@ impl Args {
         let given = [&self.cacert, &self.cert, &self.key].into_iter().flatten();
         let mut all = file.said().into_bytes();
         for path in given.cloned().chain(file.certificates()) {
-            // What cannot be read was told of, or is a password.
+            // An unreadable file has been reported already, or the value is a Redis password.
             all.extend(std::fs::read(path).unwrap_or_default());
             all.push(0);
         }

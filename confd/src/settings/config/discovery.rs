@@ -1,4 +1,4 @@
-//! Servers that SRV records name, in place of `--node`: which records are meant by `-srv-domain` and `-srv-record`.
+//! Derives the SRV record names from `--srv-domain` and `--srv-record`, which replace `--node`.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::{Args, ConfigError, File, or};
 use crate::backends::Discovered;
 
 impl Args {
-    /// The backend whose servers are named by SRV records, if that is asked for.
+    /// Returns a discovering backend if SRV discovery is configured.
     pub(super) fn discovered(
         &self,
         file: &File,
@@ -42,7 +42,7 @@ impl Args {
                     .collect()
             }
         };
-        // What else is wrong is told at once, not when there are records.
+        // Validate the other settings now instead of after the first lookup.
         self.with_servers(file, backend)?;
         let (args, file, backend) = (self.clone(), file.clone(), backend.to_owned());
         let make = move |found: &[Found]| {

@@ -1,58 +1,46 @@
-//! Why a configuration cannot be used, and what to do about it.
+//! Configuration errors and their hints.
 
 use std::path::PathBuf;
 
 use store_client::endpoint::EndpointError;
 
-/// A configuration that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// A file cannot be read.
     #[error("read {}", path.display())]
     Unreadable {
-        /// The file.
         path: PathBuf,
-        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The configuration file is wrong.
+    /// The configuration file is invalid.
     #[error("configuration {place}: {message}")]
     File {
         /// File and line.
         place: String,
-        /// The message.
         message: String,
-        /// A hint for the user.
         hint: Option<String>,
     },
-    /// A value is wrong.
+    /// An option has an invalid value.
     #[error("{option} {value:?} {problem}")]
     Value {
-        /// Name of the option.
         option: &'static str,
         /// The rejected value.
         value: String,
-        /// What is wrong with it.
         problem: &'static str,
     },
-    /// A backend cannot be used like this.
+    /// The settings of a backend are invalid.
     #[error("backend {backend}: {message}")]
     Backend {
-        /// Its name.
         backend: String,
-        /// The message.
         message: String,
-        /// A hint for the user.
         hint: Option<String>,
     },
-    /// A store member is misspelt.
+    /// A store endpoint is malformed.
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
 }
 
 impl ConfigError {
-    /// What to do about it.
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Unreadable { .. } => None,
@@ -68,7 +56,7 @@ impl ConfigError {
                     | "--check-cmd-timeout"
                     | "--reload-cmd-timeout",
                 ..
-            } => Some("write a time like \"10m\" or \"30s\"".to_owned()),
+            } => Some("write a duration like \"10m\" or \"30s\"".to_owned()),
             Self::Value {
                 option: "--listen", ..
             } => Some("write it like 127.0.0.1:9190, or :9190 for all addresses".to_owned()),

@@ -1,4 +1,4 @@
-//! The service that confd starts and keeps itself: which, how it is told of changes, and how long it may take to end.
+//! Settings of the service that confd supervises: its command, reload signal, stop timeout and environment.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,27 +13,24 @@ const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
 /// Flags of the service.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Exec {
-    /// Start this service as soon as all files are in place, and keep it: told of changes, started again when it ends, ended
-    /// with confd
+    /// Start this service once all files are in place and supervise it: signal it on changes, restart it if it exits,
+    /// stop it with confd
     #[arg(long, value_name = "COMMAND", env = "CONFD_EXEC")]
     pub exec: Option<String>,
-    /// What has it read its files: a signal, or restart [default: HUP]
+    /// How to apply changed files: a signal, or restart [default: HUP]
     #[arg(long, value_name = "SIGNAL", env = "CONFD_EXEC_SIGNAL")]
     pub exec_signal: Option<String>,
-    /// Time it has to end before it is killed [default: 10s]
+    /// How long the service may take to stop before it is killed [default: 10s]
     #[arg(long, value_name = "TIME", env = "CONFD_EXEC_KILL_TIMEOUT")]
     pub exec_kill_timeout: Option<String>,
-    /// File with NAME=value on each line that it gets as environment; then a change has it started anew, unless a signal is
-    /// named
+    /// File of NAME=value lines for the service's environment; changes then restart the service unless --exec-signal is
+    /// set
     #[arg(long, value_name = "FILE", env = "CONFD_EXEC_ENV")]
     pub exec_env: Option<PathBuf>,
 }
 
 impl Exec {
-    /// The settings, if there is a service.
-    ///
-    /// # Errors
-    /// A setting has a value that does not fit.
+    /// Validates the settings. Returns `None` without `--exec`.
     pub(super) fn settings(&self, file: &File) -> Result<Option<Settings>, ConfigError> {
         let bad = |option, value: String, problem| ConfigError::Value {
             option,
@@ -56,11 +53,11 @@ impl Exec {
                 .into_iter()
                 .find_map(|(flag, value)| Some((flag, value?)));
             return first.map_or(Ok(None), |(flag, value)| {
-                Err(bad(flag, value, "is for a service of --exec"))
+                Err(bad(flag, value, "requires --exec"))
             });
         };
         let change = match signal.as_deref() {
-            // What runs keeps the environment it was started with.
+            // Restart, because a running process cannot receive a new environment.
             None if env_file.is_some() => None,
             None => Some("HUP"),
             Some("restart") => None,
@@ -76,7 +73,7 @@ impl Exec {
             None => PATIENCE_DEFAULT,
             Some(text) => {
                 let time = store_duration::setting(&text);
-                time.ok_or_else(|| bad("--exec-kill-timeout", text, "is not a time"))?
+                time.ok_or_else(|| bad("--exec-kill-timeout", text, "is not a duration"))?
             }
         };
         Ok(Some(Settings {

@@ -1,4 +1,4 @@
-//! `confd.toml`, or `confd.yaml` with the same keys: read once, its keys asked for one by one.
+//! Parses `confd.toml`, or `confd.yaml` with the same keys, and provides typed access to its values.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use super::ConfigError;
 use crate::render::spelling;
 use crate::settings::dialect::{self, Setting};
 
-/// Keys of `confd.toml` that are read, beside [`BACKEND_KEYS`]; what else confd and its fork have there, `dialect.rs` knows.
+/// The supported keys other than [`BACKEND_KEYS`]. `dialect.rs` handles the remaining keys of confd and its fork.
 pub(super) const FILE_KEYS: &[&str] = &[
     "confdir",
     "prefix",
@@ -39,7 +39,7 @@ pub(super) const FILE_KEYS: &[&str] = &[
     "exec_env",
 ];
 
-/// Those that say where keys come from; they stand in the file itself or in one of its `[backends.NAME]`.
+/// The keys that configure a backend, at the top level or in a `[backends.NAME]` table.
 pub(super) const BACKEND_KEYS: &[&str] = &[
     "backend",
     "nodes",
@@ -74,14 +74,14 @@ fn is_yaml(path: &Path) -> bool {
     matches!(ending, Some("yaml" | "yml"))
 }
 
-/// The one there is of `confd.toml` and `confd.yaml`.
+/// Picks `confd.toml` or `confd.yaml`. Fails if both exist.
 pub(super) fn default_path(confdir: &Path) -> Result<PathBuf, ConfigError> {
     let toml = confdir.join("confd.toml");
     let yaml = ["confd.yaml", "confd.yml"].map(|name| confdir.join(name));
     match yaml.into_iter().find(|path| path.exists()) {
         Some(yaml) if toml.exists() => Err(ConfigError::File {
             place: yaml.display().to_string(),
-            message: "stands beside confd.toml".to_owned(),
+            message: "conflicts with confd.toml in the same directory".to_owned(),
             hint: Some("keep one of them".to_owned()),
         }),
         Some(yaml) => Ok(yaml),
@@ -103,7 +103,7 @@ fn toml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
 }
 
 fn yaml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
-    // Without a key it is nothing.
+    // An empty document parses as `None`.
     let table: Option<toml::Table> = serde_yaml::from_str(text).map_err(|error| {
         let line = error.location().map_or(usize::MAX, |at| at.line());
         let place = match error.location() {
@@ -119,7 +119,7 @@ fn yaml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
     Ok(table.unwrap_or_default())
 }
 
-/// Whether such a file may have this key, whatever it comes to.
+/// Whether the file accepts this key, even if the key has no effect.
 pub(crate) fn takes(key: &str) -> bool {
     let table = toml::Table::from_iter([(key.to_owned(), toml::Value::from(""))]);
     File::knowing(
@@ -136,19 +136,19 @@ pub(crate) fn takes(key: &str) -> bool {
 pub(super) struct File {
     name: String,
     table: toml::Table,
-    /// What has no effect in it, and why; a line each.
+    /// One warning for each setting that has no effect.
     notes: Vec<String>,
 }
 
-/// A name as confd compares them: without its capitals, and here without what stands between its words as well, in which the
-/// original and its fork differ.
+/// Normalizes a key for comparison. confd ignores case; `-` and `_` are dropped too, because confd and its fork differ
+/// in them.
 fn bare(name: &str) -> String {
     name.replace(['-', '_'], "").to_lowercase()
 }
 
 impl File {
-    /// In TOML, the original's form, what it ignores has no effect: names it does not know, and a file that is not there. A file
-    /// of YAML that was named must exist.
+    /// Reads the file. For TOML, the original's format, unknown keys and a missing file are only warnings. An
+    /// explicitly named YAML file must exist.
     pub(super) fn read(named: Option<&Path>, confdir: &Path) -> Result<Self, ConfigError> {
         let path = match named {
             Some(path) => path.to_owned(),
@@ -179,12 +179,12 @@ impl File {
         Ok(file)
     }
 
-    /// All it says.
+    /// The settings as text, for hashing.
     pub(super) fn said(&self) -> String {
         self.table.to_string()
     }
 
-    /// The files of certificates and keys that it names, for all and for single backends.
+    /// All certificate and key files, from the top level and the backend tables.
     pub(super) fn certificates(&self) -> Vec<PathBuf> {
         let named = self.table.get("backends").and_then(toml::Value::as_table);
         let named = named.into_iter().flat_map(toml::Table::values);
@@ -198,7 +198,7 @@ impl File {
         files.map(PathBuf::from).collect()
     }
 
-    /// A table that says where keys come from; `name` is its place.
+    /// Wraps the table of one backend. `name` identifies it in messages.
     pub(super) fn of_backend(name: String, table: toml::Table) -> Result<Self, ConfigError> {
         Self::knowing(name, table, BACKEND_KEYS, false)
     }
@@ -208,12 +208,12 @@ impl File {
         let tables = match self.table.get("backends") {
             None => return Ok(Vec::new()),
             Some(toml::Value::Table(tables)) => tables,
-            Some(_) => return Err(self.fault("backends", "is no table of backends")),
+            Some(_) => return Err(self.fault("backends", "must be a table of backends")),
         };
         let mut found = Vec::new();
         for (name, table) in tables {
             let toml::Value::Table(table) = table else {
-                return Err(self.fault("backends", "holds something that is no table"));
+                return Err(self.fault("backends", "must contain only tables"));
             };
             let place = format!("{} [backends.{name}]", self.name);
             found.push((name.clone(), Self::of_backend(place, table.clone())?));
@@ -221,7 +221,7 @@ impl File {
         Ok(found)
     }
 
-    /// `lenient`: a name that is not known is a note.
+    /// Checks the keys against `known` and resolves aliases. With `lenient`, an unknown key is only a warning.
     fn knowing(
         name: String,
         table: toml::Table,
@@ -259,7 +259,7 @@ impl File {
                 file.notes.push(note);
                 continue;
             };
-            // What stands there under our own name counts.
+            // The canonical name wins over an alias.
             file.table.entry(*ours).or_insert(value);
         }
         Ok(file)
@@ -276,7 +276,7 @@ impl File {
         }
     }
 
-    /// What has no effect in it and in its tables of backends.
+    /// The warnings for the file and its backend tables.
     pub(super) fn notes(&self) -> Result<Vec<String>, ConfigError> {
         let backends = self.backends()?.into_iter();
         let theirs = backends.flat_map(|(_, table)| table.notes);
@@ -295,7 +295,7 @@ impl File {
         match self.table.get(key) {
             None => Ok(None),
             Some(toml::Value::String(text)) => Ok(Some(text.clone())),
-            Some(_) => Err(self.fault(key, "is not text")),
+            Some(_) => Err(self.fault(key, "is not a string")),
         }
     }
 
@@ -324,7 +324,7 @@ impl File {
                 let texts: Option<Vec<&str>> = list.iter().map(toml::Value::as_str).collect();
                 texts
                     .map(|texts| Some(texts.join(",")))
-                    .ok_or_else(|| self.fault(key, "is not a list of texts"))
+                    .ok_or_else(|| self.fault(key, "is not a list of strings"))
             }
             _ => self.text(key),
         }

@@ -1,4 +1,4 @@
-//! The proxy that confd starts by itself: which, and where it listens.
+//! Flags of the built-in proxy: which program to run, its listen addresses and its certificates.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,28 +6,26 @@ use std::path::PathBuf;
 use super::ConfigError;
 use crate::settings::front::{Proxy, Wish};
 
-/// Flags of that proxy.
+/// Flags of the built-in proxy.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct FrontArgs {
-    /// Start and keep this proxy for the routes that containers claim with their labels: nginx or haproxy [with no name: the
+    /// Run and supervise a proxy for the routes that containers claim with labels: nginx or haproxy [with no name: the
     /// one that is installed]
     #[arg(long, value_name = "NAME", env = "CONFD_PROXY", num_args = 0..=1, default_missing_value = "any",
           conflicts_with = "exec")]
     pub proxy: Option<String>,
-    /// Where it listens, and behind a comma where it speaks TLS [default: ports 80 and 443, or from 8080 and 8443 on the next
-    /// free ones]
+    /// The proxy's HTTP address, and after a comma its HTTPS address [default: ports 80 and 443, or the first free ones
+    /// from 8080 and 8443]
     #[arg(long, value_name = "HOST:PORT", env = "CONFD_PROXY_LISTEN")]
     pub proxy_listen: Option<String>,
-    /// Folder with certificates (PEM, each with its key): hosts that have one are served over HTTPS, and HTTP leads there
+    /// Folder with PEM certificates and their keys; hosts with a certificate are served over HTTPS, and HTTP redirects
+    /// to it
     #[arg(long, value_name = "FOLDER", env = "CONFD_PROXY_CERTS")]
     pub proxy_certs: Option<PathBuf>,
 }
 
 impl FrontArgs {
-    /// What is wished for, if anything is.
-    ///
-    /// # Errors
-    /// A flag has a value that does not fit, or flags contradict each other.
+    /// Validates the flags. Returns `None` without `--proxy`.
     pub(super) fn wish(&self, onetime: bool) -> Result<Option<Wish>, ConfigError> {
         let bad = |option, value: &str, problem| {
             Err(ConfigError::Value {
@@ -42,18 +40,20 @@ impl FrontArgs {
             match (listen.get_mut(at), address(text)) {
                 _ if text.is_empty() => {}
                 (Some(place), Some(address)) => *place = Some(address),
-                _ => return bad("--proxy-listen", given, "is no address, or more than two"),
+                _ => {
+                    return bad(
+                        "--proxy-listen",
+                        given,
+                        "must be one or two addresses like :80,:443",
+                    );
+                }
             }
         }
         let [listen, listen_tls] = listen;
         let proxy = match self.proxy.as_deref() {
             None | Some("") => return Ok(None),
             Some(name) if onetime => {
-                return bad(
-                    "--proxy",
-                    name,
-                    "needs a confd that stays, without --onetime",
-                );
+                return bad("--proxy", name, "cannot be combined with --onetime");
             }
             Some("any") => None,
             Some(name) => match Proxy::ALL.into_iter().find(|proxy| proxy.name() == name) {

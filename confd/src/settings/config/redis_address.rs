@@ -5,7 +5,7 @@ use redis::{ConnectionAddr, IntoConnectionInfo as _};
 use super::ConfigError;
 use super::access::fault;
 
-/// A node in one of the original's forms: `host:port`, either with `/database`, the path of a socket file, or a URL.
+/// Parses `host:port`, `host:port/database`, the path of a Unix socket, or a URL.
 pub(super) fn server(node: &str) -> Result<redis::ConnectionInfo, ConfigError> {
     let bad = |why: String| {
         fault(
@@ -17,7 +17,7 @@ pub(super) fn server(node: &str) -> Result<redis::ConnectionInfo, ConfigError> {
     if node.contains("://") {
         return node
             .into_connection_info()
-            .map_err(|error| bad(format!("is no address: {error}")));
+            .map_err(|error| bad(format!("is not a valid address: {error}")));
     }
     if node.starts_with('/') {
         let address = ConnectionAddr::Unix(node.into());
@@ -29,10 +29,10 @@ pub(super) fn server(node: &str) -> Result<redis::ConnectionInfo, ConfigError> {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
     let port: u16 = port
         .parse()
-        .map_err(|_| bad("has no number for a port".to_owned()))?;
+        .map_err(|_| bad("has an invalid port".to_owned()))?;
     let database: i64 = database
         .parse()
-        .map_err(|_| bad("has no number for a database".to_owned()))?;
+        .map_err(|_| bad("has an invalid database number".to_owned()))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     if host.is_empty() {
         return Err(bad("has no host".to_owned()));

@@ -1,4 +1,4 @@
-//! How confd tells of itself: the address of its status, when it counts as ready, and the form of its log.
+//! Observability settings: the status address, the readiness limit and the log format.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ impl Args {
         let Some(text) = or(&given, file.text("listen")?).filter(|text| !text.is_empty()) else {
             return Ok(None);
         };
-        // Go's form of a port on all addresses.
+        // As in Go, `:port` listens on all interfaces.
         let address = match text.starts_with(':') {
             true => format!("0.0.0.0{text}").parse(),
             false => text.parse(),
@@ -19,7 +19,7 @@ impl Args {
         address.map(Some).map_err(|_| ConfigError::Value {
             option: "--listen",
             value: text,
-            problem: "is no address",
+            problem: "is not a valid address",
         })
     }
 

@@ -1,40 +1,41 @@
 //! The verbs of the command line, and their flags.
 
-/// What is asked.
+/// A command that runs instead of the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Verb {
-    /// Show what would change in the files, secrets hidden: 0 nothing, 2 something, 1 nothing but faults
+    /// Show what would change in the files, with secrets redacted; exits 0 if nothing, 2 on changes, 1 if there are
+    /// only errors
     Diff,
     /// Print what a resource renders to; with --explain also where each value comes from
     Render,
-    /// Say what is wrong or doubtful about resources and templates: 0 nothing wrong, 1 something
+    /// Report errors and warnings in resources and templates; exits 1 on errors, otherwise 0
     Lint,
-    /// Render the fixtures in tests/*.yaml, without a store: 0 all as expected, 1 not
+    /// Render the fixtures in tests/*.yaml without a store; exits 0 if all match, otherwise 1
     Test,
-    /// Show which contents services were proven to run on
+    /// List the generations of each file that its service accepted
     History,
-    /// Say what of a set-up behaves differently here than under the original confd, and why
+    /// Report where this setup behaves differently than under the original confd, and why
     Doctor,
-    /// Render an existing configuration directory (the name given) with the keys there are, compare it with the files in place,
-    /// and list what would differ and why; changes nothing and runs no command: 0 nothing, 2 something, 1 nothing but faults
+    /// Render the existing configuration directory NAME with the current keys and explain the differences from the
+    /// installed files; changes nothing and runs no command; exits 0 without differences, 2 with differences, 1 if
+    /// there are only errors
     CheckMigration,
-    /// Print the form of resource files as JSON Schema, for editors; with the name confd that of confd.yaml and confd.toml
+    /// Print the JSON Schema of resource files, for editors; `schema confd` prints that of confd.yaml and confd.toml
     Schema,
     /// Show what would change whenever keys, templates or resources are saved, and change nothing
     Dev,
-    /// Put older content back, and keep it until keys, template or resource change
+    /// Restore an earlier generation and keep it until the keys, template or resource change
     Rollback,
 }
 
-/// A verb and what it is about.
+/// A command with its flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// What is asked.
     pub verb: Verb,
-    /// Of `render`: where values come from too.
+    /// For `render`: also show where values come from.
     pub explain: bool,
-    /// Of `diff`: for programs.
+    /// For `diff`: print JSON.
     pub json: bool,
-    /// Of `rollback`: the generation to go back to.
+    /// For `rollback`: the generation to restore.
     pub to: Option<u64>,
 }

@@ -1,5 +1,4 @@
-//! What resources have that do not say otherwise: the prefix of their keys, how long changes are gathered, and how long
-//! commands may run.
+//! Resolves the defaults for resources: key prefix, debounce times and command timeouts.
 
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use store_duration::NO_LIMIT;
 use super::{Args, ConfigError, File, or};
 use crate::decide::defaults::{Defaults, KeyOrigin, PrefixRule};
 
-/// A time that was given; confd writes plain seconds.
+/// Parses an optional duration. As in confd, a plain number means seconds.
 pub(super) fn time(
     option: &'static str,
     given: Option<String>,
@@ -20,11 +19,11 @@ pub(super) fn time(
     store_duration::setting(&text).ok_or(ConfigError::Value {
         option,
         value: text,
-        problem: "is not a time",
+        problem: "is not a duration",
     })
 }
 
-/// The same for the longest a command may run: 0 is no limit, as in confd's fork.
+/// Parses a command timeout. 0 means no limit, as in confd's fork.
 fn limit(
     option: &'static str,
     given: Option<String>,
@@ -40,7 +39,7 @@ impl Args {
         let quiet_min = or(&self.quiet_min, file.time("quiet_min")?);
         let quiet_max = or(&self.quiet_max, file.time("quiet_max")?);
         let backend = or(&self.backend, file.text("backend")?).unwrap_or_default();
-        // Elsewhere a change of several keys shows in steps, which a wait joins.
+        // Other backends deliver a multi-key change in several steps, so even the first change must wait.
         let quiet_first = match backend.as_str() {
             "" | "store" | "etcd" | "etcdv3" => defaults.quiet_first,
             _ => defaults.quiet_min,

@@ -1,5 +1,5 @@
-//! Certificates that somebody keeps in a folder: each with its key goes into one file in a folder of the proxy's, whose name
-//! changes with what is in it, so that the proxy hears of a renewal as of any change of its configuration.
+//! Collects the user's certificates for the built-in proxy. Each is bundled with its key into one file, in a folder
+//! named after the hash of the contents. A renewal therefore changes the proxy's configuration and triggers a reload.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -13,24 +13,23 @@ use store_transport::tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::render::hash::ContentHash;
 
-/// Levels of folders below the given one. 2: certbot has a folder for each name.
+/// Depth of subfolders to search. certbot keeps one folder per name.
 const DEPTH_MAX: usize = 2;
 /// 1 MiB: a chain of certificates has a few KiB.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// What was found in a folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Certificates {
-    /// Folder with one file for each.
+    /// The folder with the bundles.
     pub(crate) folder: PathBuf,
-    /// Names of each, and its file.
+    /// The host names of each bundle, by file.
     pub(crate) all: BTreeMap<PathBuf, Vec<String>>,
-    /// What cannot be used, and why.
+    /// One error for each unusable file.
     pub(crate) faults: Vec<String>,
 }
 
 impl Certificates {
-    /// As the variable of the shipped templates has them.
+    /// The value of `vars.certificates` in the shipped templates.
     pub(crate) fn to_json(&self) -> Value {
         let all = self.all.iter();
         all.map(|(file, names)| json!({"file": file, "names": names}))
@@ -38,10 +37,7 @@ impl Certificates {
     }
 }
 
-/// Reads the certificates of a folder and puts them, each with its key, below `home`.
-///
-/// # Errors
-/// The folder cannot be listed, or nothing be written.
+/// Reads the certificates in `folder` and writes the bundles below `home`. Fails if listing or writing fails.
 pub(crate) fn gather(folder: &Path, home: &Path) -> io::Result<Certificates> {
     let mut found = Certificates::default();
     let mut texts = BTreeMap::new();
@@ -65,7 +61,7 @@ pub(crate) fn gather(folder: &Path, home: &Path) -> io::Result<Certificates> {
     for (text, names) in texts {
         let file = found.folder.join(format!("{}.pem", hash(text.as_bytes())));
         if !file.exists() {
-            // A key is never readable for others, not even for a moment.
+            // Create the file with mode 0600, so that other users can never read the key.
             let part = file.with_extension("part");
             let _ = std::fs::remove_file(&part);
             let mut options = std::fs::OpenOptions::new();
@@ -98,7 +94,8 @@ fn files(folder: &Path, depth: usize) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// The names of a certificate, and it with its key; `None` for a file that has none, or only a part of another one's.
+/// Returns a certificate's host names and its bundle; `None` if the file has no certificate or duplicates part of a
+/// full chain.
 fn pair(path: &Path) -> Result<Option<(Vec<String>, String)>, String> {
     let text = read(path)?;
     let Some(first) = CertificateDer::pem_slice_iter(text.as_bytes()).next() else {
@@ -118,7 +115,7 @@ fn pair(path: &Path) -> Result<Option<(Vec<String>, String)>, String> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let beside = match &*stem {
         "fullchain" => vec!["privkey.pem".to_owned()],
-        // What certbot has beside the whole chain.
+        // certbot's `cert.pem` and `chain.pem` repeat `fullchain.pem`.
         "cert" | "chain" if path.with_file_name("fullchain.pem").exists() => return Ok(None),
         stem => vec![
             format!("{stem}.key"),
@@ -131,7 +128,10 @@ fn pair(path: &Path) -> Result<Option<(Vec<String>, String)>, String> {
         .filter_map(|name| read(&path.with_file_name(name)).ok());
     match keys.find(|key| has_key(key)) {
         Some(key) => Ok(Some((names, format!("{}\n{key}", text.trim_end())))),
-        None => Err(format!("there is no key in it or in {}", beside.join(", "))),
+        None => Err(format!(
+            "no private key in this file or in {}",
+            beside.join(", ")
+        )),
     }
 }
 
@@ -176,7 +176,7 @@ mod tests {
             let mode = std::fs::metadata(file).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600);
         }
-        // The same again is the same; a renewed one has another place.
+        // Unchanged certificates keep their folder; a renewal gets a new one.
         assert_eq!(gather(folder.path(), home.path()).unwrap(), found);
         authority.issue("shop", holder(&["shop.test"]));
         assert!(shop.certificate.exists());

@@ -1,5 +1,5 @@
-//! Finds out what a proxy of confd's own can have on this machine: its program, a folder, a port. Ends one that an earlier
-//! life of this confd has left behind.
+//! Finds a program, a folder and ports for the built-in proxy on this host. Also stops a proxy left over from a
+//! previous run of this confd.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -16,81 +16,64 @@ use crate::deliver::accounts;
 use crate::render::hash::ContentHash;
 use crate::settings::config::Config;
 
-/// The web's port.
 const PORT: u16 = 80;
-/// Where the search for a free port begins, and how many are tried.
+/// The HTTP ports to try if port 80 is unavailable.
 const FURTHER: std::ops::Range<u16> = 8080..8180;
-/// The same for TLS.
+/// The default HTTPS port and its fallbacks.
 const TLS: (u16, std::ops::Range<u16>) = (443, 8443..8543);
-/// Where Debian and others keep these programs, which an ordinary user's PATH leaves out.
+/// Distributions install the proxies here, outside an ordinary user's PATH.
 const FOLDERS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
-/// 5 s: what an earlier life left is killed when it has not ended by then.
+/// Time between SIGTERM and SIGKILL for a leftover proxy.
 const LEFT_BEHIND: Duration = Duration::from_secs(5);
 
-/// Why there can be no proxy.
+/// Why the proxy cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum FrontError {
-    /// No program of the name.
     #[error("{0} is not installed")]
     Program(&'static str),
-    /// The folder cannot be made.
-    #[error("make a folder for the proxy: {}", folder.display())]
+    #[error("create the proxy's folder {}", folder.display())]
     Folder {
         /// The last one that was tried.
         folder: PathBuf,
-        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The address cannot be had.
     #[error("the proxy cannot listen on {address}")]
     Listen {
-        /// The address.
         address: SocketAddr,
-        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The folder with certificates cannot be read.
     #[error("read the certificates in {}", folder.display())]
     Certificates {
-        /// The folder.
         folder: PathBuf,
-        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// There is a service of `--exec`.
-    #[error("--proxy and --exec both name a service to keep")]
+    #[error("--proxy and --exec cannot be combined")]
     Exec,
 }
 
 impl FrontError {
-    /// What to do about it.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::Program(name) => format!("install it, such as with apt-get install {name}"),
-            Self::Folder { .. } => {
-                "choose a folder that can be written with --state-dir".to_owned()
-            }
+            Self::Folder { .. } => "choose a writable folder with --state-dir".to_owned(),
             Self::Listen { .. } => {
-                "choose another with --proxy-listen; without it a free port is taken".to_owned()
+                "choose another address with --proxy-listen, or omit the flag to use a free port"
+                    .to_owned()
             }
             Self::Certificates { .. } => {
-                "--proxy-certs names a folder with PEM files, each certificate with its key"
-                    .to_owned()
+                "set --proxy-certs to a folder with PEM certificates and their keys".to_owned()
             }
             Self::Exec => "leave one of them out".to_owned(),
         })
     }
 }
 
-/// The configuration with the proxy that it wishes for, ready to be started; as it is without such a wish. Blocks for the
-/// moment that a program takes to say its version.
-///
-/// # Errors
-/// See [`FrontError`].
+/// Resolves the requested proxy, if any, and adds it to the configuration as the supervised service. Blocks briefly to
+/// check the program's version.
 pub fn with_front(config: Config) -> Result<Config, FrontError> {
     let Some(wish) = &config.wish else {
         return Ok(config);
@@ -145,7 +128,7 @@ fn found(wish: &Wish, state_dir: Option<&Path>) -> Result<Front, FrontError> {
     Ok(front)
 }
 
-/// A program on PATH, or where such programs are.
+/// Finds an executable on PATH or in [`FOLDERS`].
 fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(FOLDERS.map(PathBuf::from));
@@ -163,15 +146,15 @@ fn succeeds(program: &Path, words: &[&str]) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
-/// Whose rights haproxy takes when it is started as root.
+/// The user that haproxy switches to when started as root.
 fn user(proxy: Proxy) -> Option<&'static str> {
     let name = Account::Name("haproxy".to_owned());
     let is_there = accounts::user(&name).is_ok() && accounts::group(&name).is_ok();
     (proxy == Proxy::Haproxy && geteuid().is_root() && is_there).then_some("haproxy")
 }
 
-/// A folder of this confd's own. As root it is one that workers with fewer rights may enter, which the folder with the state
-/// need not be.
+/// Creates a folder that is specific to this confd instance. For root it is under `/run`, because unprivileged workers
+/// may lack access to the state directory.
 fn folder(state_dir: Option<&Path>) -> Result<PathBuf, FrontError> {
     let state_dir = state_dir.unwrap_or(Path::new(""));
     let state_dir = std::path::absolute(state_dir).unwrap_or_default();
@@ -206,7 +189,7 @@ fn folder(state_dir: Option<&Path>) -> Result<PathBuf, FrontError> {
 fn made(folder: &Path) -> io::Result<()> {
     std::fs::create_dir_all(folder)?;
     std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755))?;
-    // Whether files can be made there is known when one was.
+    // Creating a file is the only reliable test for write access.
     tempfile_in(folder)
 }
 
@@ -216,7 +199,7 @@ fn tempfile_in(folder: &Path) -> io::Result<()> {
     std::fs::remove_file(&probe)
 }
 
-/// The address, and why it is not the usual port if nobody chose one.
+/// Picks the listen address. Also returns the reason if it had to fall back from the default port.
 fn address(
     wish: Option<SocketAddr>,
     (port, mut further): (u16, std::ops::Range<u16>),
@@ -248,14 +231,15 @@ fn address(
     }
 }
 
-/// Takes the folder away when the proxy has ended: the next start writes all its files again.
+/// Removes the folder after the proxy has stopped. The next start writes all its files again.
 pub(crate) fn clear(front: &Front) {
     if let Err(error) = std::fs::remove_dir_all(&front.folder) {
-        tracing::debug!(%error, folder = %front.folder.display(), "the proxy's folder stays");
+        tracing::debug!(%error, folder = %front.folder.display(), "failed to remove the proxy's folder");
     }
 }
 
-/// A proxy whose confd was killed still has the port. It is known by its number and by our folder in its command line.
+/// Stops a proxy that outlived a killed confd and still holds the port. It is identified by the PID file and by our
+/// folder in its command line.
 fn end_left_behind(front: &Front) {
     let text = std::fs::read_to_string(front.pid_file()).unwrap_or_default();
     let number = text
@@ -273,8 +257,8 @@ fn end_left_behind(front: &Front) {
     if !is_ours() {
         return;
     }
-    tracing::warn!("ends the proxy that an earlier confd has left");
-    // Fails only if it has ended.
+    tracing::warn!("stopping the proxy left over from a previous run");
+    // Fails only if the process has exited.
     let _ = kill_process(pid, Signal::TERM);
     let end = Instant::now() + LEFT_BEHIND;
     while is_ours() {
