@@ -8,15 +8,15 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::clients::absence::Absence;
-use crate::clients::auth::Guard;
+use crate::clients::leader_loss::LeaderLoss;
+use crate::clients::auth::Authenticator;
 use crate::clients::connection::ConnectionStats;
-use crate::clients::grpc::account::Accounts;
+use crate::clients::grpc::stats::CallStats;
 use crate::clients::grpc::large::Budget;
 use crate::clients::grpc::reflection::Reflection;
 use crate::clients::http::access::Access;
 use crate::clients::http::v2::V2Stats;
-use crate::clients::intake::Intake;
+use crate::clients::body_reader::BodyReader;
 use crate::clients::spans::Spans;
 use crate::replica::handle::Handle;
 
@@ -25,11 +25,11 @@ pub(crate) struct Api {
     /// The way to the driver.
     pub(crate) handle: Handle,
     /// Who calls.
-    pub(crate) guard: Guard,
+    pub(crate) guard: Authenticator,
     /// See [`Limits`].
     pub(crate) limits: Limits,
     /// What has been served.
-    pub(crate) accounts: Arc<Accounts>,
+    pub(crate) call_stats: Arc<CallStats>,
     /// Cancelled when the server begins to stop: streams end then, requests are still finished.
     pub(crate) closing: CancellationToken,
     /// What goes on after its HTTP connection has become something else.
@@ -37,13 +37,13 @@ pub(crate) struct Api {
     /// Other members could reach this one.
     pub(crate) peer_port: bool,
     /// How bodies of requests come in.
-    pub(crate) intake: Intake,
+    pub(crate) body_reader: BodyReader,
     /// Memory for answers to large ranges.
     pub(crate) ranges: Budget,
     /// Places for snapshots on their way out.
     pub(crate) snapshots: Arc<Semaphore>,
     /// For streams that want a leader.
-    pub(crate) absence: Absence,
+    pub(crate) leader_loss: LeaderLoss,
     /// Who may use plain HTTP.
     pub(crate) access: Access,
     /// The protos on request, if that is allowed.

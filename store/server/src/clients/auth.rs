@@ -24,7 +24,7 @@ use simple::SimpleTokens;
 
 use crate::clients::caller::Caller;
 use crate::config::auth::{AuthConfig, TokenConfig};
-use crate::process::logging::pace::Pace;
+use crate::process::logging::throttle::LogThrottle;
 
 /// Metadata of gRPC clients that carries the token.
 const TOKEN: &str = "token";
@@ -65,7 +65,7 @@ impl Credentials {
 
 /// Why a token does not say who calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum TokenError {
     /// Nobody could make anything of it.
     Invalid,
     /// It is genuine, but of a user or a password this member does not know: it may lag.
@@ -81,13 +81,13 @@ enum Tokens {
 }
 
 /// Who calls, and by what it is known.
-pub(crate) struct Guard {
+pub(crate) struct Authenticator {
     tokens: Tokens,
     pub(crate) passwords: Passwords,
-    refused: Pace,
+    refused: LogThrottle,
 }
 
-impl Guard {
+impl Authenticator {
     /// # Errors
     /// When keys of tokens cannot be read.
     pub(crate) fn new(config: &AuthConfig) -> Result<Self, JwtError> {
@@ -97,13 +97,13 @@ impl Guard {
                 TokenConfig::Jwt(config) => Tokens::Jwt(Box::new(JwtTokens::load(config)?)),
             },
             passwords: Passwords::new(config.bcrypt_cost),
-            refused: Pace::default(),
+            refused: LogThrottle::default(),
         })
     }
 
     /// Somebody showed a password that is not that of the name.
     pub(crate) fn refused_password(&self, name: &str) {
-        if let Some(quiet) = self.refused.speak() {
+        if let Some(quiet) = self.refused.admit() {
             let user: String = name.chars().take(NAME_SHOWN_MAX).collect();
             tracing::warn!(user, quiet, "refused a password");
         }
@@ -114,7 +114,7 @@ impl Guard {
         &self,
         auth: &Auth,
         credentials: &Credentials,
-    ) -> Result<Option<Actor>, Doubt> {
+    ) -> Result<Option<Actor>, TokenError> {
         let Some(token) = &credentials.token else {
             let name = credentials
                 .caller
@@ -125,10 +125,10 @@ impl Guard {
                 revision: auth.revision(),
             }));
         };
-        let token = token.to_str().map_err(|_| Doubt::Invalid)?;
+        let token = token.to_str().map_err(|_| TokenError::Invalid)?;
         let token = token.strip_prefix(BEARER).unwrap_or(token);
         if token.len() > TOKEN_BYTES_MAX {
-            return Err(Doubt::Invalid);
+            return Err(TokenError::Invalid);
         }
         match &self.tokens {
             Tokens::Simple(tokens) => tokens.check(auth, token).map(Some),

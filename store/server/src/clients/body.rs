@@ -13,8 +13,8 @@ use futures::stream::BoxStream;
 use http::{HeaderMap, HeaderValue};
 use hyper::body::{Frame, SizeHint};
 
-use crate::clients::grpc::large::Writing;
-use crate::clients::grpc::stream::Outward;
+use crate::clients::grpc::large::ChunkEncoder;
+use crate::clients::grpc::stream::ResponseStream;
 use crate::clients::spans::Traced;
 
 /// Trailer that carries a gRPC code.
@@ -33,13 +33,13 @@ pub(crate) enum Body {
     /// One gRPC message with its five-byte prefix, to be followed by the OK trailer.
     Message(Bytes),
     /// The same, of a large answer in pieces.
-    Pieces(Box<Writing>),
+    Chunks(Box<ChunkEncoder>),
     /// The OK trailer of a message that has been taken.
     Ok,
     /// A gRPC answer on which no stats are kept.
     Uncounted(tonic::body::Body),
     /// A gRPC stream.
-    Stream(Box<Outward>),
+    Stream(Box<ResponseStream>),
     /// Any of these, of a request with a span.
     Traced(Box<Traced>),
 }
@@ -67,7 +67,7 @@ impl hyper::body::Body for Body {
                 *self = Self::Ok;
                 Poll::Ready(Some(Ok(Frame::data(bytes))))
             }
-            Self::Pieces(writing) => {
+            Self::Chunks(writing) => {
                 if let Some(piece) = writing.next() {
                     return Poll::Ready(Some(Ok(Frame::data(piece))));
                 }
@@ -90,7 +90,7 @@ impl hyper::body::Body for Body {
         match self {
             Self::Empty => true,
             Self::Plain(bytes) => bytes.is_empty(),
-            Self::Lines(_) | Self::Message(_) | Self::Pieces(_) | Self::Ok => false,
+            Self::Lines(_) | Self::Message(_) | Self::Chunks(_) | Self::Ok => false,
             Self::Uncounted(body) => body.is_end_stream(),
             Self::Stream(answers) => answers.has_ended(),
             Self::Traced(traced) => traced.is_end_stream(),
@@ -104,7 +104,7 @@ impl hyper::body::Body for Body {
             // No content-length on gRPC answers: trailers follow.
             Self::Lines(_)
             | Self::Message(_)
-            | Self::Pieces(_)
+            | Self::Chunks(_)
             | Self::Ok
             | Self::Uncounted(_)
             | Self::Stream(_) => SizeHint::default(),
@@ -132,4 +132,4 @@ impl From<String> for Body {
 }
 
 /// What the service of a connection returns; it cannot fail, errors are answers.
-pub(crate) type Answered = Result<http::Response<Body>, Infallible>;
+pub(crate) type ServiceResult = Result<http::Response<Body>, Infallible>;

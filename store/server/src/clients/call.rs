@@ -16,33 +16,33 @@ use crate::replica::handle::Handle;
 pub(crate) struct Call {
     api: Arc<Api>,
     /// `None` = nobody's: nobody asks, or the method is open to all.
-    whose: Option<Arc<Whose>>,
+    principal: Option<Arc<Principal>>,
 }
 
 /// Whose a call is.
-pub(crate) enum Whose {
+pub(crate) enum Principal {
     /// A user's: asks on its behalf.
     User(Handle),
     /// To be found out with each message.
     Stream(Credentials),
 }
 
-impl Whose {
+impl Principal {
     pub(crate) fn user(api: &Api, actor: Option<Actor>) -> Option<Arc<Self>> {
         actor.map(|actor| Arc::new(Self::User(api.handle.by(actor))))
     }
 }
 
 impl Call {
-    pub(crate) const fn new(api: Arc<Api>, whose: Option<Arc<Whose>>) -> Self {
-        Self { api, whose }
+    pub(crate) const fn new(api: Arc<Api>, principal: Option<Arc<Principal>>) -> Self {
+        Self { api, principal }
     }
 
     /// The way to the driver on the caller's behalf.
     pub(crate) fn handle(&self) -> &Handle {
-        match self.whose.as_deref() {
-            Some(Whose::User(handle)) => handle,
-            None | Some(Whose::Stream(_)) => &self.api.handle,
+        match self.principal.as_deref() {
+            Some(Principal::User(handle)) => handle,
+            None | Some(Principal::Stream(_)) => &self.api.handle,
         }
     }
 
@@ -65,14 +65,14 @@ impl Call {
     /// # Errors
     /// What the caller is told.
     pub(crate) async fn message(&self) -> Result<Option<Self>, ApiError> {
-        match self.whose.as_deref() {
-            Some(Whose::Stream(credentials)) => {
+        match self.principal.as_deref() {
+            Some(Principal::Stream(credentials)) => {
                 // In a box: it is rare, and every stream would keep room for it.
                 let actor = Box::pin(of_message(&self.api, credentials)).await?;
-                let whose = Whose::user(&self.api, actor);
-                Ok(Some(Self::new(Arc::clone(&self.api), whose)))
+                let principal = Principal::user(&self.api, actor);
+                Ok(Some(Self::new(Arc::clone(&self.api), principal)))
             }
-            None | Some(Whose::User(_)) => Ok(None),
+            None | Some(Principal::User(_)) => Ok(None),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Routing uses the content type, never the HTTP version, because plain requests may use HTTP/2 too. Routing by version
 //! broke v2 keys over TLS in etcd 3.5.26.
 
-mod gather;
+mod coalesce;
 mod stats;
 
 use std::future::{Future, ready};
@@ -29,10 +29,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::gather::Gathering;
+use self::coalesce::Coalescing;
 pub(crate) use self::stats::ConnectionStats;
 use crate::clients::api::Api;
-use crate::clients::body::{Answered, Body};
+use crate::clients::body::{Body, ServiceResult};
 use crate::clients::caller::Caller;
 use crate::clients::{grpc, http as plain, spans};
 use crate::config::{Config, Serves};
@@ -70,7 +70,7 @@ const NEEDS_NO_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
     Client began a TLS handshake with an HTTP server.\n";
 
-pub(crate) struct Door {
+pub(crate) struct ClientListener {
     pub(crate) listener: Listener,
     /// The configured URL, for log lines.
     pub(crate) url: String,
@@ -85,10 +85,10 @@ pub(crate) struct Door {
 pub(crate) struct Settings {
     builder: auto::Builder<TokioExecutor>,
     /// One permit per allowed connection, shared by all listeners.
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// Timeout for the first bytes and the TLS handshake, and again for protocol detection. Prevents silent connections
     /// from exhausting file descriptors.
-    patience: Duration,
+    handshake_timeout: Duration,
 }
 
 impl Settings {
@@ -112,11 +112,11 @@ impl Settings {
             .timer(TokioTimer::new())
             // Same case as etcd: scripts search curl's output for "X-Etcd-Index".
             .title_case_headers(true)
-            .header_read_timeout(config.patience);
+            .header_read_timeout(config.client_timeout);
         Self {
             builder,
-            places: Arc::new(Semaphore::new(config.connections_max)),
-            patience: config.patience,
+            permits: Arc::new(Semaphore::new(config.connections_max)),
+            handshake_timeout: config.client_timeout,
         }
     }
 }
@@ -124,7 +124,7 @@ impl Settings {
 /// Accepts connections until the server shuts down, then waits for the open ones to finish.
 ///
 /// The caller bounds that wait by dropping the future, which aborts the remaining connections.
-pub(crate) async fn accept(door: Door, api: Arc<Api>, settings: Settings) {
+pub(crate) async fn accept(port: ClientListener, api: Arc<Api>, settings: Settings) {
     let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
     loop {
@@ -133,14 +133,14 @@ pub(crate) async fn accept(door: Door, api: Arc<Api>, settings: Settings) {
             // Safe to cancel: it stays cancelled.
             () = api.closing.cancelled() => break,
             // Safe to cancel: a pending connection stays in the backlog, and an unused permit is released.
-            accepted = next(&door.listener, &settings, &api.connection_stats) => match accepted {
-                Ok((socket, remote, place)) => {
-                    let place = Place(Arc::new(place));
-                    let tls = door.tls.clone();
-                    let visit = Visit { socket, remote, place, tls, plain: door.plain, serves: door.serves };
-                    connections.spawn(visit.serve(Arc::clone(&api), settings.clone(), graceful.watcher()));
+            accepted = next(&port.listener, &settings, &api.connection_stats) => match accepted {
+                Ok((socket, remote, permit)) => {
+                    let permit = ConnectionPermit(Arc::new(permit));
+                    let tls = port.tls.clone();
+                    let connection = Connection { socket, remote, permit, tls, plain: port.plain, serves: port.serves };
+                    connections.spawn(connection.serve(Arc::clone(&api), settings.clone(), graceful.watcher()));
                 }
-                Err(error) if is_of_connection(&error) => {}
+                Err(error) if is_connection_error(&error) => {}
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -151,8 +151,8 @@ pub(crate) async fn accept(door: Door, api: Arc<Api>, settings: Settings) {
             Some(_) = connections.join_next() => {}
         }
     }
-    tracing::debug!(url = door.url, "stopped accepting connections");
-    drop(door);
+    tracing::debug!(url = port.url, "stopped accepting connections");
+    drop(port);
     graceful.shutdown().await;
     while connections.join_next().await.is_some() {}
 }
@@ -163,18 +163,18 @@ async fn next(
     settings: &Settings,
     connection_stats: &ConnectionStats,
 ) -> io::Result<(Socket, Remote, OwnedSemaphorePermit)> {
-    let places = Arc::clone(&settings.places);
-    if places.available_permits() == 0 {
+    let permits = Arc::clone(&settings.permits);
+    if permits.available_permits() == 0 {
         connection_stats.full();
     }
-    let place = places.acquire_owned().await;
-    let place = place.map_err(|_| io::Error::from(io::ErrorKind::Interrupted))?;
+    let permit = permits.acquire_owned().await;
+    let permit = permit.map_err(|_| io::Error::from(io::ErrorKind::Interrupted))?;
     let (socket, remote) = listener.accept().await?;
-    Ok((socket, remote, place))
+    Ok((socket, remote, permit))
 }
 
 /// Whether the client disconnected before it was accepted.
-fn is_of_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted
@@ -186,20 +186,20 @@ fn is_of_connection(error: &io::Error) -> bool {
 /// A connection's slot in the connection limit. An upgrade request carries it in its extensions, so that the upgraded
 /// connection keeps the slot.
 #[derive(Clone)]
-pub(crate) struct Place(
+pub(crate) struct ConnectionPermit(
     #[expect(dead_code, reason = "held until it is dropped")] Arc<OwnedSemaphorePermit>,
 );
 
-struct Visit {
+struct Connection {
     socket: Socket,
     remote: Remote,
-    place: Place,
+    permit: ConnectionPermit,
     tls: Option<Arc<Keeper>>,
     plain: bool,
     serves: Serves,
 }
 
-impl Visit {
+impl Connection {
     async fn serve(self, api: Arc<Api>, settings: Settings, watcher: Watcher) {
         // Responses are written whole, so Nagle's algorithm would only add latency.
         if let Err(error) = self.socket.set_nodelay() {
@@ -207,13 +207,14 @@ impl Visit {
         }
         let serves = self.serves;
         let connection_stats = Arc::clone(&api.connection_stats);
-        let _stay = connection_stats.enter();
-        let place = self.place.clone();
+        let _open = connection_stats.enter();
+        let permit = self.permit.clone();
         // Both phases are boxed, so a connection uses memory only for its current phase.
-        let Some((stream, caller)) = Box::pin(self.open(&api, settings.patience)).await else {
+        let Some((stream, caller)) = Box::pin(self.open(&api, settings.handshake_timeout)).await
+        else {
             return;
         };
-        let way = Way {
+        let info = ConnectionInfo {
             serves,
             secure: matches!(stream, Stream::Tls(_)),
         };
@@ -222,11 +223,11 @@ impl Visit {
                 request.extensions_mut().insert(Arc::clone(caller));
             }
             if plain::websocket::is_wanted(&request) {
-                request.extensions_mut().insert(place.clone());
+                request.extensions_mut().insert(permit.clone());
             }
-            answer(Arc::clone(&api), way, request)
+            route(Arc::clone(&api), info, request)
         });
-        let stream = Tolerant::new(Gathering::new(stream), settings.patience);
+        let stream = Tolerant::new(Coalescing::new(stream), settings.handshake_timeout);
         let connection = settings
             .builder
             .serve_connection_with_upgrades(TokioIo::new(stream), service);
@@ -237,27 +238,31 @@ impl Visit {
     }
 
     /// Waits for the first bytes and performs the TLS handshake, if any. Returns early on shutdown.
-    async fn open(self, api: &Api, patience: Duration) -> Option<(Stream, Option<Arc<Caller>>)> {
+    async fn open(
+        self,
+        api: &Api,
+        handshake_timeout: Duration,
+    ) -> Option<(Stream, Option<Arc<Caller>>)> {
         let remote = self.remote;
-        let opened = timeout(patience, self.handshake());
+        let opened = timeout(handshake_timeout, self.handshake());
         // Safe to cancel: the connection is closed.
         let opened = api.closing.run_until_cancelled(opened).await?;
         match opened {
             Ok(Ok(opened)) => Some(opened),
             Ok(Err(rejected)) => {
-                api.connection_stats.turn_away(remote, &rejected);
+                api.connection_stats.reject(remote, &rejected);
                 if let Rejected::Plain {
                     opening,
                     mut socket,
                 } = rejected
                 {
-                    let words = match opening {
+                    let response = match opening {
                         Opening::Http2 => NEEDS_TLS_HTTP2,
                         Opening::Tls => NEEDS_NO_TLS,
                         Opening::Other | Opening::Nothing => NEEDS_TLS,
                     };
-                    let said = timeout(REFUSAL_TIMEOUT, socket.write_all(words)).await;
-                    if said.is_ok_and(|said| said.is_ok()) {
+                    let written = timeout(REFUSAL_TIMEOUT, socket.write_all(response)).await;
+                    if written.is_ok_and(|written| written.is_ok()) {
                         accept::part(socket).await;
                     }
                 }
@@ -293,15 +298,19 @@ impl Visit {
 
 /// Properties of the connection on which a request arrived.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Way {
+pub(crate) struct ConnectionInfo {
     pub(crate) serves: Serves,
     /// Whether the connection uses TLS.
     pub(crate) secure: bool,
 }
 
-fn answer(api: Arc<Api>, way: Way, request: Request<Incoming>) -> impl Future<Output = Answered> {
-    if !is_grpc(&request) || matches!(way.serves, Serves::Http | Serves::Metrics) {
-        let plain: BoxFuture<'static, _> = Box::pin(plain::serve(api, way, request));
+fn route(
+    api: Arc<Api>,
+    info: ConnectionInfo,
+    request: Request<Incoming>,
+) -> impl Future<Output = ServiceResult> {
+    if !is_grpc(&request) || matches!(info.serves, Serves::Http | Serves::Metrics) {
+        let plain: BoxFuture<'static, _> = Box::pin(plain::serve(api, info, request));
         return Either::Left(Either::Left(plain.map(Ok)));
     }
     if request.version() < Version::HTTP_2 {
@@ -348,9 +357,9 @@ mod tests {
     /// Each call's future is moved into a task. At 2.5 KiB, that copy showed up in profiles.
     #[test]
     fn the_future_of_a_call_stays_small() {
-        fn bytes<F>(_: impl FnOnce(Arc<Api>, Way, Request<Incoming>) -> F) -> usize {
+        fn bytes<F>(_: impl FnOnce(Arc<Api>, ConnectionInfo, Request<Incoming>) -> F) -> usize {
             size_of::<F>()
         }
-        assert!(bytes(answer) <= 1168, "{} bytes", bytes(answer));
+        assert!(bytes(route) <= 1168, "{} bytes", bytes(route));
     }
 }

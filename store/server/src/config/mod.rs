@@ -57,7 +57,7 @@ const FILES_RESERVED: usize = 150;
 const SEGMENT_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
 
 /// 30 s: a slow line sends something in that time, and who holds a place without a word is soon gone.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What was written since the last look at the room that history takes is always kept, so that a watcher can come back
 /// after a short absence.
@@ -139,7 +139,7 @@ pub struct Config {
     pub connections_max: usize,
     /// Longest that a client may stand still in the middle of something it began: a handshake, the head of a request, its
     /// body. Not a flag: for servers that are to lose patience soon, as in tests.
-    pub patience: Duration,
+    pub client_timeout: Duration,
     /// Calls one connection may have open; not 0.
     pub concurrent_streams_max: u32,
     /// Silence on a connection after which the server asks whether the client is there; 0 = never.
@@ -338,7 +338,7 @@ impl Config {
             catch_up_entries: args.snapshot_catchup_entries,
             snapshots_max: args.max_snapshots,
             segment_bytes: SEGMENT_BYTES_DEFAULT,
-            patience: PATIENCE,
+            client_timeout: CLIENT_TIMEOUT,
             history_look: HISTORY_LOOK,
             quota_bytes,
             range_bytes_max: match args.max_range_bytes {

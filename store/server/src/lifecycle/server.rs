@@ -12,17 +12,17 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::clients::absence::Absence;
+use crate::clients::leader_loss::LeaderLoss;
 use crate::clients::api::{Api, Limits};
-use crate::clients::auth::{Guard, JwtError};
-use crate::clients::connection::{self, Door, Settings};
-use crate::clients::grpc::account::Accounts;
+use crate::clients::auth::{Authenticator, JwtError};
+use crate::clients::connection::{self, ClientListener, Settings};
+use crate::clients::grpc::stats::CallStats;
 use crate::clients::grpc::large::Budget;
 use crate::clients::grpc::reflection::Reflection;
 use crate::clients::grpc::snapshot;
 use crate::clients::http::access::Access;
 use crate::clients::http::v2::V2Stats;
-use crate::clients::intake::Intake;
+use crate::clients::body_reader::BodyReader;
 use crate::clients::port;
 use crate::clients::spans::Spans;
 use crate::config::Config;
@@ -30,7 +30,7 @@ use crate::config::address::Address;
 use crate::config::security::Tls;
 use crate::lifecycle::compactor;
 use crate::replica::handle::{Failure, Handle};
-use crate::replica::peers::{Dialer, PeerDoor};
+use crate::replica::peers::{Dialer, PeerListener};
 use crate::replica::store::{self, Store, StoreConfig};
 
 /// How long requests may take to finish once the server stops: as long as one may wait for its
@@ -169,7 +169,7 @@ impl Server {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        let guard = Guard::new(&config.auth)?;
+        let guard = Authenticator::new(&config.auth)?;
         let spans = config.traces.as_ref().map(Spans::new).transpose()?;
         // First the ports: a second process on the same settings finds out before it touches data.
         let reuse = Reuse {
@@ -185,8 +185,8 @@ impl Server {
             addresses.push((port.address.clone(), address.map_err(refused)?));
             bound.push(taken);
         }
-        let peer_doors = listen_peer(&config)?;
-        let peer_port = !peer_doors.is_empty();
+        let peer_listeners = listen_peer(&config)?;
+        let peer_port = !peer_listeners.is_empty();
         let client_tls = keeper("client", config.client_tls.clone()).await?;
         let peer_tls = keeper("peer", config.peer_tls.clone()).await?;
         let store_config = StoreConfig {
@@ -196,13 +196,13 @@ impl Server {
             },
             ..store_config(&config, &addresses)
         };
-        let start = move || Store::start(&store_config, peer_doors);
+        let start = move || Store::start(&store_config, peer_listeners);
         let store = tokio::task::spawn_blocking(start)
             .await
             .map_err(|_| StartError::Interrupted)??;
-        let (absence, looks) = Absence::new(store.handle(), config.election);
+        let (leader_loss, looks) = LeaderLoss::new(store.handle(), config.election);
         let api = Arc::new(Api {
-            snapshots: snapshot::places(),
+            snapshots: snapshot::permits(),
             handle: store.handle(),
             guard,
             limits: Limits {
@@ -212,12 +212,12 @@ impl Server {
                 strict_reconfig: config.strict_reconfig,
             },
             peer_port,
-            intake: Intake::new(config.receive_bytes_max(), config.patience),
+            body_reader: BodyReader::new(config.receive_bytes_max(), config.client_timeout),
             ranges: Budget::new(config.range_bytes_max),
-            accounts: Arc::new(Accounts::new(config.extensive_metrics)),
+            call_stats: Arc::new(CallStats::new(config.extensive_metrics)),
             closing: CancellationToken::new(),
             upgraded: TaskTracker::new(),
-            absence,
+            leader_loss,
             access: Access {
                 hosts: config.hosts.clone(),
                 origins: config.origins.clone(),
@@ -236,7 +236,7 @@ impl Server {
         let mut tasks = JoinSet::new();
         let settings = Settings::new(&config);
         for (bound, port) in bound.into_iter().zip(ports) {
-            let door = Door {
+            let door = ClientListener {
                 listener: serve(bound, &port.address)?,
                 url: port.address.to_string(),
                 tls: client_tls.as_ref().filter(|_| port.secure).cloned(),
@@ -367,8 +367,8 @@ impl Server {
 
 /// The ports for peers. One that nobody asked for may be taken: then the store does without, and no
 /// member can be added to it.
-fn listen_peer(config: &Config) -> Result<Vec<PeerDoor>, StartError> {
-    let mut doors = Vec::new();
+fn listen_peer(config: &Config) -> Result<Vec<PeerListener>, StartError> {
+    let mut listeners = Vec::new();
     for address in &config.listen_peer {
         match listen(
             LISTEN_PEER,
@@ -377,7 +377,7 @@ fn listen_peer(config: &Config) -> Result<Vec<PeerDoor>, StartError> {
                 port: config.reuse_port,
             },
         ) {
-            Ok(bound) => doors.push(PeerDoor {
+            Ok(bound) => listeners.push(PeerListener {
                 bound,
                 secure: address.scheme.is_secure(),
             }),
@@ -391,7 +391,7 @@ fn listen_peer(config: &Config) -> Result<Vec<PeerDoor>, StartError> {
             Err(error) => return Err(error),
         }
     }
-    Ok(doors)
+    Ok(listeners)
 }
 
 /// Reads the files of one kind of port.

@@ -34,9 +34,9 @@ impl Exit {
 
 /// Ends the process when the thread that holds it panics: a store without its driver or disk
 /// thread would accept requests and answer none.
-pub(crate) struct EndsWithThread(pub(crate) &'static str);
+pub(crate) struct ExitOnPanic(pub(crate) &'static str);
 
-impl Drop for EndsWithThread {
+impl Drop for ExitOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             tracing::error!(

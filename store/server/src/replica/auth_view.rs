@@ -8,7 +8,7 @@ use store_machine::auth::Auth;
 
 /// The driver updates this before it sends the replies of the turn that changed the state.
 #[derive(Debug, Default)]
-pub(crate) struct View {
+pub(crate) struct AuthView {
     /// Copy of the flag in `current`, readable without the lock.
     enabled: AtomicBool,
     /// Whether this member has caught up since it started. Until then, the state may predate enabling auth.
@@ -16,7 +16,7 @@ pub(crate) struct View {
     current: RwLock<Arc<Auth>>,
 }
 
-impl View {
+impl AuthView {
     /// Whether auth is enabled. While it is disabled, calls only read atomic flags.
     pub(crate) fn enabled(&self) -> bool {
         self.enabled.load(Ordering::Relaxed)

@@ -39,7 +39,7 @@ pub(crate) enum Order {
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     orders: Vec<Order>,
     asleep: bool,
 }
@@ -47,7 +47,7 @@ struct State {
 /// The disk thread's queue. Unbounded, because the member limits the appends in flight.
 #[derive(Default)]
 pub(crate) struct DiskQueue {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     wake: Condvar,
 }
 
@@ -75,10 +75,10 @@ impl DiskQueue {
             .any(|order| matches!(order, Order::Stop))
     }
 
-    /// Moves all queued orders into `taken`, which must be empty. Waits up to `patience` for the first one, or
+    /// Moves all queued orders into `taken`, which must be empty. Waits up to `wait_timeout` for the first one, or
     /// indefinitely for `None`.
-    fn take(&self, taken: &mut Vec<Order>, patience: Option<Duration>) {
-        let until = patience.map(|patience| Instant::now() + patience);
+    fn take(&self, taken: &mut Vec<Order>, wait_timeout: Option<Duration>) {
+        let until = wait_timeout.map(|wait_timeout| Instant::now() + wait_timeout);
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         while state.orders.is_empty() {
             state.asleep = true;
@@ -98,9 +98,9 @@ impl DiskQueue {
 enum Reserve {
     Ready,
     /// Incomplete. Preparation continues when the thread is idle.
-    Wanted,
+    Incomplete,
     /// The disk was full at the last attempt.
-    NoRoom,
+    DiskFull,
 }
 
 pub(crate) struct DiskThread<D: Disk> {
@@ -131,7 +131,7 @@ impl<D: Disk> DiskThread<D> {
             outbox,
             counters,
             // The first preparation step finds out whether the segment already exists.
-            reserve: Reserve::Wanted,
+            reserve: Reserve::Incomplete,
             since_slice: 0,
             snapshot: None,
         }
@@ -141,7 +141,7 @@ impl<D: Disk> DiskThread<D> {
     pub(crate) fn run(mut self) {
         let mut orders = Vec::new();
         loop {
-            self.queue.take(&mut orders, self.patience());
+            self.queue.take(&mut orders, self.wait_timeout());
             let mut appends = Vec::new();
             let mut purge = None;
             let mut stop = false;
@@ -166,7 +166,7 @@ impl<D: Disk> DiskThread<D> {
                 break;
             }
             let time = idle || self.since_slice >= BYTES_PER_SLICE;
-            if self.reserve == Reserve::NoRoom || (time && self.reserve == Reserve::Wanted) {
+            if self.reserve == Reserve::DiskFull || (time && self.reserve == Reserve::Incomplete) {
                 self.since_slice = 0;
                 let log = Arc::clone(&self.log);
                 self.prepare_reserve(&mut lock(&log));
@@ -181,11 +181,11 @@ impl<D: Disk> DiskThread<D> {
     }
 
     /// How long to wait for orders before doing background work.
-    fn patience(&self) -> Option<Duration> {
+    fn wait_timeout(&self) -> Option<Duration> {
         match self.reserve {
             Reserve::Ready => None,
-            Reserve::Wanted => Some(Duration::ZERO),
-            Reserve::NoRoom => Some(RETRY),
+            Reserve::Incomplete => Some(Duration::ZERO),
+            Reserve::DiskFull => Some(RETRY),
         }
     }
 
@@ -196,18 +196,18 @@ impl<D: Disk> DiskThread<D> {
         let mut log = lock(&shared);
         let durable = log.append(appends, |log| {
             self.prepare_reserve(log);
-            if self.reserve == Reserve::NoRoom {
+            if self.reserve == Reserve::DiskFull {
                 std::thread::sleep(RETRY);
             }
             !self.queue.stopping()
         });
         if self.reserve == Reserve::Ready && !log.wal().has_reserve() {
-            self.reserve = Reserve::Wanted;
+            self.reserve = Reserve::Incomplete;
         }
         drop(log);
         if let Some(durable) = durable {
             self.since_slice += durable.bytes;
-            self.inbox.tell(DriverMessage::Synced(durable.number));
+            self.inbox.push(DriverMessage::Synced(durable.number));
             self.outbox.send(durable.released);
         }
     }
@@ -217,25 +217,25 @@ impl<D: Disk> DiskThread<D> {
         let was = self.reserve;
         self.reserve = match log.wal().prepare_reserve() {
             Ok(true) => Reserve::Ready,
-            Ok(false) => Reserve::Wanted,
+            Ok(false) => Reserve::Incomplete,
             Err(error) if error.is_fatal() => Exit::DiskFailed.end(&error, error.hint().as_deref()),
             Err(error) => {
-                if was != Reserve::NoRoom {
+                if was != Reserve::DiskFull {
                     tracing::warn!(
                         hint = error.hint(),
                         "writes are refused: failed to {}",
                         chain(&error)
                     );
                     self.counters.disk_full.set(1);
-                    self.inbox.tell(DriverMessage::DiskFull);
+                    self.inbox.push(DriverMessage::DiskFull);
                 }
-                Reserve::NoRoom
+                Reserve::DiskFull
             }
         };
         if self.counters.disk_full.get() == 1 && self.reserve == Reserve::Ready {
             tracing::info!("disk space is available again: writes are accepted");
             self.counters.disk_full.set(0);
-            self.inbox.tell(DriverMessage::DiskFree);
+            self.inbox.push(DriverMessage::DiskFree);
         }
     }
 

@@ -26,10 +26,10 @@ use tokio::sync::oneshot;
 use crate::process::counters::Counters;
 use crate::process::delays::Cause;
 use crate::process::fatal::Exit;
-use crate::replica::auth_view::View;
+use crate::replica::auth_view::AuthView;
 use crate::replica::disk::Order;
 use crate::replica::driver::disk::DriverDisk;
-use crate::replica::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
+use crate::replica::driver::inbox::{DriverMessage, Inbox, Outcome, Request};
 use crate::replica::driver::outbox::Outbox;
 use crate::replica::driver::replies::Replies;
 
@@ -37,7 +37,7 @@ use crate::replica::driver::replies::Replies;
 const TURN_INPUTS_MAX: usize = 4_096;
 
 /// Time for a removed member's last responses to reach their clients, many times the duration of a socket write.
-const FAREWELL: Duration = Duration::from_millis(200);
+const EXIT_GRACE: Duration = Duration::from_millis(200);
 
 pub(crate) struct Driver {
     member: Member,
@@ -45,13 +45,13 @@ pub(crate) struct Driver {
     disk: DriverDisk,
     outbox: Arc<Outbox>,
     counters: Arc<Counters>,
-    auth: Arc<View>,
+    auth: Arc<AuthView>,
     /// The state last published to `auth`.
     auth_shown: Arc<Auth>,
     /// The instant that corresponds to [`Moment`] 0.
     epoch: Instant,
-    waiting: Waiting,
-    post: Replies,
+    waiting: PendingRequests,
+    replies: Replies,
     streams: HashMap<StreamId, mpsc::UnboundedSender<(Header, Batch)>>,
     effects: Effects,
     /// See [`Driver::warning_above`].
@@ -65,7 +65,7 @@ impl Driver {
         disk: DriverDisk,
         outbox: Arc<Outbox>,
         counters: Arc<Counters>,
-        auth: Arc<View>,
+        auth: Arc<AuthView>,
         epoch: Instant,
     ) -> Self {
         let auth_shown = Arc::clone(member.machine().auth());
@@ -79,8 +79,8 @@ impl Driver {
             auth,
             auth_shown,
             epoch,
-            waiting: Waiting::default(),
-            post: Replies::new(),
+            waiting: PendingRequests::default(),
+            replies: Replies::new(),
             streams: HashMap::new(),
             effects: Effects::default(),
             slow_turn: Duration::ZERO,
@@ -97,7 +97,7 @@ impl Driver {
             for message in left.by_ref().take(TURN_INPUTS_MAX) {
                 self.counters.inputs.add(1);
                 stop |= matches!(message, DriverMessage::Stop);
-                self.tell_member(now, message);
+                self.step_member(now, message);
             }
             self.end_turn(now);
             if left.len() == 0 {
@@ -135,13 +135,13 @@ impl Driver {
         }
     }
 
-    fn tell_member(&mut self, now: Moment, message: DriverMessage) {
+    fn step_member(&mut self, now: Moment, message: DriverMessage) {
         let input = match message {
-            DriverMessage::Ask { ask, answer } => {
+            DriverMessage::Request { ask, answer } => {
                 let token = self.waiting.add(answer);
                 match ask {
-                    Ask::Propose(command) => Input::Propose { token, command },
-                    Ask::LeaseGrant {
+                    Request::Propose(command) => Input::Propose { token, command },
+                    Request::LeaseGrant {
                         id,
                         ttl_seconds,
                         actor,
@@ -151,8 +151,8 @@ impl Driver {
                         ttl_seconds,
                         actor,
                     },
-                    Ask::TransferLeadership(to) => Input::TransferLeadership { token, to },
-                    Ask::Read(read, consistency) => Input::Read {
+                    Request::TransferLeadership(to) => Input::TransferLeadership { token, to },
+                    Request::Read(read, consistency) => Input::Read {
                         token,
                         read,
                         consistency,
@@ -237,7 +237,7 @@ impl Driver {
         if !effects.sends.is_empty() {
             self.outbox.send(effects.sends.drain(..));
         }
-        self.post.send(effects.replies.drain(..).map(|reply| {
+        self.replies.send(effects.replies.drain(..).map(|reply| {
             let answer = self.waiting.remove(reply.token)?;
             Some((answer, (reply.header, reply.outcome)))
         }));
@@ -314,7 +314,7 @@ impl Driver {
             Fatal::Removed { .. } => {
                 // Fail pending requests with `Stopped`, so that clients retry on another member.
                 self.answer_stopped();
-                std::thread::sleep(FAREWELL);
+                std::thread::sleep(EXIT_GRACE);
                 Exit::Removed.end_because(
                     &fatal.to_string(),
                     Some(
@@ -346,7 +346,7 @@ impl Driver {
     fn answer_stopped(&mut self) {
         let header = self.member.header();
         for message in self.inbox.close() {
-            if let DriverMessage::Ask { answer, .. } = message {
+            if let DriverMessage::Request { answer, .. } = message {
                 let _ = answer.send((header, Err(Failure::Stopped)));
             }
         }
@@ -360,19 +360,19 @@ impl Driver {
 /// A slab of pending requests. A token holds the slot index (low half) and the slot's generation (high half), so tokens
 /// are not reused.
 #[derive(Default)]
-struct Waiting {
-    places: Vec<(u32, Option<oneshot::Sender<Outcome>>)>,
+struct PendingRequests {
+    slots: Vec<(u32, Option<oneshot::Sender<Outcome>>)>,
     free: Vec<u32>,
 }
 
-impl Waiting {
+impl PendingRequests {
     fn add(&mut self, answer: oneshot::Sender<Outcome>) -> Token {
         let place = self.free.pop().unwrap_or_else(|| {
-            self.places.push((0, None));
+            self.slots.push((0, None));
             // The limits of the inbox and the member keep this far below `u32::MAX`.
-            u32::try_from(self.places.len() - 1).unwrap_or(u32::MAX)
+            u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
         });
-        let (uses, slot) = &mut self.places[place as usize];
+        let (uses, slot) = &mut self.slots[place as usize];
         *uses = uses.wrapping_add(1);
         *slot = Some(answer);
         Token(u64::from(*uses) << 32 | u64::from(place))
@@ -380,7 +380,7 @@ impl Waiting {
 
     fn remove(&mut self, token: Token) -> Option<oneshot::Sender<Outcome>> {
         let place = u32::try_from(token.0 & u64::from(u32::MAX)).ok()?;
-        let (uses, slot) = self.places.get_mut(place as usize)?;
+        let (uses, slot) = self.slots.get_mut(place as usize)?;
         if u64::from(*uses) != token.0 >> 32 {
             return None;
         }
@@ -390,7 +390,7 @@ impl Waiting {
     }
 
     fn drain(&mut self) -> impl Iterator<Item = oneshot::Sender<Outcome>> + '_ {
-        self.places.drain(..).filter_map(|(_, answer)| answer)
+        self.slots.drain(..).filter_map(|(_, answer)| answer)
     }
 }
 

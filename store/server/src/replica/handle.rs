@@ -25,8 +25,8 @@ use tokio::sync::oneshot;
 pub use store_member::answer::{Consistency, Failure, Header, LeaseLife, MemberInfo, StatusReport};
 
 use crate::process::counters::Counters;
-use crate::replica::auth_view::View;
-use crate::replica::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
+use crate::replica::auth_view::AuthView;
+use crate::replica::driver::inbox::{DriverMessage, Inbox, Outcome, Request};
 use crate::replica::driver::lock::DriverLock;
 
 /// Maximum unread responses per watch stream. Enough to refill a busy stream before it runs empty, while a stalled
@@ -38,7 +38,7 @@ const CREDIT_STEP: usize = STREAM_CREDIT / 2;
 
 /// A body with its header.
 #[derive(Clone, Debug)]
-pub struct Answer<T> {
+pub struct WithHeader<T> {
     pub header: Header,
     pub body: T,
 }
@@ -53,7 +53,7 @@ pub struct Handle {
     /// Cluster id and member id.
     ids: (u64, u64),
     /// This member's view of users and roles.
-    auth: Arc<View>,
+    auth: Arc<AuthView>,
     /// The authenticated user, if any.
     actor: Option<Actor>,
 }
@@ -64,7 +64,7 @@ impl Handle {
         driver_lock: Arc<DriverLock>,
         counters: Arc<Counters>,
         ids: (u64, u64),
-        auth: Arc<View>,
+        auth: Arc<AuthView>,
     ) -> Self {
         Self {
             inbox,
@@ -90,7 +90,7 @@ impl Handle {
         self.actor.as_ref()
     }
 
-    pub(crate) fn auth_view(&self) -> &View {
+    pub(crate) fn auth_view(&self) -> &AuthView {
         &self.auth
     }
 
@@ -119,17 +119,17 @@ impl Handle {
     ///
     /// # Errors
     /// After `LeaderChanged` or `TimedOut`, the command may still be applied.
-    pub async fn propose(&self, command: Command) -> Result<Answer<Reply>, Failure> {
+    pub async fn propose(&self, command: Command) -> Result<WithHeader<Reply>, Failure> {
         let bytes = command_bytes(&command);
         let command = command.by(self.actor.clone());
-        self.ask(Ask::Propose(command), bytes, reply).await
+        self.ask(Request::Propose(command), bytes, reply).await
     }
 
     pub async fn range(
         &self,
         request: RangeRequest,
         consistency: Consistency,
-    ) -> Result<Answer<RangeReply>, Failure> {
+    ) -> Result<WithHeader<RangeReply>, Failure> {
         self.read(Read::Range(request), consistency, |body| match body {
             Body::Range(reply) => Some(reply),
             _ => None,
@@ -142,7 +142,7 @@ impl Handle {
         &self,
         request: TxnRequest,
         consistency: Consistency,
-    ) -> Result<Answer<TxnReply>, Failure> {
+    ) -> Result<WithHeader<TxnReply>, Failure> {
         self.read(Read::Txn(request), consistency, |body| match body {
             Body::Txn(reply) => Some(reply),
             _ => None,
@@ -166,7 +166,7 @@ impl Handle {
         let stream = StreamId(self.streams.fetch_add(1, Ordering::Relaxed) + 1);
         // tokio's channel allocates 3 KiB up front, and most streams are idle.
         let (sender, batches) = mpsc::unbounded();
-        self.inbox.tell(DriverMessage::OpenStream {
+        self.inbox.push(DriverMessage::OpenStream {
             stream,
             credit: STREAM_CREDIT,
             batches: sender,
@@ -184,9 +184,9 @@ impl Handle {
         &self,
         id: LeaseId,
         ttl_seconds: i64,
-    ) -> Result<Answer<Reply>, Failure> {
+    ) -> Result<WithHeader<Reply>, Failure> {
         let actor = self.actor.clone();
-        let grant = Ask::LeaseGrant {
+        let grant = Request::LeaseGrant {
             id,
             ttl_seconds,
             actor,
@@ -195,19 +195,19 @@ impl Handle {
     }
 
     /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
-    pub async fn lease_keep_alive(&self, id: LeaseId) -> Result<Answer<i64>, Failure> {
+    pub async fn lease_keep_alive(&self, id: LeaseId) -> Result<WithHeader<i64>, Failure> {
         self.renewal(id).await?.await
     }
 
     /// Submits a renewal and returns a future for its result, so that a stream can pipeline renewals in order.
     pub(crate) async fn renewal(&self, id: LeaseId) -> Result<Renewal, Failure> {
         let read = Read::KeepAlive(id).by(self.actor.clone());
-        let ask = Ask::Read(read, Consistency::Linearizable);
+        let ask = Request::Read(read, Consistency::Linearizable);
         let seconds: fn(Body) -> Option<i64> = |body| match body {
             Body::KeepAlive(seconds) => Some(seconds),
             _ => None,
         };
-        self.leave(ask, 0, seconds).await
+        self.submit(ask, 0, seconds).await
     }
 
     /// The body is `None` if the lease does not exist.
@@ -215,7 +215,7 @@ impl Handle {
         &self,
         id: LeaseId,
         keys: bool,
-    ) -> Result<Answer<Option<LeaseLife>>, Failure> {
+    ) -> Result<WithHeader<Option<LeaseLife>>, Failure> {
         let read = Read::LeaseLife { id, keys };
         self.read(read, Consistency::Linearizable, |body| match body {
             Body::LeaseLife(life) => Some(life),
@@ -225,7 +225,7 @@ impl Handle {
     }
 
     /// Lists all leases, earliest expiry first.
-    pub async fn leases(&self) -> Result<Answer<Vec<LeaseId>>, Failure> {
+    pub async fn leases(&self) -> Result<WithHeader<Vec<LeaseId>>, Failure> {
         self.read(Read::Leases, Consistency::Linearizable, |body| match body {
             Body::Leases(leases) => Some(leases),
             _ => None,
@@ -236,7 +236,7 @@ impl Handle {
     pub async fn members(
         &self,
         consistency: Consistency,
-    ) -> Result<Answer<Vec<MemberInfo>>, Failure> {
+    ) -> Result<WithHeader<Vec<MemberInfo>>, Failure> {
         self.read(Read::Members, consistency, |body| match body {
             Body::Members(members) => Some(members),
             _ => None,
@@ -245,7 +245,7 @@ impl Handle {
     }
 
     /// Reads users, roles and permissions.
-    pub async fn auth(&self, consistency: Consistency) -> Result<Answer<Arc<Auth>>, Failure> {
+    pub async fn auth(&self, consistency: Consistency) -> Result<WithHeader<Arc<Auth>>, Failure> {
         self.read(Read::Auth, consistency, |body| match body {
             Body::Auth(auth) => Some(auth),
             _ => None,
@@ -254,7 +254,7 @@ impl Handle {
     }
 
     /// Returns this member's status without waiting for the cluster.
-    pub async fn status(&self) -> Result<Answer<StatusReport>, Failure> {
+    pub async fn status(&self) -> Result<WithHeader<StatusReport>, Failure> {
         self.read(Read::Status, Consistency::Serializable, |body| match body {
             Body::Status(status) => Some(*status),
             _ => None,
@@ -266,7 +266,7 @@ impl Handle {
     pub async fn hash_kv(
         &self,
         revision: Revision,
-    ) -> Result<Answer<(u32, Revision, Revision)>, Failure> {
+    ) -> Result<WithHeader<(u32, Revision, Revision)>, Failure> {
         let read = Read::HashKv(revision);
         self.read(read, Consistency::Serializable, |body| match body {
             Body::HashKv(hash, compacted, hashed) => Some((hash, compacted, hashed)),
@@ -276,7 +276,7 @@ impl Handle {
     }
 
     /// Captures this member's current state without waiting for the cluster.
-    pub async fn snapshot(&self) -> Result<Answer<SnapshotCursor>, Failure> {
+    pub async fn snapshot(&self) -> Result<WithHeader<SnapshotCursor>, Failure> {
         let local = Consistency::Serializable;
         self.read(Read::Snapshot, local, |body| match body {
             Body::Snapshot(content) => Some(*content),
@@ -289,8 +289,8 @@ impl Handle {
     ///
     /// # Errors
     /// `Forbidden` if this member is not the leader or the target is not eligible.
-    pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<Answer<u64>, Failure> {
-        self.ask(Ask::TransferLeadership(to), 0, |body| match body {
+    pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<WithHeader<u64>, Failure> {
+        self.ask(Request::TransferLeadership(to), 0, |body| match body {
             Body::Transferred(leader) => Some(leader),
             _ => None,
         })
@@ -307,24 +307,29 @@ impl Handle {
         read: Read,
         consistency: Consistency,
         pick: impl Fn(Body) -> Option<T> + Unpin,
-    ) -> Result<Answer<T>, Failure> {
+    ) -> Result<WithHeader<T>, Failure> {
         let read = read.by(self.actor.clone());
-        self.ask(Ask::Read(read, consistency), 0, pick).await
+        self.ask(Request::Read(read, consistency), 0, pick).await
     }
 
     /// Submits a request and waits for the response. Dropping the future discards the response, but rarely the request.
     /// Not an `async fn`, whose future would store the request twice.
     fn ask<T>(
         &self,
-        ask: Ask,
+        ask: Request,
         bytes: u64,
         pick: impl Fn(Body) -> Option<T> + Unpin,
-    ) -> impl Future<Output = Result<Answer<T>, Failure>> {
-        self.leave(ask, bytes, pick).and_then(|answer| answer)
+    ) -> impl Future<Output = Result<WithHeader<T>, Failure>> {
+        self.submit(ask, bytes, pick).and_then(|answer| answer)
     }
 
     /// Submits a request to the driver. All requests pass through here.
-    async fn leave<P>(&self, ask: Ask, bytes: u64, pick: P) -> Result<Awaited<P>, Failure> {
+    async fn submit<P>(
+        &self,
+        ask: Request,
+        bytes: u64,
+        pick: P,
+    ) -> Result<PendingResponse<P>, Failure> {
         let (sender, outcome) = oneshot::channel::<Outcome>();
         if let Err(failure) = self.driver_lock.ask(ask, bytes, sender).await {
             if failure == Failure::TooManyRequests {
@@ -332,21 +337,21 @@ impl Handle {
             }
             return Err(failure);
         }
-        Ok(Awaited { outcome, pick })
+        Ok(PendingResponse { outcome, pick })
     }
 }
 
-pub(crate) struct Awaited<P> {
+pub(crate) struct PendingResponse<P> {
     outcome: oneshot::Receiver<Outcome>,
     /// Extracts the expected variant from the body.
     pick: P,
 }
 
 /// A pending renewal. Yields the TTL in seconds, or 0 if the lease does not exist.
-pub(crate) type Renewal = Awaited<fn(Body) -> Option<i64>>;
+pub(crate) type Renewal = PendingResponse<fn(Body) -> Option<i64>>;
 
-impl<T, P: Fn(Body) -> Option<T> + Unpin> Future for Awaited<P> {
-    type Output = Result<Answer<T>, Failure>;
+impl<T, P: Fn(Body) -> Option<T> + Unpin> Future for PendingResponse<P> {
+    type Output = Result<WithHeader<T>, Failure>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = ready!(Pin::new(&mut self.outcome).poll(cx));
@@ -354,7 +359,7 @@ impl<T, P: Fn(Body) -> Option<T> + Unpin> Future for Awaited<P> {
         let body = (self.pick)(outcome?);
         debug_assert!(body.is_some(), "response type does not match the request");
         let body = body.ok_or(Failure::Stopped)?;
-        Poll::Ready(Ok(Answer { header, body }))
+        Poll::Ready(Ok(WithHeader { header, body }))
     }
 }
 
@@ -378,15 +383,15 @@ pub struct WatchStream {
 impl WatchStream {
     /// Creates a watcher. The result arrives as a batch.
     pub fn create(&self, spec: WatchSpec) {
-        self.tell(StreamEvent::Create(spec));
+        self.push(StreamEvent::Create(spec));
     }
 
     pub fn cancel(&self, id: WatchId) {
-        self.tell(StreamEvent::Cancel(id));
+        self.push(StreamEvent::Cancel(id));
     }
 
     pub fn progress(&self) {
-        self.tell(StreamEvent::Progress);
+        self.push(StreamEvent::Progress);
     }
 
     /// Returns the next batch and its header, or `None` when the member stops. Each batch returns one credit to the
@@ -408,12 +413,12 @@ impl WatchStream {
         self.taken += 1;
         if self.taken == CREDIT_STEP {
             self.taken = 0;
-            self.tell(StreamEvent::Credit(CREDIT_STEP));
+            self.push(StreamEvent::Credit(CREDIT_STEP));
         }
     }
 
-    fn tell(&self, event: StreamEvent) {
-        self.inbox.tell(DriverMessage::Stream {
+    fn push(&self, event: StreamEvent) {
+        self.inbox.push(DriverMessage::Stream {
             stream: self.stream,
             event,
         });
@@ -422,7 +427,7 @@ impl WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.tell(StreamEvent::Closed);
+        self.push(StreamEvent::Closed);
     }
 }
 

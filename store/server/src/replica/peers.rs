@@ -1,7 +1,7 @@
 //! Peer transport: one long-lived stream per direction and peer, on a dedicated thread so that heartbeats never wait
 //! for client requests. After the handshake (`hello.rs`), only the dialing side sends.
 //!
-//! `link.rs` sends from the queues in `lanes.rs`, `reception.rs` receives, `frame.rs` defines the wire format and
+//! `link.rs` sends from the queues in `lanes.rs`, `server.rs` receives, `frame.rs` defines the wire format and
 //! `inquiry.rs` serves joining members. Messages may be lost, delayed or duplicated, as raft expects, but are never
 //! corrupted or delivered to another cluster.
 
@@ -14,7 +14,7 @@ pub(crate) mod inquiry;
 pub(crate) mod lanes;
 mod link;
 mod message;
-mod reception;
+mod server;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,14 +30,14 @@ pub use self::dialer::Dialer;
 use self::directory::{Directory, Others};
 use self::lanes::Lanes;
 use self::link::Link;
-use self::reception::Reception;
+use self::server::PeerServer;
 use crate::config::address::Address;
 use crate::process::counters::PeerCounters;
-use crate::process::fatal::EndsWithThread;
+use crate::process::fatal::ExitOnPanic;
 use crate::replica::driver::inbox::Inbox;
 
 #[derive(Debug)]
-pub struct PeerDoor {
+pub struct PeerListener {
     pub bound: Bound,
     /// Whether the listener requires TLS.
     pub secure: bool,
@@ -66,7 +66,7 @@ impl Peers {
     /// Starts listening and dialing. Fails if the thread, the runtime or a listener cannot be set up.
     pub(crate) fn start(
         own: Identity,
-        doors: Vec<PeerDoor>,
+        listeners: Vec<PeerListener>,
         dialer: Dialer,
         directory: Arc<Directory>,
         inbox: Arc<Inbox>,
@@ -76,12 +76,12 @@ impl Peers {
             .enable_io()
             .enable_time()
             .build()?;
-        let doors = {
+        let listeners = {
             let _entered = runtime.enter();
-            let doors = doors
+            let listeners = listeners
                 .into_iter()
-                .map(|door| Ok((door.bound.listen()?, door.secure)));
-            doors.collect::<std::io::Result<Vec<_>>>()?
+                .map(|listener| Ok((listener.bound.listen()?, listener.secure)));
+            listeners.collect::<std::io::Result<Vec<_>>>()?
         };
         let name = "store-peers";
         let stopped = stop.clone();
@@ -89,13 +89,13 @@ impl Peers {
             // Pings carry the time elapsed since this instant.
             let epoch = Instant::now();
             let mut changes = directory.changes();
-            let reception = Reception::new(own, directory, Arc::clone(&inbox), epoch);
-            let reception = Arc::new(reception);
+            let server = PeerServer::new(own, directory, Arc::clone(&inbox), epoch);
+            let server = Arc::new(server);
             let mut tasks = JoinSet::new();
-            let receives = Arc::clone(&reception);
-            for (listener, secure) in doors {
+            let receives = Arc::clone(&server);
+            for (listener, secure) in listeners {
                 let tls = dialer.tls.as_ref().filter(|_| secure).cloned();
-                tasks.spawn(reception::accept(listener, tls, Arc::clone(&reception)));
+                tasks.spawn(server::accept(listener, tls, Arc::clone(&server)));
             }
             let mut links = Links::default();
             loop {
@@ -124,7 +124,7 @@ impl Peers {
         let thread = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
-                let _guard = EndsWithThread(name);
+                let _guard = ExitOnPanic(name);
                 runtime.block_on(run);
             })?;
         Ok(Self {

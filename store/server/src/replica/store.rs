@@ -1,10 +1,10 @@
 //! Starts and stops a store: opens the data folder, recovers the state, and runs the driver, disk and peer threads.
 //! Shutdown stops them in order.
 
-mod founding;
+mod bootstrap;
+mod force_new_cluster;
 mod joining;
-mod recovering;
-mod surviving;
+mod recovery;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -19,8 +19,8 @@ use store_wal::{Disk, RealDisk, Wal, WalConfig};
 
 use crate::config::cluster::ClusterState;
 use crate::process::counters::Counters;
-use crate::process::fatal::EndsWithThread;
-use crate::replica::auth_view::View;
+use crate::process::fatal::ExitOnPanic;
+use crate::replica::auth_view::AuthView;
 use crate::replica::disk::log::Log;
 use crate::replica::disk::{DiskQueue, DiskThread};
 use crate::replica::driver::disk::DriverDisk;
@@ -31,13 +31,13 @@ use crate::replica::driver::{Driver, moment};
 use crate::replica::handle::Handle;
 use crate::replica::peers::Peers;
 use crate::replica::peers::directory::Directory;
-use crate::replica::store::founding::Founding;
-use crate::replica::store::recovering::recover;
+use crate::replica::store::bootstrap::Bootstrap;
+use crate::replica::store::recovery::recover;
 
-pub use self::founding::FoundingError;
+pub use self::bootstrap::BootstrapError;
 pub use self::joining::JoinError;
-pub use self::recovering::read;
-pub use crate::replica::peers::{Dialer, PeerDoor};
+pub use self::recovery::read;
+pub use crate::replica::peers::{Dialer, PeerListener};
 
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
@@ -143,7 +143,7 @@ pub enum StartError {
     Open(#[from] store_wal::OpenError),
     /// The flags contradict the data folder or the running cluster.
     #[error("determine this member's identity")]
-    Founding(#[from] FoundingError),
+    Bootstrap(#[from] BootstrapError),
     #[error("listen for peers")]
     Peers {
         #[source]
@@ -215,7 +215,7 @@ impl StartError {
             Self::Member(_) => {
                 Some("the election timeout must be at least five heartbeat intervals".to_owned())
             }
-            Self::Founding(error) => Some(error.hint()),
+            Self::Bootstrap(error) => Some(error.hint()),
             Self::NoPeerPort { .. } => Some(
                 "set --listen-peer-urls so that the other members can reach this one".to_owned(),
             ),
@@ -239,11 +239,15 @@ pub struct Store {
 impl Store {
     /// Opens the data folder, recovers and starts. Blocks during recovery, but returns before a leader is known: see
     /// [`Handle::ready`].
-    pub fn start(config: &StoreConfig, doors: Vec<PeerDoor>) -> Result<Self, StartError> {
+    pub fn start(config: &StoreConfig, listeners: Vec<PeerListener>) -> Result<Self, StartError> {
         if config.fsync {
-            Self::start_on(RealDisk, config, doors)
+            Self::start_on(RealDisk, config, listeners)
         } else {
-            Self::start_on(crate::replica::unsynced::Unsynced(RealDisk), config, doors)
+            Self::start_on(
+                crate::replica::unsynced::Unsynced(RealDisk),
+                config,
+                listeners,
+            )
         }
     }
 
@@ -251,37 +255,37 @@ impl Store {
     pub fn start_on<D: Disk>(
         disk: D,
         config: &StoreConfig,
-        doors: Vec<PeerDoor>,
+        listeners: Vec<PeerListener>,
     ) -> Result<Self, StartError> {
         let epoch = Instant::now();
         let found = Wal::identity(&disk, &config.data_dir)?;
         let known = found.is_some();
-        let mut founding = founding::settle(config, found)?;
-        if !known && !founding.joining && founding.members.len() > 1 {
-            joining::check_new(config).map_err(FoundingError::from)?;
+        let mut bootstrap = bootstrap::resolve(config, found)?;
+        if !known && !bootstrap.joining && bootstrap.members.len() > 1 {
+            joining::check_new(config).map_err(BootstrapError::from)?;
         }
-        let identity = founding.identity;
+        let identity = bootstrap.identity;
         let dir = config.data_dir.clone();
         let mut wal_config = WalConfig::new(&dir).with_log(config.log_dir.as_deref());
         wal_config.snapshots_max = config.snapshots_max;
         wal_config.segment_bytes = config.segment_bytes;
-        if let Some(expected) = founding.doubted
-            && let Some((_, machine, _)) = recovering::whole(&disk, &wal_config)?
+        if let Some(expected) = bootstrap.unverified_cluster
+            && let Some((_, machine, _)) = recovery::whole(&disk, &wal_config)?
         {
-            founding::check_cluster(config, identity, expected, &machine.members())?;
+            bootstrap::check_cluster(config, identity, expected, &machine.members())?;
         }
         let survivor = match config.force_new_cluster {
-            true => surviving::survivor(&disk, &wal_config)?,
+            true => force_new_cluster::survivor(&disk, &wal_config)?,
             false => None,
         };
         let (mut wal, found) = Wal::open(disk, wal_config, identity)?;
-        if founding.joining && known && found.snapshot.is_none() && found.entries.is_empty() {
+        if bootstrap.joining && known && found.snapshot.is_none() && found.entries.is_empty() {
             // The previous run ended before it received any data, so fetch the member list again.
             let asked = joining::join(config, Some(identity));
-            founding = asked.map_err(FoundingError::from)?;
+            bootstrap = asked.map_err(BootstrapError::from)?;
         }
-        let first = founding.members.clone();
-        let member_config = member_config(config, founding);
+        let first = bootstrap.members.clone();
+        let member_config = member_config(config, bootstrap);
         let (machine, mut recovered) = recover(&dir, found)?;
         if let Some(survivor) = survivor {
             survivor.write(&mut wal, &mut recovered)?;
@@ -296,10 +300,10 @@ impl Store {
             "recovered"
         );
         let member = Member::open(member_config, machine, recovered, moment(epoch))?;
-        founding::check_folder(config, identity.member, &member.machine().members())?;
+        bootstrap::check_folder(config, identity.member, &member.machine().members())?;
 
         let counters = Arc::new(Counters::default());
-        let auth = Arc::new(View::default());
+        let auth = Arc::new(AuthView::default());
         let inbox = Arc::new(Inbox::default());
         let queue = Arc::new(DiskQueue::default());
         let directory = Arc::new(Directory::new(identity.member, Arc::clone(&counters)));
@@ -338,14 +342,14 @@ impl Store {
             (identity.cluster, identity.member),
             auth,
         );
-        let peers = if members.len() == 1 && doors.is_empty() {
+        let peers = if members.len() == 1 && listeners.is_empty() {
             None
-        } else if doors.is_empty() {
+        } else if listeners.is_empty() {
             let members = members.len();
             return Err(StartError::NoPeerPort { members });
         } else {
             let dialer = config.dialer.clone();
-            let started = Peers::start(identity, doors, dialer, directory, Arc::clone(&inbox));
+            let started = Peers::start(identity, listeners, dialer, directory, Arc::clone(&inbox));
             Some(started.map_err(|source| StartError::Peers { source })?)
         };
         let threads = vec![
@@ -376,7 +380,7 @@ impl Store {
 /// failure.
 impl Drop for Store {
     fn drop(&mut self) {
-        self.inbox.tell(DriverMessage::Stop);
+        self.inbox.push(DriverMessage::Stop);
         for thread in self.threads.drain(..) {
             // A panic in the thread would already have exited the process.
             let _ = thread.join();
@@ -394,7 +398,7 @@ fn spawn(
     std::thread::Builder::new()
         .name(name.to_owned())
         .spawn(move || {
-            let _guard = EndsWithThread(name);
+            let _guard = ExitOnPanic(name);
             run();
         })
         .map_err(|source| StartError::Thread {
@@ -403,12 +407,12 @@ fn spawn(
         })
 }
 
-fn member_config(config: &StoreConfig, founding: Founding) -> Config {
-    let identity = founding.identity;
+fn member_config(config: &StoreConfig, bootstrap: Bootstrap) -> Config {
+    let identity = bootstrap.identity;
     Config {
-        members: founding.members,
-        joining: founding.joining,
-        asks_peers: founding.asks_peers,
+        members: bootstrap.members,
+        joining: bootstrap.joining,
+        asks_peers: bootstrap.asks_peers,
         strict_reconfig: config.strict_reconfig,
         learners_max: config.learners_max,
         heartbeat_ms: config.heartbeat_ms,

@@ -91,7 +91,7 @@ async fn ended_in_time(address: std::net::SocketAddr, said: Vec<u8>) {
 
 #[tokio::test]
 async fn who_stands_still_is_closed_and_nobody_waits() {
-    let store = start_with(|config| config.patience = PATIENCE).await;
+    let store = start_with(|config| config.client_timeout = PATIENCE).await;
     let address = store.address();
     let json = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{\"key\":";
     let form = b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\
@@ -132,7 +132,7 @@ async fn who_stands_still_is_closed_and_nobody_waits() {
 /// Streams are idle for ever between messages, and end when one is half there.
 #[tokio::test]
 async fn streams_stand_still_between_messages_alone() {
-    let store = start_with(|config| config.patience = PATIENCE).await;
+    let store = start_with(|config| config.client_timeout = PATIENCE).await;
     let address = store.address();
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 7 };
     store.lease().lease_grant(grant).await.unwrap();
@@ -226,7 +226,7 @@ async fn handshakes_that_do_not_go_on_are_closed() {
         key: shown.key,
     };
     let store = start_with(|config| {
-        config.patience = PATIENCE;
+        config.client_timeout = PATIENCE;
         config.client_tls = Some(Tls {
             settings: Settings {
                 own: Some(own),
@@ -264,7 +264,7 @@ async fn handshakes_that_do_not_go_on_are_closed() {
 
 #[tokio::test]
 async fn messages_of_a_stream_come_in_any_pieces() {
-    let store = start_with(|config| config.patience = PATIENCE).await;
+    let store = start_with(|config| config.client_timeout = PATIENCE).await;
     let mut wire = Vec::new();
     for id in 7..10 {
         let grant = pb::LeaseGrantRequest { ttl: 60, id };

@@ -6,9 +6,9 @@ use http::{Extensions, HeaderMap};
 use store_machine::auth::{Actor, Auth, Need};
 
 use super::rule::Rule;
-use super::{Credentials, Doubt};
+use super::{Credentials, TokenError};
 use crate::clients::api::Api;
-use crate::clients::call::{Call, Whose};
+use crate::clients::call::{Call, Principal};
 use crate::clients::grpc::errors::ApiError;
 use crate::clients::grpc::method::Method;
 use crate::replica::handle::Consistency;
@@ -16,7 +16,7 @@ use crate::replica::handle::Consistency;
 /// What is known of a caller before the request is read.
 pub(crate) enum Admission {
     /// Come in.
-    Pass(Option<Arc<Whose>>),
+    Pass(Option<Arc<Principal>>),
     /// Only a member that does not lag can say.
     Ask(Box<Credentials>),
     /// No.
@@ -34,7 +34,7 @@ impl Admission {
         let rule = Rule::of(method);
         if rule == Rule::Stream {
             let credentials = Credentials::of(headers, extensions);
-            return Self::Pass(Some(Arc::new(Whose::Stream(credentials))));
+            return Self::Pass(Some(Arc::new(Principal::Stream(credentials))));
         }
         let view = api.handle.auth_view();
         if rule == Rule::Open || (!view.enabled() && view.settled()) {
@@ -50,11 +50,11 @@ impl Admission {
         let auth = view.current();
         match api.guard.actor(&auth, &credentials) {
             Ok(actor) => match judge(rule, &auth, actor.as_ref()) {
-                Ok(()) => Self::Pass(Whose::user(api, actor)),
+                Ok(()) => Self::Pass(Principal::user(api, actor)),
                 Err(refused) => Self::Refused(refused),
             },
-            Err(Doubt::Unknown) => Self::Ask(Box::new(credentials)),
-            Err(Doubt::Invalid) => Self::Refused(ApiError::InvalidAuthToken),
+            Err(TokenError::Unknown) => Self::Ask(Box::new(credentials)),
+            Err(TokenError::Invalid) => Self::Refused(ApiError::InvalidAuthToken),
         }
     }
 
@@ -63,16 +63,16 @@ impl Admission {
     /// # Errors
     /// What the caller is told.
     pub(crate) async fn call(self, api: &Arc<Api>, method: Method) -> Result<Call, ApiError> {
-        let whose = match self {
-            Self::Pass(whose) => whose,
+        let principal = match self {
+            Self::Pass(principal) => principal,
             Self::Refused(refused) => return Err(refused),
             // In a box: few calls come here, and all would be larger.
             Self::Ask(credentials) => {
                 let actor = Box::pin(ask(api, Rule::of(method), &credentials)).await?;
-                Whose::user(api, actor)
+                Principal::user(api, actor)
             }
         };
-        Ok(Call::new(Arc::clone(api), whose))
+        Ok(Call::new(Arc::clone(api), principal))
     }
 }
 
@@ -122,7 +122,7 @@ pub(crate) async fn of_message(
             judge(Rule::Stream, &auth, actor.as_ref())?;
             Ok(actor)
         }
-        Err(Doubt::Unknown) => Box::pin(ask(api, Rule::Stream, credentials)).await,
-        Err(Doubt::Invalid) => Err(ApiError::InvalidAuthToken),
+        Err(TokenError::Unknown) => Box::pin(ask(api, Rule::Stream, credentials)).await,
+        Err(TokenError::Invalid) => Err(ApiError::InvalidAuthToken),
     }
 }

@@ -18,7 +18,7 @@ use store_machine::auth::{Actor, Auth};
 use thiserror::Error;
 
 use self::keys::Keys;
-use super::{Doubt, unix_seconds};
+use super::{TokenError, unix_seconds};
 use crate::config::auth::JwtConfig;
 
 /// Tokens remembered as genuine, so that a signature is checked once and not with every request:
@@ -148,14 +148,14 @@ impl JwtTokens {
     }
 
     /// Whose the token is.
-    pub(crate) fn check(&self, token: &str) -> Result<Actor, Doubt> {
+    pub(crate) fn check(&self, token: &str) -> Result<Actor, TokenError> {
         let now = unix_seconds();
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(it) = known.get(token) {
             return it.actor(now);
         }
         drop(known);
-        let claims: Claims = self.keys.claims(token).ok_or(Doubt::Invalid)?;
+        let claims: Claims = self.keys.claims(token).ok_or(TokenError::Invalid)?;
         let it = Known {
             name: Arc::from(claims.username),
             // Saturates: a negative one is old, a huge one is not old.
@@ -173,9 +173,9 @@ impl JwtTokens {
 }
 
 impl Known {
-    fn actor(&self, now: u64) -> Result<Actor, Doubt> {
+    fn actor(&self, now: u64) -> Result<Actor, TokenError> {
         if !self.good.contains(&now) {
-            return Err(Doubt::Invalid);
+            return Err(TokenError::Invalid);
         }
         Ok(Actor::User {
             name: Arc::clone(&self.name),

@@ -20,7 +20,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use store_machine::auth::{Actor, Auth};
 
-use super::{Doubt, unix_seconds};
+use super::{TokenError, unix_seconds};
 
 /// First byte; another layout gets another.
 const LAYOUT: u8 = 1;
@@ -62,7 +62,7 @@ impl SimpleTokens {
     }
 
     /// Whose the token is.
-    pub(crate) fn check(&self, auth: &Auth, token: &str) -> Result<Actor, Doubt> {
+    pub(crate) fn check(&self, auth: &Auth, token: &str) -> Result<Actor, TokenError> {
         self.check_at(auth, token, unix_seconds(), Instant::now())
     }
 
@@ -72,27 +72,27 @@ impl SimpleTokens {
         token: &str,
         unix_seconds: u64,
         now: Instant,
-    ) -> Result<Actor, Doubt> {
-        let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| Doubt::Invalid)?;
+    ) -> Result<Actor, TokenError> {
+        let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| TokenError::Invalid)?;
         let (signed, mac) = bytes
             .split_last_chunk::<MAC_BYTES>()
-            .ok_or(Doubt::Invalid)?;
+            .ok_or(TokenError::Invalid)?;
         // Compares in constant time.
-        hmac::verify(&key(auth), signed, mac).map_err(|_| Doubt::Invalid)?;
+        hmac::verify(&key(auth), signed, mac).map_err(|_| TokenError::Invalid)?;
         let (head, name) = signed
             .split_first_chunk::<HEAD_BYTES>()
-            .ok_or(Doubt::Invalid)?;
+            .ok_or(TokenError::Invalid)?;
         let ([LAYOUT], numbers) = head.split_at(1) else {
-            return Err(Doubt::Invalid);
+            return Err(TokenError::Invalid);
         };
         let [issued, generation] = numbers.as_chunks().0 else {
-            return Err(Doubt::Invalid);
+            return Err(TokenError::Invalid);
         };
-        let name = std::str::from_utf8(name).map_err(|_| Doubt::Invalid)?;
+        let name = std::str::from_utf8(name).map_err(|_| TokenError::Invalid)?;
         let age = unix_seconds.saturating_sub(u64::from_be_bytes(*issued));
-        let id = mac.first_chunk().ok_or(Doubt::Invalid)?;
+        let id = mac.first_chunk().ok_or(TokenError::Invalid)?;
         if !self.is_alive(id, age, now) {
-            return Err(Doubt::Invalid);
+            return Err(TokenError::Invalid);
         }
         let generation = u64::from_be_bytes(*generation);
         match auth.user(name) {
@@ -101,8 +101,8 @@ impl SimpleTokens {
                 revision: auth.revision(),
             }),
             // A password that has been changed here is not unknown, it is over.
-            Some(user) if user.generation > generation => Err(Doubt::Invalid),
-            _ => Err(Doubt::Unknown),
+            Some(user) if user.generation > generation => Err(TokenError::Invalid),
+            _ => Err(TokenError::Unknown),
         }
     }
 

@@ -7,7 +7,7 @@ use diagnostics::chain;
 use store_transport::Remote;
 use store_transport::accept::{Opening, Rejected};
 
-use crate::process::logging::pace::Pace;
+use crate::process::logging::throttle::LogThrottle;
 
 /// Totals over all client listeners.
 #[derive(Debug, Default)]
@@ -19,13 +19,13 @@ pub(crate) struct ConnectionStats {
     /// How often a connection had to wait for another to end.
     pub(crate) waited: AtomicU64,
     /// Limits the log rate, so a client that reconnects in a loop cannot fill the disk.
-    pace: Pace,
+    throttle: LogThrottle,
 }
 
 /// Counts the connection as closed when dropped.
-pub(super) struct Stay<'d>(&'d ConnectionStats);
+pub(super) struct OpenGuard<'d>(&'d ConnectionStats);
 
-impl Drop for Stay<'_> {
+impl Drop for OpenGuard<'_> {
     fn drop(&mut self) {
         self.0.ended.fetch_add(1, Relaxed);
     }
@@ -33,15 +33,15 @@ impl Drop for Stay<'_> {
 
 impl ConnectionStats {
     /// Counts a connection as open until the returned guard is dropped.
-    pub(super) fn enter(&self) -> Stay<'_> {
+    pub(super) fn enter(&self) -> OpenGuard<'_> {
         self.accepted.fetch_add(1, Relaxed);
-        Stay(self)
+        OpenGuard(self)
     }
 
     /// Records that the connection limit was reached.
     pub(super) fn full(&self) {
         self.waited.fetch_add(1, Relaxed);
-        if let Some(quiet) = self.pace.speak() {
+        if let Some(quiet) = self.throttle.admit() {
             tracing::warn!(
                 quiet,
                 "connection limit reached (--max-client-connections); new connections are queued"
@@ -50,7 +50,7 @@ impl ConnectionStats {
     }
 
     /// Counts and logs a rejected connection.
-    pub(super) fn turn_away(&self, remote: Remote, why: &Rejected) {
+    pub(super) fn reject(&self, remote: Remote, why: &Rejected) {
         if matches!(why, Rejected::Gone) {
             return;
         }
@@ -62,7 +62,7 @@ impl ConnectionStats {
             } => "the client began a TLS handshake on a plaintext port".to_owned(),
             why => chain(why),
         };
-        if let Some(quiet) = self.pace.speak() {
+        if let Some(quiet) = self.throttle.admit() {
             tracing::warn!(%remote, error, quiet, "rejected connection on client endpoint");
         }
     }

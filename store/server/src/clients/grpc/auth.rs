@@ -12,7 +12,7 @@ use super::errors::{ApiError, status as refused};
 use super::{kv, translate};
 use crate::clients::auth::HashError;
 use crate::clients::call::Call;
-use crate::replica::handle::{Answer, Consistency};
+use crate::replica::handle::{Consistency, WithHeader};
 
 impl From<HashError> for ApiError {
     fn from(error: HashError) -> Self {
@@ -36,17 +36,17 @@ async fn change(call: &Call, change: AuthChange) -> Result<Option<pb::ResponseHe
 }
 
 /// Reads users and roles linearizably.
-async fn now(call: &Call) -> Result<Answer<std::sync::Arc<Auth>>, Status> {
+async fn read_auth(call: &Call) -> Result<WithHeader<std::sync::Arc<Auth>>, Status> {
     let answer = call.handle().auth(Consistency::Linearizable).await;
     answer.map_err(refused)
 }
 
 /// Reads users and roles linearizably, and checks that the caller satisfies `need`.
-async fn look(
+async fn read_checked(
     call: &Call,
     need: Need<'_>,
 ) -> Result<(Option<pb::ResponseHeader>, std::sync::Arc<Auth>), Status> {
-    let answer = now(call).await?;
+    let answer = read_auth(call).await?;
     let checked = answer.body.check(call.handle().actor(), &need);
     checked.map_err(ApiError::from)?;
     Ok((Some(translate::header(answer.header)), answer.body))
@@ -73,7 +73,7 @@ pub(crate) async fn status(
     call: Call,
     _request: pb::AuthStatusRequest,
 ) -> Result<pb::AuthStatusResponse, Status> {
-    let answer = now(&call).await?;
+    let answer = read_auth(&call).await?;
     Ok(pb::AuthStatusResponse {
         header: Some(translate::header(answer.header)),
         enabled: answer.body.enabled(),
@@ -89,7 +89,7 @@ pub(crate) async fn authenticate(
     call: Call,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
-    let mut answer = now(&call).await?;
+    let mut answer = read_auth(&call).await?;
     loop {
         let auth = answer.body;
         if !auth.enabled() {
@@ -99,8 +99,8 @@ pub(crate) async fn authenticate(
         let generation = user.map(|user| user.generation);
         let hash = user.and_then(|user| user.password.clone());
         let without = user.is_some_and(|user| user.password.is_none());
-        let fits = call.guard.passwords.verify(request.password.clone(), hash);
-        if !fits.await.map_err(ApiError::from)? {
+        let matches = call.guard.passwords.verify(request.password.clone(), hash);
+        if !matches.await.map_err(ApiError::from)? {
             call.guard.refused_password(&request.name);
             return Err(if without {
                 ApiError::NoPasswordUser
@@ -109,7 +109,7 @@ pub(crate) async fn authenticate(
             }
             .into());
         }
-        answer = now(&call).await?;
+        answer = read_auth(&call).await?;
         let now = answer.body.user(&request.name).map(|user| user.generation);
         if now == generation && answer.body.enabled() {
             break;
@@ -149,7 +149,7 @@ pub(crate) async fn user_get(
     call: Call,
     request: pb::AuthUserGetRequest,
 ) -> Result<pb::AuthUserGetResponse, Status> {
-    let (header, auth) = look(&call, Need::Oneself(&request.name)).await?;
+    let (header, auth) = read_checked(&call, Need::Oneself(&request.name)).await?;
     let user = auth.user(&request.name).ok_or(ApiError::UserNotFound)?;
     Ok(pb::AuthUserGetResponse {
         header,
@@ -161,7 +161,7 @@ pub(crate) async fn user_list(
     call: Call,
     _request: pb::AuthUserListRequest,
 ) -> Result<pb::AuthUserListResponse, Status> {
-    let (header, auth) = look(&call, Need::Root).await?;
+    let (header, auth) = read_checked(&call, Need::Root).await?;
     Ok(pb::AuthUserListResponse {
         header,
         users: auth.users().map(|(name, _)| name.to_owned()).collect(),
@@ -223,7 +223,7 @@ pub(crate) async fn role_get(
     call: Call,
     request: pb::AuthRoleGetRequest,
 ) -> Result<pb::AuthRoleGetResponse, Status> {
-    let (header, auth) = look(&call, Need::OwnRole(&request.role)).await?;
+    let (header, auth) = read_checked(&call, Need::OwnRole(&request.role)).await?;
     let permissions = auth.role(&request.role).ok_or(ApiError::RoleNotFound)?;
     let perm = if request.role == ROOT {
         vec![everything()]
@@ -237,7 +237,7 @@ pub(crate) async fn role_list(
     call: Call,
     _request: pb::AuthRoleListRequest,
 ) -> Result<pb::AuthRoleListResponse, Status> {
-    let (header, auth) = look(&call, Need::Root).await?;
+    let (header, auth) = read_checked(&call, Need::Root).await?;
     Ok(pb::AuthRoleListResponse {
         header,
         roles: auth.roles().map(str::to_owned).collect(),

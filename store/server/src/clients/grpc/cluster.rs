@@ -83,8 +83,8 @@ pub(crate) async fn promote(
     let id = request.id;
     let promoted = change(&api, MemberChange::Promote { id }).await;
     let outcome = match promoted {
-        Ok(_) => &api.accounts.promoted,
-        Err(_) => &api.accounts.not_promoted,
+        Ok(_) => &api.call_stats.promoted,
+        Err(_) => &api.call_stats.not_promoted,
     };
     outcome.fetch_add(1, Relaxed);
     let (header, members) = promoted?;
@@ -140,7 +140,7 @@ async fn reachable(api: &Api, urls: &[Address]) -> Result<(), Status> {
     let hidden =
         |member: &&MemberInfo| !member.name.is_empty() && member.peer_urls.iter().all(local);
     match members.iter().find(hidden) {
-        Some(hidden) => Err(errors::member_hidden(hidden.id, &hidden.peer_urls)),
+        Some(hidden) => Err(errors::member_unreachable(hidden.id, &hidden.peer_urls)),
         None => Ok(()),
     }
 }

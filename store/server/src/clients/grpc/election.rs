@@ -14,7 +14,7 @@ use store_watch::batch::SharedEvent;
 use tonic::Status;
 
 use super::errors::ApiError;
-use super::{translate, turns};
+use super::{translate, wait_queue};
 use crate::clients::call::Call;
 use crate::replica::handle::Header;
 
@@ -23,16 +23,16 @@ pub(crate) async fn campaign(
     call: Call,
     request: pb::CampaignRequest,
 ) -> Result<pb::CampaignResponse, Status> {
-    let lease = turns::lease(&call, request.lease).await?;
-    let prefix = turns::prefix(&request.name);
-    let key = turns::key(&prefix, lease);
-    let claim = turns::Claim::new(&call, &key);
+    let lease = wait_queue::lease(&call, request.lease).await?;
+    let prefix = wait_queue::prefix(&request.name);
+    let key = wait_queue::key(&prefix, lease);
+    let claim = wait_queue::KeyGuard::new(&call, &key);
     let txn = TxnRequest {
-        compare: vec![turns::created_at(&key, 0)],
-        success: vec![turns::put(&key, request.value.clone(), lease)],
-        failure: vec![turns::get(&key)],
+        compare: vec![wait_queue::created_at(&key, 0)],
+        success: vec![wait_queue::put(&key, request.value.clone(), lease)],
+        failure: vec![wait_queue::get(&key)],
     };
-    let (header, reply) = match turns::txn(&call, txn).await {
+    let (header, reply) = match wait_queue::txn(&call, txn).await {
         Ok(claimed) => claimed,
         Err(refused) => {
             // The transaction failed, so there is no key to delete.
@@ -41,13 +41,13 @@ pub(crate) async fn campaign(
         }
     };
     let mut rev = header.revision.0;
-    if let Some(pair) = turns::pair(&reply, 0) {
+    if let Some(pair) = wait_queue::pair(&reply, 0) {
         rev = pair.create_revision.0;
         if pair.value != request.value {
             announce(&call, &key, rev, request.value, lease).await?;
         }
     }
-    turns::wait(&call, &prefix, rev - 1).await?;
+    wait_queue::wait(&call, &prefix, rev - 1).await?;
     claim.keep();
     Ok(pb::CampaignResponse {
         header: Some(translate::header(header)),
@@ -66,7 +66,7 @@ pub(crate) async fn proclaim(
     request: pb::ProclaimRequest,
 ) -> Result<pb::ProclaimResponse, Status> {
     let leader = request.leader.ok_or(ApiError::LeaderMissing)?;
-    let lease = turns::lease(&call, leader.lease).await?;
+    let lease = wait_queue::lease(&call, leader.lease).await?;
     let header = announce(&call, &leader.key, leader.rev, request.value, lease).await?;
     Ok(pb::ProclaimResponse { header })
 }
@@ -78,7 +78,7 @@ async fn announce(
     value: Bytes,
     lease: LeaseId,
 ) -> Result<Option<ResponseHeader>, Status> {
-    let announced = if_leading(call, key, rev, turns::put(key, value, lease)).await?;
+    let announced = if_leading(call, key, rev, wait_queue::put(key, value, lease)).await?;
     let (header, leads) = announced;
     if leads {
         Ok(Some(header))
@@ -98,11 +98,11 @@ async fn if_leading(
         return Err(ApiError::EmptyKey.into());
     }
     let txn = TxnRequest {
-        compare: vec![turns::created_at(key, rev)],
+        compare: vec![wait_queue::created_at(key, rev)],
         success: vec![op],
         failure: Vec::new(),
     };
-    let (header, reply) = turns::txn(call, txn).await?;
+    let (header, reply) = wait_queue::txn(call, txn).await?;
     Ok((translate::header(header), reply.succeeded))
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn resign(
     request: pb::ResignRequest,
 ) -> Result<pb::ResignResponse, Status> {
     let leader = request.leader.ok_or(ApiError::LeaderMissing)?;
-    let delete = TxnOp::Delete(turns::delete(&leader.key));
+    let delete = TxnOp::Delete(wait_queue::delete(&leader.key));
     let (header, _) = if_leading(&call, &leader.key, leader.rev, delete).await?;
     Ok(pb::ResignResponse {
         header: Some(header),
@@ -123,30 +123,32 @@ pub(crate) async fn leader(
     call: Call,
     request: pb::LeaderRequest,
 ) -> Result<pb::LeaderResponse, Status> {
-    let first = turns::first(&turns::prefix(&request.name));
-    let answer = turns::read(&call, first).await?;
+    let first = wait_queue::first(&wait_queue::prefix(&request.name));
+    let answer = wait_queue::read(&call, first).await?;
     let pair = answer.body.kvs.into_iter().next();
     Ok(pb::LeaderResponse {
         header: Some(translate::header(answer.header)),
-        kv: Some(translate::key_value(pair.ok_or(ApiError::NobodyElected)?)),
+        kv: Some(translate::key_value(
+            pair.ok_or(ApiError::NoElectionLeader)?,
+        )),
     })
 }
 
 /// State of one `Observe` stream.
-struct Observing {
+struct Observer {
     call: Call,
     prefix: Bytes,
-    watched: Watched,
+    watched: ObserveState,
     ended: bool,
 }
 
-enum Watched {
+enum ObserveState {
     /// The current leader must be looked up.
-    Look,
+    Lookup,
     /// There is no leader. Watches the prefix for the first candidate.
-    Empty(turns::Watched),
+    Empty(wait_queue::EventStream),
     /// Watches the leader's key.
-    Leader(turns::Watched),
+    Leader(wait_queue::EventStream),
 }
 
 /// Streams the current leader's value and every later change.
@@ -154,43 +156,44 @@ pub(crate) async fn observe(
     call: Call,
     request: pb::LeaderRequest,
 ) -> Result<impl Stream<Item = Result<pb::LeaderResponse, Status>> + Send, Status> {
-    let mut observing = Observing {
-        prefix: turns::prefix(&request.name),
+    let mut observer = Observer {
+        prefix: wait_queue::prefix(&request.name),
         call,
-        watched: Watched::Look,
+        watched: ObserveState::Lookup,
         ended: false,
     };
     // Read first, so that a caller without permission fails immediately.
-    let first = observing.look().await?;
-    let state = (observing, first);
+    let first = observer.read_leader().await?;
+    let state = (observer, first);
     Ok(futures::stream::unfold(
         state,
-        async |(mut observing, first)| {
-            if observing.ended {
+        async |(mut observer, first)| {
+            if observer.ended {
                 return None;
             }
-            let told = match first {
+            let response = match first {
                 Some(first) => Ok(first),
-                None => observing.next().await,
+                None => observer.next().await,
             };
-            observing.ended = told.is_err();
-            Some((told, (observing, None)))
+            observer.ended = response.is_err();
+            Some((response, (observer, None)))
         },
     ))
 }
 
-impl Observing {
+impl Observer {
     /// Reads the current leader and starts a watch at the next revision.
-    async fn look(&mut self) -> Result<Option<pb::LeaderResponse>, Status> {
-        let answer = turns::read(&self.call, turns::first(&self.prefix)).await?;
+    async fn read_leader(&mut self) -> Result<Option<pb::LeaderResponse>, Status> {
+        let answer = wait_queue::read(&self.call, wait_queue::first(&self.prefix)).await?;
         let next = Revision(answer.header.revision.0 + 1);
         let Some(pair) = answer.body.kvs.into_iter().next() else {
-            let keys = turns::below(&self.prefix);
-            self.watched = Watched::Empty(turns::Watched::new(&self.call, keys, next));
+            let keys = wait_queue::below(&self.prefix);
+            self.watched =
+                ObserveState::Empty(wait_queue::EventStream::new(&self.call, keys, next));
             return Ok(None);
         };
         let keys = KeyRange::single(pair.key.clone());
-        self.watched = Watched::Leader(turns::Watched::new(&self.call, keys, next));
+        self.watched = ObserveState::Leader(wait_queue::EventStream::new(&self.call, keys, next));
         Ok(Some(pb::LeaderResponse {
             header: Some(translate::header(answer.header)),
             kv: Some(translate::key_value(pair)),
@@ -200,26 +203,28 @@ impl Observing {
     async fn next(&mut self) -> Result<pb::LeaderResponse, Status> {
         loop {
             let (leader, (header, event)) = match &mut self.watched {
-                Watched::Look => {
-                    if let Some(told) = self.look().await? {
-                        return Ok(told);
+                ObserveState::Lookup => {
+                    if let Some(response) = self.read_leader().await? {
+                        return Ok(response);
                     }
                     continue;
                 }
-                Watched::Empty(watched) => (false, watched.next(&self.call).await?),
-                Watched::Leader(watched) => (true, watched.next(&self.call).await?),
+                ObserveState::Empty(watched) => (false, watched.next(&self.call).await?),
+                ObserveState::Leader(watched) => (true, watched.next(&self.call).await?),
             };
             match (leader, event.event.kind) {
-                (true, EventKind::Put) => return Ok(told(header, &event)),
+                (true, EventKind::Put) => return Ok(response(header, &event)),
                 // The first candidate appeared, or the leader's key was deleted.
-                (false, EventKind::Put) | (true, EventKind::Delete) => self.watched = Watched::Look,
+                (false, EventKind::Put) | (true, EventKind::Delete) => {
+                    self.watched = ObserveState::Lookup;
+                }
                 (false, EventKind::Delete) => {}
             }
         }
     }
 }
 
-fn told(header: Header, event: &Arc<SharedEvent>) -> pb::LeaderResponse {
+fn response(header: Header, event: &Arc<SharedEvent>) -> pb::LeaderResponse {
     pb::LeaderResponse {
         header: Some(translate::header(header)),
         kv: Some(translate::key_value(event.event.kv.clone())),

@@ -115,7 +115,7 @@ table! {
     PasswordTooLong Unknown "bcrypt: password length exceeds 72 bytes";
     SessionExpired Unknown "mutex: session is expired";
     NotElected Unknown "election: not leader";
-    NobodyElected Unknown "election: no leader";
+    NoElectionLeader Unknown "election: no leader";
     LeaderMissing Unknown "\"leader\" field must be provided";
 
     /// Not an etcd error: a compare with an undefined relation or target. etcd treats such a compare as true.
@@ -139,7 +139,7 @@ impl ApiError {
 
     /// Formats the error as grpc-go does. Some responses embed this form.
     pub(crate) fn go_text(self) -> String {
-        let code = super::account::code_name(self.code() as usize);
+        let code = super::stats::code_name(self.code() as usize);
         format!("rpc error: code = {code} desc = {}", self.text())
     }
 
@@ -240,7 +240,7 @@ pub(crate) fn no_peer_port() -> Status {
 }
 
 /// Error for adding a remote member while `member` advertises only loopback URLs.
-pub(crate) fn member_hidden(member: u64, urls: &[String]) -> Status {
+pub(crate) fn member_unreachable(member: u64, urls: &[String]) -> Status {
     Status::failed_precondition(format!(
         "muster: member {member:x} advertises {}, which other machines cannot reach: update its peer URLs \
          first (member update) and make it listen there (--listen-peer-urls)",

@@ -11,7 +11,7 @@ use tonic::Status;
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// Decompresses a message of at most `bytes_max` bytes. The limit guards against decompression bombs.
-pub(super) fn opened(packed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
+pub(super) fn decompress(packed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
     if !packed.starts_with(&MAGIC) {
         return Err(Status::unimplemented(
             "grpc: unsupported request compression, only gzip is supported",

@@ -10,11 +10,11 @@ use store_proto::etcdserverpb as pb;
 use tonic::Status;
 
 use super::errors::{ApiError, status};
-use super::large::{self, Weighed};
+use super::large::{self, Budgeted};
 use super::{translate, txn};
 use crate::clients::api::Api;
 use crate::clients::call::Call;
-use crate::replica::handle::{Answer, Consistency};
+use crate::replica::handle::{Consistency, WithHeader};
 
 pub(crate) async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
     let bytes = request.encoded_len();
@@ -30,10 +30,10 @@ pub(crate) async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutRe
 pub(crate) async fn delete_range(
     call: Call,
     request: pb::DeleteRangeRequest,
-) -> Result<Weighed<pb::DeleteRangeResponse>, Status> {
+) -> Result<Budgeted<pb::DeleteRangeResponse>, Status> {
     let bytes = request.encoded_len();
     let request = translate::delete_request(request)?;
-    let part = if request.prev_kv {
+    let reservation = if request.prev_kv {
         let alone = TxnRequest {
             success: vec![TxnOp::Delete(request.clone())],
             ..TxnRequest::default()
@@ -47,7 +47,7 @@ pub(crate) async fn delete_range(
     match answer.body {
         Reply::Delete(reply) => {
             let response = translate::delete_response(header, reply);
-            Ok(Weighed::new(response, part))
+            Ok(Budgeted::new(response, reservation))
         }
         other => Err(mismatch("delete", &other)),
     }
@@ -56,11 +56,11 @@ pub(crate) async fn delete_range(
 pub(crate) async fn txn(
     call: Call,
     request: pb::TxnRequest,
-) -> Result<Weighed<pb::TxnResponse>, Status> {
+) -> Result<Budgeted<pb::TxnResponse>, Status> {
     let bytes = request.encoded_len();
     let route = txn::route(&request);
     let request = txn::txn_request(request, call.limits.txn_ops_max)?;
-    let part = large::admit(&call, &request).await?;
+    let reservation = large::admit(&call, &request).await?;
     let (header, reply): (_, TxnReply) = match route {
         txn::Route::Propose => {
             let answer = propose(&call, bytes, Command::Txn(request)).await?;
@@ -77,7 +77,7 @@ pub(crate) async fn txn(
         }
     };
     let response = txn::txn_response(translate::header(header), reply);
-    Ok(Weighed::new(response, part))
+    Ok(Budgeted::new(response, reservation))
 }
 
 /// Ignores `physical`, which asks to wait until the space is freed. A compaction takes effect for all readers once it
@@ -114,7 +114,7 @@ pub(crate) async fn propose(
     call: &Call,
     bytes: usize,
     command: Command,
-) -> Result<Answer<Reply>, Status> {
+) -> Result<WithHeader<Reply>, Status> {
     if bytes > call.limits.request_bytes_max {
         return Err(ApiError::RequestTooLarge.into());
     }

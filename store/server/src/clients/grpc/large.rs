@@ -1,12 +1,12 @@
 //! Range reads. A large range is read in chunks, so other requests run in between, and encoded in chunks
-//! (`writing.rs`), so the whole message is never in memory. `budget.rs` bounds the memory over all calls.
+//! (`encoder.rs`), so the whole message is never in memory. `budget.rs` bounds the memory over all calls.
 //!
 //! All chunks are read in key order at the revision of the first. Sorting and revision filters are applied here. The
-//! collected pairs share their keys and values with the store. `weighed.rs` handles responses that cannot be chunked.
+//! collected pairs share their keys and values with the store. `admission.rs` handles responses that cannot be chunked.
 
+mod admission;
 mod budget;
-mod weighed;
-mod writing;
+mod encoder;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -15,17 +15,17 @@ use store_machine::request::{RangeEnd, RangeRequest, SortTarget, TxnOp, TxnReque
 use store_proto::etcdserverpb as pb;
 use tonic::Status;
 
-pub(crate) use self::budget::{Budget, PATIENCE, Part};
-pub(crate) use self::weighed::{Weighed, admit, held};
-pub(crate) use self::writing::{Writing, Written};
+pub(crate) use self::admission::{Budgeted, admit, with_reservation};
+pub(crate) use self::budget::{Budget, RESERVE_TIMEOUT, Reservation};
+pub(crate) use self::encoder::{ChunkEncoder, RangeEncoding};
 use super::errors::{ApiError, status};
 use super::range_stream::after;
 use super::{kv, translate};
 use crate::clients::call::Call;
-use crate::replica::handle::{Answer, Consistency};
+use crate::replica::handle::{Consistency, WithHeader};
 
 /// Pairs that are read in one turn of the driver: about a millisecond.
-const PIECE_PAIRS: usize = 4_096;
+const CHUNK_PAIRS: usize = 4_096;
 
 /// Larger responses are written in chunks. Smaller ones fit the stream's window and are sent at once anyway.
 pub(crate) const LARGE_BYTES: usize = 1 << 20;
@@ -37,10 +37,10 @@ pub(crate) const FRAME_BYTES: usize = 64 << 10;
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Maximum number of pairs sorted on the async worker (about 2 ms). Larger sorts run on a blocking thread.
-const SORTED_HERE_MAX: usize = 2 * PIECE_PAIRS;
+const INLINE_SORT_PAIRS_MAX: usize = 2 * CHUNK_PAIRS;
 
 /// Attempts at a chunked read. If compactions interrupt all of them, the range is read in a single turn.
-const OVERTAKEN_MAX: usize = 4;
+const CHUNKED_ATTEMPTS_MAX: usize = 4;
 
 /// Checks a message size against the send limit.
 fn sendable(bytes: usize) -> Result<usize, Status> {
@@ -53,12 +53,12 @@ fn sendable(bytes: usize) -> Result<usize, Status> {
 }
 
 /// A range response and its memory reservation.
-pub(crate) struct Ranged {
+pub(crate) struct RangeResult {
     pub(crate) response: pb::RangeResponse,
-    part: Option<Part>,
+    reservation: Option<Reservation>,
 }
 
-impl Ranged {
+impl RangeResult {
     /// Returns the encoded size, or grpc-go's error if it exceeds the send limit.
     pub(crate) fn bytes(&self) -> Result<usize, Status> {
         sendable(self.response.encoded_len())
@@ -74,25 +74,25 @@ impl Ranged {
     pub(crate) const fn free(response: pb::RangeResponse) -> Self {
         Self {
             response,
-            part: None,
+            reservation: None,
         }
     }
 
     /// The caller must hold the reservation until the response is written.
-    pub(crate) fn into_parts(self) -> (pb::RangeResponse, Option<Part>) {
-        (self.response, self.part)
+    pub(crate) fn into_parts(self) -> (pb::RangeResponse, Option<Reservation>) {
+        (self.response, self.reservation)
     }
 }
 
-pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Ranged, Status> {
+pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<RangeResult, Status> {
     let consistency = kv::range_consistency(&call, request.serializable)?;
     let request = translate::range_request(request)?;
-    if !comes_in_pieces(&request) {
+    if !needs_chunks(&request) {
         let whole = call.handle().range(request, consistency).await;
         return Ok(ranged(whole.map_err(status)?, None));
     }
-    for _ in 0..OVERTAKEN_MAX {
-        let first = piece(&request, PIECE_PAIRS);
+    for _ in 0..CHUNKED_ATTEMPTS_MAX {
+        let first = chunk(&request, CHUNK_PAIRS);
         let first = call.handle().range(first, consistency).await;
         let mut first = first.map_err(status)?;
         if !first.body.more {
@@ -100,30 +100,30 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Range
             return Ok(ranged(first, None));
         }
         // Boxed so that this rare path does not enlarge the future of every range call.
-        match Box::pin(rest(&call, &request, first)).await {
+        match Box::pin(read_remaining(&call, &request, first)).await {
             // The revision was compacted during the read. The client asked for the latest one, so retry.
-            Err(Unread::Overtaken) => {}
-            Err(Unread::Refused(refused)) => return Err(refused),
+            Err(ChunkedReadError::Compacted) => {}
+            Err(ChunkedReadError::Refused(refused)) => return Err(refused),
             Ok(ranged) => return Ok(ranged),
         }
     }
-    Box::pin(in_one_go(call, request, consistency)).await
+    Box::pin(read_in_one_turn(call, request, consistency)).await
 }
 
 /// Why a chunked read did not complete.
-enum Unread {
+enum ChunkedReadError {
     /// The revision that was the latest when the read began has been compacted.
-    Overtaken,
+    Compacted,
     Refused(Status),
 }
 
-impl From<Status> for Unread {
+impl From<Status> for ChunkedReadError {
     fn from(refused: Status) -> Self {
         Self::Refused(refused)
     }
 }
 
-impl From<ApiError> for Unread {
+impl From<ApiError> for ChunkedReadError {
     fn from(refused: ApiError) -> Self {
         Self::Refused(refused.into())
     }
@@ -131,37 +131,37 @@ impl From<ApiError> for Unread {
 
 /// Reads a range in a single driver turn, after reserving its memory. Fallback for reads that compactions keep
 /// interrupting.
-async fn in_one_go(
+async fn read_in_one_turn(
     call: Call,
     request: RangeRequest,
     consistency: Consistency,
-) -> Result<Ranged, Status> {
+) -> Result<RangeResult, Status> {
     let txn = TxnRequest {
         success: vec![TxnOp::Range(request.clone())],
         ..TxnRequest::default()
     };
     let weight = call.handle().weigh(txn, u64::MAX).await.map_err(status)?;
-    let part = call.ranges.take(weight, PATIENCE).await?;
+    let reservation = call.ranges.take(weight, RESERVE_TIMEOUT).await?;
     let whole = call.handle().range(request, consistency).await;
-    Ok(ranged(whole.map_err(status)?, Some(part)))
+    Ok(ranged(whole.map_err(status)?, Some(reservation)))
 }
 
-fn ranged(answer: Answer<RangeReply>, part: Option<Part>) -> Ranged {
+fn ranged(answer: WithHeader<RangeReply>, reservation: Option<Reservation>) -> RangeResult {
     let header = translate::header(answer.header);
-    Ranged {
+    RangeResult {
         response: translate::range_response(header, answer.body),
-        part,
+        reservation,
     }
 }
 
 /// Whether the request may scan more than one chunk of pairs.
-fn comes_in_pieces(request: &RangeRequest) -> bool {
+fn needs_chunks(request: &RangeRequest) -> bool {
     let past = request.revision.0 > 0;
-    request.keys.end != RangeEnd::Single && request.walk_limit(past) > PIECE_PAIRS + 1
+    request.keys.end != RangeEnd::Single && request.walk_limit(past) > CHUNK_PAIRS + 1
 }
 
 /// Builds a request for the first `pairs` pairs of the range, in key order.
-fn piece(request: &RangeRequest, pairs: usize) -> RangeRequest {
+fn chunk(request: &RangeRequest, pairs: usize) -> RangeRequest {
     RangeRequest {
         limit: pairs as u64,
         revision: request.revision,
@@ -171,19 +171,19 @@ fn piece(request: &RangeRequest, pairs: usize) -> RangeRequest {
 }
 
 /// Reads the chunks after the first.
-async fn rest(
+async fn read_remaining(
     call: &Call,
     request: &RangeRequest,
-    first: Answer<RangeReply>,
-) -> Result<Ranged, Unread> {
+    first: WithHeader<RangeReply>,
+) -> Result<RangeResult, ChunkedReadError> {
     let bytes = estimate(request, &first.body);
-    let mut part = call.ranges.take(bytes, PATIENCE).await?;
+    let mut reservation = call.ranges.take(bytes, RESERVE_TIMEOUT).await?;
     let RangeReply {
         kvs,
         mut more,
         count,
     } = first.body;
-    let mut next = piece(request, PIECE_PAIRS);
+    let mut next = chunk(request, CHUNK_PAIRS);
     next.uncounted = true;
     if next.revision.0 <= 0 {
         next.revision = first.header.revision;
@@ -191,42 +191,46 @@ async fn rest(
     let wanted = request.walk_limit(true);
     let mut read = kvs.len();
     let mut last = kvs.last().map(|kv| kv.key.clone());
-    let mut chosen = Chosen::new(request.clone());
-    chosen.add(kvs);
-    while let Some(key) = last.filter(|_| more && read < wanted && !chosen.is_full()) {
+    let mut selection = Selection::new(request.clone());
+    selection.add(kvs);
+    while let Some(key) = last.filter(|_| more && read < wanted && !selection.is_full()) {
         next.keys = after(&key, &next.keys);
-        next.limit = (wanted - read).min(PIECE_PAIRS) as u64;
+        next.limit = (wanted - read).min(CHUNK_PAIRS) as u64;
         // This member already has the revision, so a local read is enough.
-        let piece = call.handle().range(next.clone(), Consistency::Serializable);
-        match piece.await.map_err(ApiError::from) {
-            Ok(piece) => {
-                more = piece.body.more;
-                read += piece.body.kvs.len();
-                last = piece.body.kvs.last().map(|kv| kv.key.clone());
-                chosen.add(piece.body.kvs);
+        let chunk = call.handle().range(next.clone(), Consistency::Serializable);
+        match chunk.await.map_err(ApiError::from) {
+            Ok(chunk) => {
+                more = chunk.body.more;
+                read += chunk.body.kvs.len();
+                last = chunk.body.kvs.last().map(|kv| kv.key.clone());
+                selection.add(chunk.body.kvs);
             }
-            Err(ApiError::Compacted) if request.revision.0 <= 0 => return Err(Unread::Overtaken),
+            Err(ApiError::Compacted) if request.revision.0 <= 0 => {
+                return Err(ChunkedReadError::Compacted);
+            }
             Err(refused) => return Err(refused.into()),
         }
-        if chosen.kvs.len() > chosen.kept_max() {
-            chosen = chosen.cut().await?;
+        if selection.kvs.len() > selection.kept_max() {
+            selection = selection.cut().await?;
         }
         // Later pairs may be larger than those used for the estimate.
-        let grown = call.ranges.grow(&mut part, chosen.bytes, PATIENCE);
+        let grown = call
+            .ranges
+            .grow(&mut reservation, selection.bytes, RESERVE_TIMEOUT);
         grown.await?;
     }
-    let chosen = chosen.cut().await?;
-    call.ranges.shrink(&mut part, chosen.bytes);
-    let (kvs, more) = chosen.finish();
-    let whole = Answer {
+    let selection = selection.cut().await?;
+    call.ranges.shrink(&mut reservation, selection.bytes);
+    let (kvs, more) = selection.finish();
+    let whole = WithHeader {
         header: first.header,
         body: RangeReply { kvs, more, count },
     };
-    Ok(ranged(whole, Some(part)))
+    Ok(ranged(whole, Some(reservation)))
 }
 
 /// The pairs selected for the response so far.
-struct Chosen {
+struct Selection {
     request: RangeRequest,
     kvs: Vec<KeyValue>,
     /// Memory used by `kvs`.
@@ -235,7 +239,7 @@ struct Chosen {
     more: bool,
 }
 
-impl Chosen {
+impl Selection {
     const fn new(request: RangeRequest) -> Self {
         Self {
             request,
@@ -272,7 +276,7 @@ impl Chosen {
 
     /// Sorts the pairs and drops those beyond the limit.
     async fn cut(self) -> Result<Self, Status> {
-        if !self.request.sorts() || self.kvs.len() <= SORTED_HERE_MAX {
+        if !self.request.sorts() || self.kvs.len() <= INLINE_SORT_PAIRS_MAX {
             return Ok(self.cut_here());
         }
         let cut = tokio::task::spawn_blocking(|| self.cut_here()).await;
@@ -298,10 +302,10 @@ impl Chosen {
     }
 }
 
-/// See [`Chosen::kept_max`].
+/// See [`Selection::kept_max`].
 fn kept_max(request: &RangeRequest) -> usize {
     match usize::try_from(request.limit) {
-        Ok(limit @ 1..) => limit.max(PIECE_PAIRS).saturating_mul(2),
+        Ok(limit @ 1..) => limit.max(CHUNK_PAIRS).saturating_mul(2),
         Ok(0) | Err(_) => usize::MAX,
     }
 }
@@ -309,7 +313,7 @@ fn kept_max(request: &RangeRequest) -> usize {
 /// Estimates the memory of the result from the first chunk. Assumes that every pair passes the revision filters.
 fn estimate(request: &RangeRequest, first: &RangeReply) -> u64 {
     let read: u64 = first.kvs.iter().map(KeyValue::weight).sum();
-    let kept = kept_max(request).saturating_add(PIECE_PAIRS);
+    let kept = kept_max(request).saturating_add(CHUNK_PAIRS);
     let pairs = request.walk_limit(true).min(kept) as u64;
     let of_first = (first.kvs.len() as u64).max(1);
     (read / of_first).saturating_mul(pairs.min(first.count))
@@ -356,7 +360,7 @@ mod tests {
             sort_order: SortOrder::Descend,
             ..some
         };
-        let pairs = 3 * PIECE_PAIRS as u64;
+        let pairs = 3 * CHUNK_PAIRS as u64;
         assert_eq!(estimate(&sorted, &first), (200 + PAIR_BYTES) * pairs);
         let unlimited = RangeRequest { limit: 0, ..sorted };
         assert_eq!(estimate(&unlimited, &first), (200 + PAIR_BYTES) * 1_000_000);

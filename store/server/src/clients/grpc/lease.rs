@@ -18,7 +18,7 @@ use super::errors::{ApiError, status};
 use super::stream::Messages;
 use super::{kv, translate};
 use crate::clients::call::Call;
-use crate::replica::handle::{Answer, Failure, Renewal};
+use crate::replica::handle::{Failure, Renewal, WithHeader};
 
 /// etcd's maximum TTL, about 285 years.
 const TTL_SECONDS_MAX: i64 = 9_000_000_000;
@@ -66,10 +66,10 @@ struct Renewals {
     call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
     /// Lease ids and their pending responses, in request order.
-    awaited: VecDeque<(i64, Renewal)>,
+    in_flight: VecDeque<(i64, Renewal)>,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Set when the request stream has ended or failed. An error is sent after the pending responses.
-    said: Option<Result<(), Status>>,
+    requests_ended: Option<Result<(), Status>>,
 }
 
 pub(crate) async fn keep_alive(
@@ -80,8 +80,8 @@ pub(crate) async fn keep_alive(
         closing: Box::pin(call.closing.clone().cancelled_owned()),
         call,
         requests,
-        awaited: VecDeque::new(),
-        said: None,
+        in_flight: VecDeque::new(),
+        requests_ended: None,
     };
     // Boxed because the state is moved for each response and would be stored twice in the stream.
     futures::stream::unfold(Some(Box::new(renewals)), async |renewals| {
@@ -96,25 +96,25 @@ pub(crate) async fn keep_alive(
 impl Renewals {
     async fn next(&mut self) -> Option<Result<pb::LeaseKeepAliveResponse, Status>> {
         loop {
-            if self.awaited.is_empty()
-                && let Some(said) = self.said.take()
+            if self.in_flight.is_empty()
+                && let Some(requests_ended) = self.requests_ended.take()
             {
-                return said.err().map(Err);
+                return requests_ended.err().map(Err);
             }
-            let listens = self.said.is_none() && self.awaited.len() < RENEWALS_MAX;
+            let listens = self.requests_ended.is_none() && self.in_flight.len() < RENEWALS_MAX;
             tokio::select! {
                 biased;
                 // Safe to cancel: it stays cancelled.
                 () = &mut self.closing => return Some(Err(ApiError::Stopped.into())),
                 // Safe to cancel: a partly read request stays in the request stream.
                 request = self.requests.next(), if listens => {
-                    self.said = match request {
+                    self.requests_ended = match request {
                         Some(request) => self.ask(request).await.err().map(Err),
                         None => Some(Ok(())),
                     };
                 }
                 // Safe to cancel: a renewal stays in the queue until it completes.
-                (id, answer) = first(&mut self.awaited) => {
+                (id, answer) = first(&mut self.in_flight) => {
                     return Some(answer.map_err(status).map(|answer| pb::LeaseKeepAliveResponse {
                         header: Some(translate::header(answer.header)),
                         id,
@@ -134,20 +134,22 @@ impl Renewals {
         let id = request?.id;
         let of_message = self.call.message().await?;
         let call = of_message.as_ref().unwrap_or(&self.call);
-        let awaited = call.handle().renewal(LeaseId(id)).await.map_err(status)?;
-        self.awaited.push_back((id, awaited));
+        let in_flight = call.handle().renewal(LeaseId(id)).await.map_err(status)?;
+        self.in_flight.push_back((id, in_flight));
         Ok(())
     }
 }
 
 /// Waits for the oldest pending renewal. Never completes if the queue is empty.
-async fn first(awaited: &mut VecDeque<(i64, Renewal)>) -> (i64, Result<Answer<i64>, Failure>) {
-    let Some((id, answer)) = awaited.front_mut() else {
+async fn first(
+    in_flight: &mut VecDeque<(i64, Renewal)>,
+) -> (i64, Result<WithHeader<i64>, Failure>) {
+    let Some((id, answer)) = in_flight.front_mut() else {
         return pending().await;
     };
     let answer = answer.await;
     let id = *id;
-    awaited.pop_front();
+    in_flight.pop_front();
     (id, answer)
 }
 

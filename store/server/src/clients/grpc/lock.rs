@@ -7,22 +7,22 @@ use store_proto::v3lockpb as pb;
 use tonic::Status;
 
 use super::errors::{ApiError, status};
-use super::{translate, turns};
+use super::{translate, wait_queue};
 use crate::clients::call::Call;
 
 /// Returns once the caller holds the lock. Cancelling the call removes the caller from the queue.
 pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::LockResponse, Status> {
-    let lease = turns::lease(&call, request.lease).await?;
-    let prefix = turns::prefix(&request.name);
-    let key = turns::key(&prefix, lease);
-    let owner = || TxnOp::Range(turns::first(&prefix));
-    let claim = turns::Claim::new(&call, &key);
+    let lease = wait_queue::lease(&call, request.lease).await?;
+    let prefix = wait_queue::prefix(&request.name);
+    let key = wait_queue::key(&prefix, lease);
+    let owner = || TxnOp::Range(wait_queue::first(&prefix));
+    let claim = wait_queue::KeyGuard::new(&call, &key);
     let txn = TxnRequest {
-        compare: vec![turns::created_at(&key, 0)],
-        success: vec![turns::put(&key, bytes::Bytes::new(), lease), owner()],
-        failure: vec![turns::get(&key), owner()],
+        compare: vec![wait_queue::created_at(&key, 0)],
+        success: vec![wait_queue::put(&key, bytes::Bytes::new(), lease), owner()],
+        failure: vec![wait_queue::get(&key), owner()],
     };
-    let (header, reply) = match turns::txn(&call, txn).await {
+    let (header, reply) = match wait_queue::txn(&call, txn).await {
         Ok(claimed) => claimed,
         Err(refused) => {
             // The transaction failed, so there is no key to delete.
@@ -33,16 +33,16 @@ pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::Loc
     let own = if reply.succeeded {
         header.revision.0
     } else {
-        turns::pair(&reply, 0).map_or(0, |pair| pair.create_revision.0)
+        wait_queue::pair(&reply, 0).map_or(0, |pair| pair.create_revision.0)
     };
-    let holds = turns::pair(&reply, 1).is_none_or(|owner| owner.create_revision.0 == own);
+    let holds = wait_queue::pair(&reply, 1).is_none_or(|owner| owner.create_revision.0 == own);
     let header = if holds {
         header
     } else {
-        turns::wait(&call, &prefix, own - 1).await?;
+        wait_queue::wait(&call, &prefix, own - 1).await?;
         // The lease may have expired during the wait.
         let still = RangeRequest::latest(KeyRange::single(key.clone()));
-        let answer = turns::read(&call, still).await?;
+        let answer = wait_queue::read(&call, still).await?;
         if answer.body.kvs.is_empty() {
             return Err(ApiError::SessionExpired.into());
         }
@@ -63,7 +63,7 @@ pub(crate) async fn unlock(
     if request.key.is_empty() {
         return Err(ApiError::EmptyKey.into());
     }
-    let delete = Command::Delete(turns::delete(&request.key));
+    let delete = Command::Delete(wait_queue::delete(&request.key));
     let answer = call.handle().propose(delete).await.map_err(status)?;
     Ok(pb::UnlockResponse {
         header: Some(translate::header(answer.header)),

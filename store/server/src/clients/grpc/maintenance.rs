@@ -98,7 +98,7 @@ pub(crate) const fn alarm_name(kind: AlarmKind) -> &'static str {
 const STORE_BYTES_MIN: u64 = 4096;
 
 /// Replaces the hash 0 of an empty store, which JSON would omit.
-const fn told(hash: u32) -> u32 {
+const fn nonzero_hash(hash: u32) -> u32 {
     if hash == 0 { u32::MAX } else { hash }
 }
 
@@ -164,11 +164,11 @@ pub(crate) async fn hash(
 ) -> Result<pb::HashResponse, Status> {
     let began = Instant::now();
     let answer = api.handle.hash_kv(Revision(0)).await.map_err(status)?;
-    api.accounts.hash.observe(began.elapsed());
+    api.call_stats.hash.observe(began.elapsed());
     let (hash, _, _) = answer.body;
     Ok(pb::HashResponse {
         header: Some(translate::header(answer.header)),
-        hash: told(hash),
+        hash: nonzero_hash(hash),
     })
 }
 
@@ -179,11 +179,11 @@ pub(crate) async fn hash_kv(
     let revision = Revision(request.revision);
     let began = Instant::now();
     let answer = api.handle.hash_kv(revision).await.map_err(status)?;
-    api.accounts.hash_kv.observe(began.elapsed());
+    api.call_stats.hash_kv.observe(began.elapsed());
     let (hash, compacted, hashed) = answer.body;
     Ok(pb::HashKvResponse {
         header: Some(translate::header(answer.header)),
-        hash: told(hash),
+        hash: nonzero_hash(hash),
         // etcd reports -1 before the first compaction.
         compact_revision: if compacted.0 == 0 { -1 } else { compacted.0 },
         hash_revision: hashed.0,

@@ -16,25 +16,25 @@ const CLIENT_API_VERSION: &str = "client-api-version";
 
 /// A condition that must hold before the request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum Precondition {
     Nothing,
     Leader,
 }
 
 /// Parses the metadata. Fails with `invalid client api version` if the version is not UTF-8.
-pub(crate) fn wanted(headers: &HeaderMap) -> Result<Wanted, Status> {
+pub(crate) fn wanted(headers: &HeaderMap) -> Result<Precondition, Status> {
     if let Some(version) = headers.get(CLIENT_API_VERSION)
         && std::str::from_utf8(version.as_bytes()).is_err()
     {
         return Err(ApiError::InvalidClientApiVersion.into());
     }
     match headers.get(REQUIRE_LEADER) {
-        Some(value) if value == "true" => Ok(Wanted::Leader),
-        _ => Ok(Wanted::Nothing),
+        Some(value) if value == "true" => Ok(Precondition::Leader),
+        _ => Ok(Precondition::Nothing),
     }
 }
 
-impl Wanted {
+impl Precondition {
     /// Fails with `no leader` if a leader is required and the member has none.
     pub(crate) async fn check(self, api: &Arc<Api>) -> Result<(), Status> {
         match self {

@@ -2,7 +2,6 @@
 //!
 //! Uses wire types and the [`Handle`](crate::replica::handle::Handle), never raft or the disk.
 
-pub(crate) mod account;
 pub(crate) mod auth;
 pub(crate) mod cluster;
 mod downgrade;
@@ -21,12 +20,13 @@ mod range_stream;
 pub(crate) mod reflection;
 pub(crate) mod services;
 pub(crate) mod snapshot;
+pub(crate) mod stats;
 mod stopwatch;
 pub(crate) mod stream;
 pub(crate) mod translate;
-mod turns;
 pub(crate) mod txn;
 pub(crate) mod unary;
+mod wait_queue;
 mod watch;
 
 use std::future::{Future, ready};
@@ -41,12 +41,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::Status;
 
-use self::large::Weighed;
+use self::large::Budgeted;
 use self::method::Method;
 use self::reflection::Reflection;
-use self::services::{Answer, Arrival};
+use self::services::{CallTransport, StreamMessage};
 use self::stream::{Messages, bidi, refuse, server};
-use self::unary::{unary, unary_written, whole};
+use self::unary::{unary, unary_with_encoder, whole};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
@@ -65,24 +65,24 @@ pub(crate) fn serve(
             Either::Right(Either::Right(Either::Left(ready(refused))))
         }
         Some(method @ Method::Range) => {
-            let served = unary_written(api, method, request, large::range, range_body);
+            let served = unary_with_encoder(api, method, request, large::range, range_body);
             Either::Left(Either::Left(served))
         }
         Some(method @ Method::Put) => {
             Either::Left(Either::Right(unary(api, method, request, kv::put)))
         }
         Some(method @ Method::Txn) => {
-            let served = unary_written(api, method, request, kv::txn, Weighed::written);
+            let served = unary_with_encoder(api, method, request, kv::txn, Budgeted::written);
             Either::Right(Either::Left(served))
         }
         Some(method) => {
-            let arrival = Arrived {
+            let transport = GrpcCall {
                 api,
                 method,
                 request,
             };
             let other: BoxFuture<'static, Response<Body>> =
-                Box::pin(services::serve(arrival, method));
+                Box::pin(services::serve(transport, method));
             Either::Right(Either::Right(Either::Right(other)))
         }
         None if api.reflection.is_some() && Reflection::serves(request.uri().path()) => {
@@ -103,20 +103,20 @@ pub(crate) fn serve(
 }
 
 /// Returns the body of a range response and the message length.
-fn range_body(ranged: large::Ranged) -> Result<(Body, usize), Status> {
+fn range_body(ranged: large::RangeResult) -> Result<(Body, usize), Status> {
     Ok(match ranged.written()? {
-        large::Written::Whole(response) => whole(&response),
-        large::Written::Pieces(writing, bytes) => (Body::Pieces(writing), bytes),
+        large::RangeEncoding::Whole(response) => whole(&response),
+        large::RangeEncoding::Chunks(writing, bytes) => (Body::Chunks(writing), bytes),
     })
 }
 
-struct Arrived {
+struct GrpcCall {
     api: Arc<Api>,
     method: Method,
     request: Request<Incoming>,
 }
 
-impl Arrival for Arrived {
+impl CallTransport for GrpcCall {
     async fn unary<C, M, R, F>(self, serve: impl FnOnce(C, M) -> F + Send) -> Response<Body>
     where
         C: From<Call> + Send,
@@ -127,18 +127,25 @@ impl Arrival for Arrived {
         unary(self.api, self.method, self.request, serve).await
     }
 
-    async fn weighed<C, M, R, F>(self, serve: impl FnOnce(C, M) -> F + Send) -> Response<Body>
+    async fn budgeted<C, M, R, F>(self, serve: impl FnOnce(C, M) -> F + Send) -> Response<Body>
     where
         C: From<Call> + Send,
         M: Message + Default + DeserializeOwned + Send,
         R: Message + Serialize,
-        F: Future<Output = Result<Weighed<R>, Status>> + Send,
+        F: Future<Output = Result<Budgeted<R>, Status>> + Send,
     {
-        unary_written(self.api, self.method, self.request, serve, Weighed::written).await
+        unary_with_encoder(
+            self.api,
+            self.method,
+            self.request,
+            serve,
+            Budgeted::written,
+        )
+        .await
     }
 
     async fn range(self) -> Response<Body> {
-        unary_written(
+        unary_with_encoder(
             self.api,
             self.method,
             self.request,
@@ -152,7 +159,7 @@ impl Arrival for Arrived {
     where
         C: From<Call> + Send,
         M: Message + Default + DeserializeOwned + Send + 'static,
-        A: Answer,
+        A: StreamMessage,
         S: Stream<Item = Result<A, Status>> + Send + 'static,
         F: Future<Output = Result<S, Status>> + Send,
     {
@@ -166,7 +173,7 @@ impl Arrival for Arrived {
     where
         C: From<Call> + Send,
         M: Message + Default + DeserializeOwned + Send + 'static,
-        A: Answer,
+        A: StreamMessage,
         S: Stream<Item = Result<A, Status>> + Send + 'static,
         F: Future<Output = S> + Send,
     {

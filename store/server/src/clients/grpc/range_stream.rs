@@ -21,13 +21,13 @@ use crate::replica::handle::{Consistency, Header};
 /// Pairs in the first chunk, as in etcd. Enough to estimate their size.
 const FIRST_PAIRS: u64 = 10;
 
-struct Reading {
+struct RangeReader {
     call: Call,
-    rest: Rest,
+    rest: RangeCursor,
 }
 
 /// The unread part of the range.
-struct Rest {
+struct RangeCursor {
     /// Request for the next chunk.
     request: RangeRequest,
     consistency: Consistency,
@@ -70,67 +70,67 @@ pub(crate) async fn range_stream(
         let ranged = Box::pin(large::range(call, asked)).await?;
         return Ok(sorted(ranged, bytes_aim).left_stream());
     }
-    let reading = Reading {
+    let reading = RangeReader {
         call,
-        rest: Rest::new(request, consistency),
+        rest: RangeCursor::new(request, consistency),
     };
     let pieces = futures::stream::unfold(reading, async |mut reading| {
         if reading.rest.done {
             return None;
         }
-        let piece = reading.next().await;
-        reading.rest.done |= piece.is_err();
-        Some((piece, reading))
+        let chunk = reading.next().await;
+        reading.rest.done |= chunk.is_err();
+        Some((chunk, reading))
     });
     Ok(pieces.right_stream())
 }
 
 /// Splits a fully read range into chunks. Holds its memory reservation until the stream is dropped.
 fn sorted(
-    ranged: large::Ranged,
+    ranged: large::RangeResult,
     bytes_aim: usize,
 ) -> impl Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send {
-    let (mut whole, part) = ranged.into_parts();
+    let (mut whole, reservation) = ranged.into_parts();
     let mut kvs = std::mem::take(&mut whole.kvs).into_iter();
     let mut left = Some(whole);
     futures::stream::iter(std::iter::from_fn(move || {
-        let _held = &part;
-        let mut piece = pb::RangeResponse::default();
+        let _held = &reservation;
+        let mut chunk = pb::RangeResponse::default();
         let mut bytes = 0;
         while bytes <= bytes_aim / 2
             && let Some(kv) = kvs.next()
         {
             bytes += kv.encoded_len();
-            piece.kvs.push(kv);
+            chunk.kvs.push(kv);
         }
         // Only the last chunk carries `header`, `more` and `count`.
         if kvs.len() == 0 {
-            let kvs = piece.kvs;
-            piece = pb::RangeResponse {
+            let kvs = chunk.kvs;
+            chunk = pb::RangeResponse {
                 kvs,
                 ..left.take()?
             };
         }
         Some(Ok(pb::RangeStreamResponse {
-            range_response: Some(piece),
+            range_response: Some(chunk),
         }))
     }))
 }
 
-impl Reading {
+impl RangeReader {
     async fn next(&mut self) -> Result<pb::RangeStreamResponse, Status> {
-        let (request, consistency) = self.rest.piece();
+        let (request, consistency) = self.rest.chunk();
         let answer = self.call.handle().range(request, consistency);
         let answer = answer.await.map_err(status)?;
         let bytes_aim = self.call.limits.request_bytes_max;
-        let response = self.rest.took(answer.header, answer.body, bytes_aim);
+        let response = self.rest.advance(answer.header, answer.body, bytes_aim);
         Ok(pb::RangeStreamResponse {
             range_response: Some(response),
         })
     }
 }
 
-impl Rest {
+impl RangeCursor {
     fn new(request: RangeRequest, consistency: Consistency) -> Self {
         Self {
             consistency,
@@ -143,7 +143,7 @@ impl Rest {
     }
 
     /// Builds the request for the next chunk.
-    fn piece(&self) -> (RangeRequest, Consistency) {
+    fn chunk(&self) -> (RangeRequest, Consistency) {
         let pairs = self
             .wanted
             .map_or(self.pairs, |wanted| wanted.min(self.pairs));
@@ -156,7 +156,12 @@ impl Rest {
     }
 
     /// Converts a chunk to a response and advances the cursor.
-    fn took(&mut self, header: Header, reply: RangeReply, bytes_aim: usize) -> pb::RangeResponse {
+    fn advance(
+        &mut self,
+        header: Header,
+        reply: RangeReply,
+        bytes_aim: usize,
+    ) -> pb::RangeResponse {
         let read = reply.kvs.len() as u64;
         if let Some(wanted) = &mut self.wanted {
             *wanted = wanted.saturating_sub(read);
@@ -251,7 +256,7 @@ mod tests {
                     end: RangeEnd::Open,
                 })
             };
-            let mut rest = Rest::new(request, Consistency::Linearizable);
+            let mut rest = RangeCursor::new(request, Consistency::Linearizable);
             let mut last = None;
             for (revision, more) in [(10, true), (12, true), (15, false)] {
                 let header = Header {
@@ -266,9 +271,9 @@ mod tests {
                     more,
                     count: 3,
                 };
-                last = rest.took(header, reply, 1_000).header;
+                last = rest.advance(header, reply, 1_000).header;
                 let read_at = if asked > 0 { asked } else { 10 };
-                assert_eq!(rest.piece().0.revision, Revision(read_at));
+                assert_eq!(rest.chunk().0.revision, Revision(read_at));
             }
             assert!(rest.done);
             assert_eq!(last.map(|header| header.revision), Some(10));

@@ -22,21 +22,21 @@ use crate::clients::api::Api;
 const BLOB_BYTES: usize = 32 << 10;
 
 /// Bytes built per blocking task. That takes a few milliseconds, which amortizes the thread switch.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Maximum concurrent snapshots, each of which can keep a thread busy. Four allows a manual one, a scheduled one and
 /// two that overlap.
 const SNAPSHOTS_MAX: usize = 4;
 
 /// Creates the semaphore that limits concurrent snapshots.
-pub(crate) fn places() -> Arc<Semaphore> {
+pub(crate) fn permits() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(SNAPSHOTS_MAX))
 }
 
-struct Sending {
+struct SnapshotStream {
     api: Arc<Api>,
     /// The task that builds the next chunk. `None` once the file is complete.
-    making: Option<JoinHandle<Making>>,
+    making: Option<JoinHandle<FileBuilder>>,
     /// SHA-256 of the file, set once it is complete.
     digest: Bytes,
     /// Bytes built but not yet sent.
@@ -45,11 +45,11 @@ struct Sending {
     left: u64,
     ended: bool,
     began: Instant,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// Builds the file incrementally.
-struct Making {
+struct FileBuilder {
     export: Export,
     /// Hashing dominates the time for a gibibyte. ring's SHA-256 takes half as long as the alternatives.
     digest: Context,
@@ -57,9 +57,9 @@ struct Making {
     piece: Option<Vec<u8>>,
 }
 
-impl Making {
+impl FileBuilder {
     fn next(mut self) -> Self {
-        self.piece = self.export.piece(PIECE_BYTES);
+        self.piece = self.export.piece(CHUNK_BYTES);
         if let Some(piece) = &self.piece {
             self.digest.update(piece);
         }
@@ -71,19 +71,19 @@ pub(crate) async fn snapshot(
     api: Arc<Api>,
     _request: pb::SnapshotRequest,
 ) -> Result<impl Stream<Item = Result<pb::SnapshotResponse, Status>> + Send, Status> {
-    let place = Arc::clone(&api.snapshots).try_acquire_owned();
-    let place = place.map_err(|_| Status::from(ApiError::TooManyRequests))?;
+    let permit = Arc::clone(&api.snapshots).try_acquire_owned();
+    let permit = permit.map_err(|_| Status::from(ApiError::TooManyRequests))?;
     let answer = api.handle.snapshot().await.map_err(status)?;
     let (term, content) = (answer.header.term, answer.body);
-    let begin = move || Making {
+    let begin = move || FileBuilder {
         export: Export::new(content, term),
         digest: Context::new(&SHA256),
         piece: None,
     };
     let begun = spawn_blocking(begin)
         .await
-        .map_err(|error| broken(&error))?;
-    let sending = Sending {
+        .map_err(|error| build_failed(&error))?;
+    let sending = SnapshotStream {
         api,
         left: begun.export.bytes(),
         making: Some(spawn_blocking(|| begun.next())),
@@ -91,7 +91,7 @@ pub(crate) async fn snapshot(
         ready: Bytes::new(),
         ended: false,
         began: Instant::now(),
-        _place: place,
+        _permit: permit,
     };
     Ok(futures::stream::unfold(sending, async |mut sending| {
         if sending.ended {
@@ -103,7 +103,7 @@ pub(crate) async fn snapshot(
     }))
 }
 
-impl Sending {
+impl SnapshotStream {
     async fn next(&mut self) -> Result<pb::SnapshotResponse, Status> {
         if self.api.closing.is_cancelled() {
             return Err(ApiError::Stopped.into());
@@ -113,7 +113,7 @@ impl Sending {
         }
         let blob = if self.ready.is_empty() {
             self.ended = true;
-            self.api.accounts.snapshots.observe(self.began.elapsed());
+            self.api.call_stats.snapshots.observe(self.began.elapsed());
             std::mem::take(&mut self.digest)
         } else {
             self.ready.split_to(BLOB_BYTES.min(self.ready.len()))
@@ -135,7 +135,7 @@ impl Sending {
         let Some(making) = self.making.take() else {
             return Ok(());
         };
-        let mut made = making.await.map_err(|error| broken(&error))?;
+        let mut made = making.await.map_err(|error| build_failed(&error))?;
         match made.piece.take() {
             Some(piece) => {
                 self.ready = Bytes::from(piece);
@@ -147,6 +147,6 @@ impl Sending {
     }
 }
 
-fn broken(error: &JoinError) -> Status {
+fn build_failed(error: &JoinError) -> Status {
     Status::internal(format!("failed to build the snapshot: {error}"))
 }

@@ -1,8 +1,8 @@
 //! Streaming gRPC calls, implemented directly on the HTTP/2 stream.
 //! Unary calls are in `unary.rs`.
 
-mod inward;
-mod outward;
+mod requests;
+mod responses;
 
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use hyper::body::Incoming;
 use prost::Message;
 use tonic::Status;
 
-use self::inward::Inward;
-pub(crate) use self::outward::Outward;
-use super::account::{StreamAccount, Tally};
+use self::requests::RequestStream;
+pub(crate) use self::responses::ResponseStream;
 use super::errors::ApiError;
-use super::metadata::{self, Wanted};
+use super::metadata::{self, Precondition};
 use super::method::Method;
-use super::services::Answer;
+use super::services::StreamMessage;
+use super::stats::{MessageCount, StreamStats};
 use super::unary::{GRPC, decoded, message_bytes};
-use crate::clients::absence::Absence;
 use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
+use crate::clients::leader_loss::LeaderLoss;
 
 /// Decoded requests of a stream, independent of the transport.
 pub(crate) type Messages<M> = BoxStream<'static, Result<M, Status>>;
@@ -43,17 +43,24 @@ pub(crate) async fn bidi<C, M, A, S, F>(
 where
     C: From<Call> + Send,
     M: Message + Default + Send + 'static,
-    A: Answer,
+    A: StreamMessage,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = S> + Send,
 {
-    let (account, wanted, call) = match begin(&api, method, &request).await {
+    let (stats, wanted, call) = match begin(&api, method, &request).await {
         Ok(begun) => begun,
         Err(refused) => return *refused,
     };
-    let requests = Inward::new(request.into_body(), Arc::clone(&api), account.inward());
+    let requests = RequestStream::new(
+        request.into_body(),
+        Arc::clone(&api),
+        stats.request_counter(),
+    );
     let answers = open(call.into(), requests.boxed()).await;
-    answered(led(wanted, api.absence.clone(), answers), account)
+    stream_response(
+        require_leader(wanted, api.leader_loss.clone(), answers),
+        stats,
+    )
 }
 
 /// Serves a server-streaming call.
@@ -66,42 +73,47 @@ pub(crate) async fn server<C, M, A, S, F>(
 where
     C: From<Call> + Send,
     M: Message + Default + Send + 'static,
-    A: Answer,
+    A: StreamMessage,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = Result<S, Status>> + Send,
 {
-    let (mut account, wanted, call) = match begin(&api, method, &request).await {
+    let (mut stats, wanted, call) = match begin(&api, method, &request).await {
         Ok(begun) => begun,
         Err(refused) => return *refused,
     };
     let opened = async {
         let bytes_max = api.limits.receive_bytes_max;
-        let message = message_bytes(request.into_body(), &api.intake, bytes_max).await?;
-        account.inward().received(Tally::one(message.len()));
+        let message = message_bytes(request.into_body(), &api.body_reader, bytes_max).await?;
+        stats
+            .request_counter()
+            .received(MessageCount::one(message.len()));
         open(call.into(), decoded(message)?).await
     };
     match opened.await {
-        Ok(answers) => answered(led(wanted, api.absence.clone(), answers), account),
+        Ok(answers) => stream_response(
+            require_leader(wanted, api.leader_loss.clone(), answers),
+            stats,
+        ),
         Err(status) => {
-            account.ended(status.code());
+            stats.ended(status.code());
             status.into_http()
         }
     }
 }
 
-fn answered<A: Answer>(
+fn stream_response<A: StreamMessage>(
     answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
-    account: StreamAccount,
+    stats: StreamStats,
 ) -> Response<Body> {
-    let mut response = Response::new(Body::Stream(Box::new(Outward::new(answers, account))));
+    let mut response = Response::new(Body::Stream(Box::new(ResponseStream::new(answers, stats))));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
     response
 }
 
 /// If the client requires a leader, ends the stream with `no leader` after a long time without one.
-pub(crate) fn led<T, S>(
-    wanted: Wanted,
-    absence: Absence,
+pub(crate) fn require_leader<T, S>(
+    wanted: Precondition,
+    leader_loss: LeaderLoss,
     answers: S,
 ) -> impl Stream<Item = Result<T, Status>> + Send + 'static
 where
@@ -109,9 +121,9 @@ where
     S: Stream<Item = Result<T, Status>> + Send + 'static,
 {
     match wanted {
-        Wanted::Nothing => Either::Left(answers),
-        Wanted::Leader => {
-            let missed = Box::pin(absence.long()).into_stream();
+        Precondition::Nothing => Either::Left(answers),
+        Precondition::Leader => {
+            let missed = Box::pin(leader_loss.long()).into_stream();
             let missed = missed.map(|()| Err(Status::from(ApiError::NoLeader)));
             // The merged stream ends as soon as either input ends.
             let mut ended = false;
@@ -136,8 +148,8 @@ async fn begin(
     api: &Arc<Api>,
     method: Method,
     request: &Request<Incoming>,
-) -> Result<(StreamAccount, Wanted, Call), Box<Response<Body>>> {
-    let mut account = StreamAccount::new(&api.accounts, method);
+) -> Result<(StreamStats, Precondition, Call), Box<Response<Body>>> {
+    let mut stats = StreamStats::new(&api.call_stats, method);
     let checked = match metadata::wanted(request.headers()) {
         Ok(wanted) => wanted.check(api).await.map(|()| wanted),
         Err(status) => Err(status),
@@ -151,9 +163,9 @@ async fn begin(
         Err(status) => Err(status),
     };
     match admitted {
-        Ok((wanted, call)) => Ok((account, wanted, call)),
+        Ok((wanted, call)) => Ok((stats, wanted, call)),
         Err(status) => {
-            account.ended(status.code());
+            stats.ended(status.code());
             Err(Box::new(status.into_http()))
         }
     }
@@ -161,7 +173,7 @@ async fn begin(
 
 /// Counts a call and fails it immediately with `status`.
 pub(crate) fn refuse(api: &Api, method: Method, status: &Status) -> Response<Body> {
-    let counters = api.accounts.of(method);
+    let counters = api.call_stats.of(method);
     counters.started.fetch_add(1, Relaxed);
     counters.handled[status.code() as usize].fetch_add(1, Relaxed);
     debug_assert_ne!(status.code(), tonic::Code::Ok);

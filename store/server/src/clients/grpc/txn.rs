@@ -49,8 +49,8 @@ pub(crate) fn route(request: &pb::TxnRequest) -> Route {
 /// Validates and converts a transaction. `ops_max` is the value of `--max-txn-ops`.
 pub(crate) fn txn_request(request: pb::TxnRequest, ops_max: usize) -> Result<TxnRequest, ApiError> {
     let request = translated(request, ops_max)?;
-    claims(&request.success)?;
-    claims(&request.failure)?;
+    write_set(&request.success)?;
+    write_set(&request.failure)?;
     Ok(request)
 }
 
@@ -126,7 +126,7 @@ fn compare(compare: pb::Compare) -> Result<Compare, ApiError> {
 
 /// The keys a branch writes, to find a key that would be written twice in one revision.
 #[derive(Default)]
-struct Claims {
+struct WriteSet {
     puts: BTreeSet<Bytes>,
     deletes: Deletes,
 }
@@ -138,8 +138,8 @@ struct Claims {
 /// branches of a nested transaction, since only one runs. Because of its search order, etcd also accepts a put in one
 /// nested transaction and a delete of that key in a later one. That is rejected here: a revision changes each key at
 /// most once.
-fn claims(ops: &[TxnOp]) -> Result<Claims, ApiError> {
-    let mut all = Claims::default();
+fn write_set(ops: &[TxnOp]) -> Result<WriteSet, ApiError> {
+    let mut all = WriteSet::default();
     for op in ops {
         match op {
             TxnOp::Range(_) => {}
@@ -150,8 +150,8 @@ fn claims(ops: &[TxnOp]) -> Result<Claims, ApiError> {
                 }
             }
             TxnOp::Txn(txn) => {
-                let mut inner = claims(&txn.success)?;
-                let failure = claims(&txn.failure)?;
+                let mut inner = write_set(&txn.success)?;
+                let failure = write_set(&txn.failure)?;
                 inner.puts.extend(failure.puts);
                 for (start, end) in failure.deletes.0 {
                     inner.deletes.insert(start, end);
@@ -171,7 +171,7 @@ fn claims(ops: &[TxnOp]) -> Result<Claims, ApiError> {
     Ok(all)
 }
 
-impl Claims {
+impl WriteSet {
     fn add_put(&mut self, key: Bytes) -> Result<(), ApiError> {
         if self.deletes.contains(&key) || !self.puts.insert(key) {
             return Err(ApiError::DuplicateKey);
@@ -259,7 +259,7 @@ pub(crate) fn txn_response(header: pb::ResponseHeader, reply: TxnReply) -> pb::T
     } else {
         after
     };
-    let mut seen = Seen { now: before, after };
+    let mut seen = HeaderRevisions { now: before, after };
     pb::TxnResponse {
         header: Some(header),
         succeeded: reply.succeeded,
@@ -279,12 +279,12 @@ fn wrote(replies: &[TxnOpReply]) -> bool {
 
 /// Tracks the revision for each operation's header: the old one until the first write, then the new one. A nested
 /// transaction gets an empty header, as in etcd.
-struct Seen {
+struct HeaderRevisions {
     now: Revision,
     after: Revision,
 }
 
-impl Seen {
+impl HeaderRevisions {
     fn responses(&mut self, replies: Vec<TxnOpReply>) -> Vec<pb::ResponseOp> {
         let response = |reply| pb::ResponseOp {
             response: Some(self.response(reply)),

@@ -16,15 +16,15 @@ use prost::Message;
 use tonic::{Code, Status};
 
 use super::gzip;
-use super::metadata::{self, Wanted};
+use super::metadata::{self, Precondition};
 use super::method::Method;
 use super::stopwatch::Stopwatch;
 use super::txn::op_limit;
 use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
+use crate::clients::body_reader::BodyReader;
 use crate::clients::call::Call;
-use crate::clients::intake::Intake;
 
 /// Size of the compression flag and the length.
 pub(crate) const PREFIX_BYTES: usize = 5;
@@ -46,13 +46,13 @@ where
     R: Message,
     F: Future<Output = Result<R, Status>>,
 {
-    unary_written(api, method, request, serve, |message: R| {
+    unary_with_encoder(api, method, request, serve, |message: R| {
         Ok(whole(&message))
     })
 }
 
 /// Like [`unary`], with a custom encoder. `write` returns the body and the message length.
-pub(crate) fn unary_written<C, M, R, F>(
+pub(crate) fn unary_with_encoder<C, M, R, F>(
     api: Arc<Api>,
     method: Method,
     request: Request<Incoming>,
@@ -64,7 +64,7 @@ where
     M: Message + Default,
     F: Future<Output = Result<R, Status>>,
 {
-    api.accounts.of(method).started.fetch_add(1, Relaxed);
+    api.call_stats.of(method).started.fetch_add(1, Relaxed);
     let wanted = metadata::wanted(request.headers());
     let admission = Admission::of(&api, method, request.headers(), request.extensions());
     let body = request.into_body();
@@ -77,14 +77,15 @@ where
         match outcome.and_then(write) {
             Ok((body, bytes)) => {
                 let took = watch.stop(&api, method, Code::Ok, bytes);
-                api.accounts.unary_answered(method, Code::Ok, bytes, took);
+                api.call_stats.unary_finished(method, Code::Ok, bytes, took);
                 let mut response = Response::new(body);
                 response.headers_mut().insert(CONTENT_TYPE, GRPC);
                 response
             }
             Err(status) => {
                 let took = watch.stop(&api, method, status.code(), 0);
-                api.accounts.unary_answered(method, status.code(), 0, took);
+                api.call_stats
+                    .unary_finished(method, status.code(), 0, took);
                 status.into_http()
             }
         }
@@ -94,7 +95,7 @@ where
 async fn answer<C, M, R, F>(
     api: &Arc<Api>,
     method: Method,
-    (wanted, admission): (Wanted, Admission),
+    (wanted, admission): (Precondition, Admission),
     body: Incoming,
     watch: &mut Stopwatch,
     serve: impl FnOnce(C, M) -> F,
@@ -106,9 +107,9 @@ where
 {
     wanted.check(api).await?;
     let call = admission.call(api, method).await?;
-    let message = message_bytes(body, &api.intake, api.limits.receive_bytes_max).await?;
+    let message = message_bytes(body, &api.body_reader, api.limits.receive_bytes_max).await?;
     watch.request_read(message.len());
-    api.accounts.unary_received(method, message.len());
+    api.call_stats.unary_received(method, message.len());
     if method == Method::Txn {
         op_limit::check(&message, api.limits.txn_ops_max)?;
     }
@@ -127,19 +128,19 @@ pub(super) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status>
 /// Reads the single message of a request body and strips its prefix.
 pub(super) async fn message_bytes(
     mut body: Incoming,
-    intake: &Intake,
+    body_reader: &BodyReader,
     bytes_max: usize,
 ) -> Result<Bytes, Status> {
     let mut all = Bytes::new();
     let mut joined = BytesMut::new();
     let mut _room = None;
-    while let Some(data) = intake.piece(&mut body).await? {
+    while let Some(data) = body_reader.next_chunk(&mut body).await? {
         if joined.is_empty() && all.is_empty() {
             all = data;
         } else {
             if joined.is_empty() {
                 let bytes = wanted_bytes(&all, bytes_max)?.max(all.len() + data.len());
-                _room = Some(intake.room(bytes).await?);
+                _room = Some(body_reader.reserve(bytes).await?);
                 joined.reserve(bytes);
                 joined.put_slice(&all);
             }
@@ -167,7 +168,7 @@ pub(super) fn unwrapped(mut framed: Bytes, bytes_max: usize) -> Result<Bytes, St
     let compressed = framed.first().is_some_and(|flag| *flag != 0);
     framed.advance(PREFIX_BYTES);
     if compressed {
-        return gzip::opened(&framed, bytes_max);
+        return gzip::decompress(&framed, bytes_max);
     }
     Ok(framed)
 }

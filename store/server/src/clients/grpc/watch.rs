@@ -20,7 +20,7 @@ use store_watch::watcher::WatchSpec;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::Status;
 
-use self::codec::{WatchAnswer, encoded};
+use self::codec::{WatchMessage, encoded};
 use self::exchange::{Exchange, Step};
 use super::errors::{ApiError, watch_reason};
 use super::stream::Messages;
@@ -29,12 +29,12 @@ use crate::clients::call::Call;
 use crate::replica::handle::Header;
 
 /// One client's stream.
-struct Watching {
+struct WatchSession {
     call: Call,
     exchange: Exchange,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Unsent fragments of a split batch. Usually empty.
-    pieces: VecDeque<WatchAnswer>,
+    pieces: VecDeque<WatchMessage>,
     /// The final status has been returned.
     ended: bool,
 }
@@ -43,8 +43,8 @@ struct Watching {
 pub(crate) async fn watch(
     call: Call,
     requests: Messages<pb::WatchRequest>,
-) -> impl Stream<Item = Result<WatchAnswer, Status>> + Send {
-    let watching = Watching {
+) -> impl Stream<Item = Result<WatchMessage, Status>> + Send {
+    let session = WatchSession {
         exchange: Exchange::new(call.handle(), requests),
         closing: Box::pin(call.closing.clone().cancelled_owned()),
         call,
@@ -52,14 +52,14 @@ pub(crate) async fn watch(
         ended: false,
     };
     // Boxed because the state is moved for each response and would be stored twice in the stream.
-    futures::stream::unfold(Box::new(watching), async |mut watching| {
-        let answer = watching.next().await?;
-        Some((answer, watching))
+    futures::stream::unfold(Box::new(session), async |mut session| {
+        let answer = session.next().await?;
+        Some((answer, session))
     })
 }
 
-impl Watching {
-    async fn next(&mut self) -> Option<Result<WatchAnswer, Status>> {
+impl WatchSession {
+    async fn next(&mut self) -> Option<Result<WatchMessage, Status>> {
         while !self.ended {
             if let Some(piece) = self.pieces.pop_front() {
                 return Some(Ok(piece));
@@ -85,13 +85,13 @@ impl Watching {
         None
     }
 
-    fn end(&mut self, status: Status) -> Option<Result<WatchAnswer, Status>> {
+    fn end(&mut self, status: Status) -> Option<Result<WatchMessage, Status>> {
         self.ended = true;
         Some(Err(status))
     }
 
     /// Handles a request. Returns a response only if the request is rejected immediately.
-    async fn take(&mut self, request: pb::WatchRequest) -> Option<WatchAnswer> {
+    async fn take(&mut self, request: pb::WatchRequest) -> Option<WatchMessage> {
         use pb::watch_request::RequestUnion;
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => return self.create(spec(&create)).await,
@@ -106,7 +106,7 @@ impl Watching {
     }
 
     /// Creates a watcher if the stream's user may read the whole range. Otherwise returns the rejection.
-    async fn create(&mut self, spec: WatchSpec) -> Option<WatchAnswer> {
+    async fn create(&mut self, spec: WatchSpec) -> Option<WatchMessage> {
         let refused = match self.call.message().await {
             Ok(call) => call
                 .as_ref()
@@ -123,7 +123,7 @@ impl Watching {
             // The member is stopping. The next poll ends the stream.
             return None;
         };
-        Some(WatchAnswer {
+        Some(WatchMessage {
             head: pb::WatchResponse {
                 created: true,
                 canceled: true,
@@ -136,7 +136,7 @@ impl Watching {
     }
 
     /// Converts a batch to a response, or to the first of its fragments.
-    fn split(&mut self, header: Header, batch: Batch) -> Option<WatchAnswer> {
+    fn split(&mut self, header: Header, batch: Batch) -> Option<WatchMessage> {
         match batch {
             Batch::Events {
                 id,
@@ -187,8 +187,8 @@ fn head(header: Header, id: WatchId, revision: Revision) -> pb::WatchResponse {
     }
 }
 
-fn answer(header: Header, batch: Batch) -> WatchAnswer {
-    let none = |head| WatchAnswer {
+fn answer(header: Header, batch: Batch) -> WatchMessage {
+    let none = |head| WatchMessage {
         head,
         events: Vec::new(),
         prev_kv: false,
@@ -226,7 +226,7 @@ fn answer(header: Header, batch: Batch) -> WatchAnswer {
             events,
             prev_kv,
             ..
-        } => WatchAnswer {
+        } => WatchMessage {
             head: head(header, id, revision),
             events,
             prev_kv,
@@ -241,10 +241,10 @@ fn fragments(
     events: Vec<Arc<SharedEvent>>,
     prev_kv: bool,
     bytes_max: usize,
-) -> VecDeque<WatchAnswer> {
+) -> VecDeque<WatchMessage> {
     // Two extra bytes for the `fragment` flag.
     let head_bytes = prost::Message::encoded_len(head) + 2;
-    let piece = |events| WatchAnswer {
+    let piece = |events| WatchMessage {
         head: head.clone(),
         events,
         prev_kv,

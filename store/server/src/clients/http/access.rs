@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 
 use super::text;
 use crate::clients::body::Body;
-use crate::clients::connection::Way;
+use crate::clients::connection::ConnectionInfo;
 
 /// What `--host-whitelist`, `--cors`, `--enable-grpc-gateway`, `--enable-v2` and `--enable-ui` say.
 #[derive(Clone, Debug, Default)]
@@ -31,8 +31,8 @@ pub(crate) struct Access {
 
 impl Access {
     /// The refusal of a request in the clear that names a host nobody said is ours.
-    pub(super) fn foreign_host<B>(&self, way: Way, request: &Request<B>) -> Option<Response<Body>> {
-        let hosts = self.hosts.as_ref().filter(|_| !way.secure)?;
+    pub(super) fn foreign_host<B>(&self, info: ConnectionInfo, request: &Request<B>) -> Option<Response<Body>> {
+        let hosts = self.hosts.as_ref().filter(|_| !info.secure)?;
         let header = request
             .headers()
             .get(HOST)
@@ -108,11 +108,11 @@ mod tests {
             ("evil.example", true, true),
             ("", false, false),
         ] {
-            let way = Way {
+            let info = ConnectionInfo {
                 serves: Serves::All,
                 secure,
             };
-            let refused = access.foreign_host(way, &request(host));
+            let refused = access.foreign_host(info, &request(host));
             assert_eq!(refused.is_none(), fine, "{host} {secure}");
             if let Some(refused) = refused {
                 assert_eq!(refused.status(), StatusCode::MISDIRECTED_REQUEST);

@@ -16,8 +16,8 @@ use http::header::AUTHORIZATION;
 use http::{Method as Verb, Request, Response, StatusCode};
 use tonic::{Code, Status};
 
-use self::call::Arrived;
-use self::head::Patience;
+use self::call::GatewayCall;
+use self::head::Deadline;
 use super::{not_found, problem};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
@@ -49,19 +49,19 @@ pub(super) async fn serve(
         return refused(&ApiError::NotSupportedForLearner.into());
     }
     head::add_metadata(request.headers_mut());
-    let patience = match Patience::of(request.headers()) {
-        Ok(patience) => patience,
+    let deadline = match Deadline::of(request.headers()) {
+        Ok(deadline) => deadline,
         Err(malformed) => return refused(&malformed),
     };
     let span = api.spans.as_ref();
     let span = span.map(|spans| spans.begin(method, request.headers()));
-    let arrival = Arrived {
+    let transport = GatewayCall {
         api,
         method,
-        patience,
+        deadline,
         request,
     };
-    let response = services::serve(arrival, method).await;
+    let response = services::serve(transport, method).await;
     match span {
         Some(span) => span.follow(response),
         None => response,

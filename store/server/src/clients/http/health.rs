@@ -35,11 +35,11 @@ pub(super) async fn health(api: &Api, query: &Query) -> Response<Body> {
     };
     let (status, health, reason) = match reason(api, &excluded, consistency).await {
         None => {
-            api.accounts.health_success.fetch_add(1, Relaxed);
+            api.call_stats.health_success.fetch_add(1, Relaxed);
             (StatusCode::OK, "true", String::new())
         }
         Some(reason) => {
-            api.accounts.health_failures.fetch_add(1, Relaxed);
+            api.call_stats.health_failures.fetch_add(1, Relaxed);
             tracing::warn!(reason, "not healthy");
             (StatusCode::SERVICE_UNAVAILABLE, "false", reason)
         }
@@ -199,7 +199,7 @@ pub(super) async fn probe(api: &Api, probe: Probe, query: &Query) -> Response<Bo
             continue;
         }
         let outcome = check.run(api).await;
-        api.accounts.checks.note(probe.name, name, outcome.is_ok());
+        api.call_stats.checks.note(probe.name, name, outcome.is_ok());
         // Writing to a string does not fail.
         let _ = match outcome {
             Ok(()) => writeln!(lines, "[+]{name} ok"),

@@ -15,7 +15,7 @@ use super::response;
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::connection::ConnectionStats;
-use crate::clients::grpc::account::Accounts;
+use crate::clients::grpc::stats::CallStats;
 use crate::clients::grpc::maintenance::alarm_name;
 use crate::process::counters::{Counters, Histogram, Number, PeerCounters, TIME_BUCKETS_US};
 use crate::process::version;
@@ -31,7 +31,7 @@ struct Numbers<'n> {
     /// `None` on a member that goes down.
     report: Option<&'n StatusReport>,
     auth_revision: u64,
-    accounts: &'n Accounts,
+    call_stats: &'n CallStats,
     connection_stats: &'n ConnectionStats,
 }
 
@@ -43,7 +43,7 @@ pub(super) async fn metrics(api: &Api) -> Response<Body> {
         counters: api.handle.counters(),
         report: report.as_ref().map(|answer| &answer.body),
         auth_revision: api.handle.auth_view().current().revision(),
-        accounts: &api.accounts,
+        call_stats: &api.call_stats,
         connection_stats: &api.connection_stats,
     });
     if !api.keepers.is_empty() {
@@ -61,7 +61,7 @@ pub(crate) fn names() -> Vec<String> {
         counters: &counters,
         report: Some(&StatusReport::default()),
         auth_revision: 1,
-        accounts: &Accounts::new(true),
+        call_stats: &CallStats::new(true),
         connection_stats: &ConnectionStats::default(),
     });
     expiry(&mut page, &[]);
@@ -88,10 +88,10 @@ fn page(numbers: &Numbers<'_>) -> Exposition {
         "Revision of users and roles.",
         numbers.auth_revision,
     );
-    calls::calls(&mut page, numbers.accounts);
-    calls::call_times(&mut page, numbers.accounts);
-    calls::chores(&mut page, numbers.accounts);
-    calls::checks(&mut page, numbers.accounts);
+    calls::calls(&mut page, numbers.call_stats);
+    calls::call_times(&mut page, numbers.call_stats);
+    calls::chores(&mut page, numbers.call_stats);
+    calls::checks(&mut page, numbers.call_stats);
     connections(&mut page, numbers.connection_stats);
     process::process(&mut page);
     page

@@ -20,8 +20,8 @@ use serde::Serialize;
 use self::query::Query;
 use crate::clients::api::Api;
 use crate::clients::body::Body;
-use crate::clients::connection::Way;
-use crate::clients::grpc::large::{Part, held};
+use crate::clients::connection::ConnectionInfo;
+use crate::clients::grpc::large::{Reservation, with_reservation};
 use crate::clients::upload::Upload;
 use crate::config::Serves;
 use crate::process::version;
@@ -47,15 +47,15 @@ pub(crate) fn routes() -> Vec<String> {
 }
 
 /// Answers one plain HTTP request.
-pub(crate) async fn serve(api: Arc<Api>, way: Way, request: Request<Incoming>) -> Response<Body> {
+pub(crate) async fn serve(api: Arc<Api>, info: ConnectionInfo, request: Request<Incoming>) -> Response<Body> {
     let request = Upload::of(request);
-    if let Some(refused) = api.access.foreign_host(way, &request) {
+    if let Some(refused) = api.access.foreign_host(info, &request) {
         return refused;
     }
     let origin = api.access.origin(&request);
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Empty)
-    } else if !is_served(&api, way, request.uri().path()) {
+    } else if !is_served(&api, info, request.uri().path()) {
         not_found()
     } else {
         answer(api, request).await
@@ -67,10 +67,10 @@ pub(crate) async fn serve(api: Arc<Api>, way: Way, request: Request<Incoming>) -
 }
 
 /// Whether anything is to be had at that path by that way.
-fn is_served(api: &Api, way: Way, path: &str) -> bool {
+fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
     let watches_over =
         path == "/metrics" || path == "/health" || health::Probe::of_path(path).is_some();
-    match way.serves {
+    match info.serves {
         Serves::Metrics => watches_over,
         // Whoever looks after the store finds it at any port of it.
         Serves::Grpc => watches_over || path == "/version",
@@ -174,19 +174,19 @@ fn not_found() -> Response<Body> {
 }
 
 fn json(status: StatusCode, body: &impl Serialize) -> Response<Body> {
-    json_held(status, body, 0, None)
+    json_with_reservation(status, body, 0, None)
 }
 
 /// The same of so many bytes, about, which hold a part of the budget until they have been taken.
-fn json_held(
+fn json_with_reservation(
     status: StatusCode,
     body: &impl Serialize,
     bytes: usize,
-    part: Option<Part>,
+    reservation: Option<Reservation>,
 ) -> Response<Body> {
     let mut out = Vec::with_capacity(bytes.max(JSON_BYTES_MIN));
     match serde_json::to_writer(&mut out, body) {
-        Ok(()) => response(status, JSON, held(out.into(), part)),
+        Ok(()) => response(status, JSON, with_reservation(out.into(), reservation)),
         Err(error) => {
             // Only a map with keys that are no strings could do this; there is none.
             tracing::error!(%error, "an answer could not be written as JSON");

@@ -34,7 +34,7 @@ use super::{gateway, text};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::caller::Caller;
-use crate::clients::connection::Place;
+use crate::clients::connection::ConnectionPermit;
 use crate::clients::grpc::method::Kind;
 use crate::clients::upload::Upload;
 
@@ -87,7 +87,7 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
         headers.insert(AUTHORIZATION, token);
     }
     let caller = Caller::of_request(request.extensions()).cloned();
-    let place = request.extensions().get::<Place>().cloned();
+    let place = request.extensions().get::<ConnectionPermit>().cloned();
     let (closing, upgraded) = (api.closing.clone(), hyper::upgrade::on(&mut request));
     // All others take one object, and wait for the end of the request, which a page cannot say.
     let many = gateway::method(rpc).is_some_and(|method| method.kind() == Kind::BidiStream);

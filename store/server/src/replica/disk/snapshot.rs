@@ -12,7 +12,7 @@ use store_member::effects::Snapshot;
 use store_wal::{Disk, SnapshotWriter, WalError};
 
 use crate::process::counters::Counters;
-use crate::process::fatal::{EndsWithThread, Exit};
+use crate::process::fatal::{Exit, ExitOnPanic};
 use crate::replica::disk::lock;
 use crate::replica::disk::log::Log;
 use crate::replica::driver::inbox::{DriverMessage, Inbox};
@@ -66,14 +66,14 @@ impl SnapshotTask {
         let thread = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
-                let _guard = EndsWithThread(name);
+                let _guard = ExitOnPanic(name);
                 work.run(writer, content);
             });
         match thread {
             Ok(thread) => Some(Self { stop, thread }),
             Err(error) => {
                 tracing::warn!("snapshot aborted: failed to start its thread: {error}");
-                inbox.tell(DriverMessage::SnapshotFailed);
+                inbox.push(DriverMessage::SnapshotFailed);
                 None
             }
         }
@@ -103,7 +103,7 @@ impl<D: Disk> Work<D> {
         match finished {
             Ok(()) => {
                 self.counters.snapshot.observe(self.began.elapsed());
-                self.inbox.tell(DriverMessage::SnapshotSynced);
+                self.inbox.push(DriverMessage::SnapshotSynced);
             }
             Err(error) => give_up(&self.inbox, &error),
         }
@@ -121,5 +121,5 @@ fn give_up(inbox: &Inbox, error: &WalError) {
         "snapshot aborted: failed to {}",
         chain(error)
     );
-    inbox.tell(DriverMessage::SnapshotFailed);
+    inbox.push(DriverMessage::SnapshotFailed);
 }

@@ -30,13 +30,13 @@ const PEER_BYTES_MAX: u64 = 16 << 20;
 
 /// A turn with this many messages indicates many active clients. One client with watchers produces three or four, and a
 /// thousand clients produce dozens.
-const CROWD: usize = 8;
+const BUSY_MESSAGES_MIN: usize = 8;
 
 /// The result of a request.
 pub(crate) type Outcome = (Header, Result<Body, Failure>);
 
 #[derive(Debug)]
-pub(crate) enum Ask {
+pub(crate) enum Request {
     Propose(Command),
     LeaseGrant {
         id: LeaseId,
@@ -50,8 +50,8 @@ pub(crate) enum Ask {
 
 #[derive(Debug)]
 pub(crate) enum DriverMessage {
-    Ask {
-        ask: Ask,
+    Request {
+        ask: Request,
         answer: oneshot::Sender<Outcome>,
     },
     OpenStream {
@@ -79,7 +79,7 @@ pub(crate) enum DriverMessage {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct InboxState {
     queue: Vec<DriverMessage>,
     requests: usize,
     bytes: u64,
@@ -92,7 +92,7 @@ struct State {
     /// When the driver wakes by itself. `None` if it has no deadline.
     until: Option<Instant>,
     /// Peak number of messages per turn, halved on each turn.
-    crowd: usize,
+    recent_peak: usize,
     /// New messages are rejected.
     closed: bool,
 }
@@ -100,16 +100,16 @@ struct State {
 /// The queue; shared by handles, disk thread and driver.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    state: Mutex<State>,
+    state: Mutex<InboxState>,
     wake: Condvar,
     /// Whether recent turns had at most one message each. Readable without the lock.
     lone: AtomicBool,
-    peer_room: Notify,
+    peer_capacity: Notify,
 }
 
 impl Inbox {
     /// Queues a message regardless of the limits. Drops it if the driver has stopped.
-    pub(crate) fn tell(&self, message: DriverMessage) {
+    pub(crate) fn push(&self, message: DriverMessage) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.closed {
             return;
@@ -121,7 +121,7 @@ impl Inbox {
     /// Queues a request of approximately `bytes`.
     pub(crate) fn ask(
         &self,
-        ask: Ask,
+        ask: Request,
         bytes: u64,
         answer: oneshot::Sender<Outcome>,
     ) -> Result<(), Failure> {
@@ -134,13 +134,13 @@ impl Inbox {
         }
         state.requests += 1;
         state.bytes += bytes;
-        state.queue.push(DriverMessage::Ask { ask, answer });
+        state.queue.push(DriverMessage::Request { ask, answer });
         self.wake_driver(state);
         Ok(())
     }
 
     /// Queues peer messages that took `bytes` on the wire.
-    pub(crate) fn tell_from_peer(&self, from: u64, messages: &mut Vec<PeerMessage>, bytes: u64) {
+    pub(crate) fn push_from_peer(&self, from: u64, messages: &mut Vec<PeerMessage>, bytes: u64) {
         if messages.is_empty() {
             return;
         }
@@ -157,9 +157,9 @@ impl Inbox {
     }
 
     /// Waits until the queue can accept more peer messages. Safe to cancel.
-    pub(crate) async fn peer_room(&self) {
+    pub(crate) async fn peer_capacity(&self) {
         loop {
-            let room = self.peer_room.notified();
+            let room = self.peer_capacity.notified();
             {
                 let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
                 if state.peer_bytes < PEER_BYTES_MAX || state.closed {
@@ -171,7 +171,7 @@ impl Inbox {
         }
     }
 
-    fn wake_driver(&self, mut state: std::sync::MutexGuard<'_, State>) {
+    fn wake_driver(&self, mut state: std::sync::MutexGuard<'_, InboxState>) {
         let asleep = std::mem::take(&mut state.asleep);
         drop(state);
         if asleep {
@@ -198,7 +198,7 @@ impl Inbox {
                 state.asleep = false;
             }
         }
-        if state.crowd >= CROWD {
+        if state.recent_peak >= BUSY_MESSAGES_MIN {
             drop(state);
             std::thread::yield_now();
         }
@@ -207,8 +207,8 @@ impl Inbox {
     /// Moves all queued messages into `taken`, which must be empty.
     pub(crate) fn take(&self, taken: &mut Vec<DriverMessage>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.crowd = state.queue.len().max(state.crowd / 2);
-        self.lone.store(state.crowd <= 1, Ordering::Relaxed);
+        state.recent_peak = state.queue.len().max(state.recent_peak / 2);
+        self.lone.store(state.recent_peak <= 1, Ordering::Relaxed);
         state.requests = 0;
         state.bytes = 0;
         state.peer_bytes = 0;
@@ -216,7 +216,7 @@ impl Inbox {
         let peers_wait = std::mem::take(&mut state.peers_wait);
         drop(state);
         if peers_wait {
-            self.peer_room.notify_waiters();
+            self.peer_capacity.notify_waiters();
         }
     }
 
@@ -244,7 +244,7 @@ impl Inbox {
     pub(crate) fn close(&self) -> Vec<DriverMessage> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.closed = true;
-        self.peer_room.notify_waiters();
+        self.peer_capacity.notify_waiters();
         std::mem::take(&mut state.queue)
     }
 }

@@ -11,12 +11,13 @@ use futures::future::{BoxFuture, Either, Ready, ready};
 use store_member::answer::Failure;
 use tokio::sync::oneshot;
 
-use crate::process::fatal::EndsWithThread;
+use crate::process::fatal::ExitOnPanic;
 use crate::replica::driver::Driver;
-use crate::replica::driver::inbox::{Ask, DriverMessage, Inbox, Outcome};
+use crate::replica::driver::inbox::{DriverMessage, Inbox, Outcome, Request};
 
 /// Completes immediately, or after yielding to other tasks.
-pub(crate) type Asking<'a> = Either<Ready<Result<(), Failure>>, BoxFuture<'a, Result<(), Failure>>>;
+pub(crate) type Submission<'a> =
+    Either<Ready<Result<(), Failure>>, BoxFuture<'a, Result<(), Failure>>>;
 
 /// The driver's lock; shared by its thread and the handles.
 pub(crate) struct DriverLock {
@@ -59,7 +60,12 @@ impl DriverLock {
 
     /// Queues a request of approximately `bytes`, or runs its turn inline. Dropping the future early may discard the
     /// request.
-    pub(crate) fn ask(&self, ask: Ask, bytes: u64, answer: oneshot::Sender<Outcome>) -> Asking<'_> {
+    pub(crate) fn ask(
+        &self,
+        ask: Request,
+        bytes: u64,
+        answer: oneshot::Sender<Outcome>,
+    ) -> Submission<'_> {
         if self.inbox.is_quiet() {
             // Boxed so that the state held across the yield does not enlarge the future of every call.
             Either::Right(Box::pin(self.ask_in_quiet(ask, bytes, answer)))
@@ -70,7 +76,7 @@ impl DriverLock {
 
     async fn ask_in_quiet(
         &self,
-        ask: Ask,
+        ask: Request,
         bytes: u64,
         answer: oneshot::Sender<Outcome>,
     ) -> Result<(), Failure> {
@@ -81,8 +87,8 @@ impl DriverLock {
                 return Err(Failure::Stopped);
             };
             // The runtime would catch a panic and continue with a half-finished turn.
-            let guard = EndsWithThread("driver");
-            driver.turns(&mut vec![DriverMessage::Ask { ask, answer }]);
+            let guard = ExitOnPanic("driver");
+            driver.turns(&mut vec![DriverMessage::Request { ask, answer }]);
             drop(guard);
             let until = driver.wake_at();
             drop(driver_lock);

@@ -36,7 +36,7 @@ impl Outbox {
             if let Some(peer) = others.get(&to) {
                 sent = true;
                 if peer.lanes.put(message) == Put::Dropped {
-                    self.inbox.tell(DriverMessage::PeerUnreachable(to));
+                    self.inbox.push(DriverMessage::PeerUnreachable(to));
                 }
             }
         }

@@ -11,46 +11,46 @@ use tokio::sync::oneshot;
 use crate::replica::driver::inbox::Outcome;
 
 /// Minimum replies per turn for using the dispatcher. With fewer, waking it costs more than it saves.
-const BUSY: usize = 8;
+const DISPATCH_REPLIES_MIN: usize = 8;
 
 /// A reply and the channel to its requester.
-type Letter = (oneshot::Sender<Outcome>, Outcome);
+type Delivery = (oneshot::Sender<Outcome>, Outcome);
 
 pub(crate) struct Replies {
     /// `None` for a driver that was started outside of a runtime.
-    carrier: Option<UnboundedSender<Vec<Letter>>>,
+    dispatcher: Option<UnboundedSender<Vec<Delivery>>>,
 }
 
 impl Replies {
     /// Spawns the dispatcher task, which exits when this value is dropped.
     pub(crate) fn new() -> Self {
-        let carrier = Handle::try_current().ok().map(|runtime| {
-            let (carrier, mut bags) = unbounded_channel();
+        let dispatcher = Handle::try_current().ok().map(|runtime| {
+            let (dispatcher, mut batches) = unbounded_channel();
             runtime.spawn(async move {
-                while let Some(bag) = bags.recv().await {
-                    deliver(bag);
+                while let Some(batch) = batches.recv().await {
+                    deliver(batch);
                 }
             });
-            carrier
+            dispatcher
         });
-        Self { carrier }
+        Self { dispatcher }
     }
 
-    pub(crate) fn send(&self, letters: impl ExactSizeIterator<Item = Option<Letter>>) {
-        match &self.carrier {
-            Some(carrier) if letters.len() >= BUSY => {
+    pub(crate) fn send(&self, deliveries: impl ExactSizeIterator<Item = Option<Delivery>>) {
+        match &self.dispatcher {
+            Some(dispatcher) if deliveries.len() >= DISPATCH_REPLIES_MIN => {
                 // In an abrupt shutdown, the runtime may stop before the driver.
-                if let Err(unsent) = carrier.send(letters.flatten().collect()) {
+                if let Err(unsent) = dispatcher.send(deliveries.flatten().collect()) {
                     deliver(unsent.0);
                 }
             }
-            _ => deliver(letters.flatten()),
+            _ => deliver(deliveries.flatten()),
         }
     }
 }
 
-fn deliver(letters: impl IntoIterator<Item = Letter>) {
-    for (answer, outcome) in letters {
+fn deliver(deliveries: impl IntoIterator<Item = Delivery>) {
+    for (answer, outcome) in deliveries {
         // The request may have been cancelled.
         let _ = answer.send(outcome);
     }
@@ -64,9 +64,9 @@ mod tests {
     use super::*;
 
     /// Sends replies and waits for them. Every third one has no requester.
-    fn all_arrive(post: &Replies, letters: u64) {
+    fn all_arrive(replies: &Replies, deliveries: u64) {
         let mut awaited = Vec::new();
-        let letters = (0..letters).map(|number| {
+        let deliveries = (0..deliveries).map(|number| {
             let (answer, outcome) = oneshot::channel();
             awaited.push(outcome);
             let header = Header {
@@ -75,8 +75,8 @@ mod tests {
             };
             (number % 3 > 0).then_some((answer, (header, Err(Failure::Stopped))))
         });
-        let letters: Vec<_> = letters.collect();
-        post.send(letters.into_iter());
+        let deliveries: Vec<_> = deliveries.collect();
+        replies.send(deliveries.into_iter());
         for (number, outcome) in (0..).zip(awaited) {
             let came = outcome.blocking_recv().map(|(header, _)| header.member);
             assert_eq!(came.ok(), (number % 3 > 0).then_some(number));
@@ -90,10 +90,10 @@ mod tests {
             let _inside = runtime.enter();
             Replies::new()
         });
-        assert!(alone.carrier.is_none() && served.carrier.is_some());
-        for letters in [1, BUSY as u64, 100] {
-            all_arrive(&alone, letters);
-            all_arrive(&served, letters);
+        assert!(alone.dispatcher.is_none() && served.dispatcher.is_some());
+        for deliveries in [1, DISPATCH_REPLIES_MIN as u64, 100] {
+            all_arrive(&alone, deliveries);
+            all_arrive(&served, deliveries);
         }
         drop(runtime);
         all_arrive(&served, 100);

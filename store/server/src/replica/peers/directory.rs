@@ -17,7 +17,7 @@ pub(crate) type Others = BTreeMap<u64, Arc<Peer>>;
 
 /// The current members, including this one, and the ids of removed members.
 #[derive(Debug, Default)]
-struct Roll {
+struct Membership {
     members: Vec<MemberInfo>,
     former: BTreeSet<u64>,
 }
@@ -27,7 +27,7 @@ pub(crate) struct Directory {
     /// This member's id.
     own: u64,
     others: watch::Sender<Others>,
-    roll: Mutex<Roll>,
+    membership: Mutex<Membership>,
     counters: Arc<Counters>,
 }
 
@@ -36,29 +36,31 @@ impl Directory {
         Self {
             own,
             others: watch::Sender::default(),
-            roll: Mutex::default(),
+            membership: Mutex::default(),
             counters,
         }
     }
 
     /// All members, this one included.
     pub(super) fn members(&self) -> Vec<MemberInfo> {
-        self.roll().members.clone()
+        self.membership().members.clone()
     }
 
     /// Whether the member has been removed.
     pub(super) fn is_former(&self, id: u64) -> bool {
-        self.roll().former.contains(&id)
+        self.membership().former.contains(&id)
     }
 
-    fn roll(&self) -> MutexGuard<'_, Roll> {
-        self.roll.lock().unwrap_or_else(PoisonError::into_inner)
+    fn membership(&self) -> MutexGuard<'_, Membership> {
+        self.membership
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Updates the current and the permanently removed members. A peer keeps its link unless its URLs changed.
     pub(crate) fn set(&self, members: &[MemberInfo], former: BTreeSet<u64>) {
         // Update this first, so that subscribers of `others` see it.
-        *self.roll() = Roll {
+        *self.membership() = Membership {
             members: members.to_vec(),
             former,
         };

@@ -48,9 +48,9 @@ impl Frame {
         let start = out.len();
         out.extend_from_slice(&[0; HEAD_BYTES]);
         match self {
-            Self::Message(said) => {
+            Self::Message(message) => {
                 out.push(MESSAGE);
-                out.extend_from_slice(&said.encode());
+                out.extend_from_slice(&message.encode());
             }
             Self::Ping(number) => {
                 out.push(PING);

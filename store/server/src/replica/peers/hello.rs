@@ -23,7 +23,7 @@ const MAGIC: [u8; 8] = *b"\0mstpeer";
 pub(super) const VERSION: u16 = 1;
 
 pub(super) const HELLO_BYTES: usize = 38;
-pub(super) const ANSWER_BYTES: usize = 31;
+pub(super) const REPLY_BYTES: usize = 31;
 
 /// The handshake request of the dialing member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) struct Hello {
 
 /// The handshake reply of the accepting member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct HelloReply {
     pub(super) version: u16,
     pub(super) verdict: Verdict,
     pub(super) by: Identity,
@@ -45,19 +45,19 @@ pub(super) struct Answer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    Welcome,
+    Accepted,
     Version,
     Cluster,
     Member,
     /// The dialing member has been removed from the cluster.
     Removed,
     /// The list of members follows.
-    Told,
+    MemberList,
 }
 
 /// Why a handshake failed. Both sides log it.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum HandshakeError {
     #[error("the peer uses protocol version {theirs}, but this member uses version {VERSION}")]
     Version { theirs: u16 },
     #[error(
@@ -78,7 +78,7 @@ pub(crate) enum Refusal {
     SpeaksTls,
 }
 
-impl Refusal {
+impl HandshakeError {
     pub(crate) const fn hint(self) -> &'static str {
         match self {
             Self::Version { .. } => "upgrade all members to the same release, one at a time",
@@ -128,10 +128,10 @@ impl Hello {
     }
 
     /// Checks the version first, because other versions may lay out the remaining fields differently.
-    pub(super) fn decode(bytes: &[u8; HELLO_BYTES]) -> Result<Self, Refusal> {
+    pub(super) fn decode(bytes: &[u8; HELLO_BYTES]) -> Result<Self, HandshakeError> {
         let version = version(bytes)?;
         if version != VERSION {
-            return Err(Refusal::Version { theirs: version });
+            return Err(HandshakeError::Version { theirs: version });
         }
         sealed(bytes)?;
         Ok(Self {
@@ -145,34 +145,34 @@ impl Hello {
     }
 
     /// Checks whether the member `own` accepts this hello.
-    pub(super) const fn check(&self, own: Identity) -> Result<(), Refusal> {
+    pub(super) const fn check(&self, own: Identity) -> Result<(), HandshakeError> {
         if self.from.cluster != own.cluster {
-            return Err(Refusal::Cluster {
+            return Err(HandshakeError::Cluster {
                 theirs: self.from.cluster,
                 ours: own.cluster,
             });
         }
         if self.to != own.member {
-            return Err(Refusal::NotWanted {
+            return Err(HandshakeError::NotWanted {
                 wanted: self.to,
                 ours: own.member,
             });
         }
         if self.from.member == own.member {
-            return Err(Refusal::Itself(own.member));
+            return Err(HandshakeError::Itself(own.member));
         }
         Ok(())
     }
 }
 
-impl Answer {
+impl HelloReply {
     /// Builds the reply for the result of [`Hello::check`].
-    pub(super) const fn to(checked: Result<(), Refusal>, own: Identity) -> Self {
+    pub(super) const fn to(checked: Result<(), HandshakeError>, own: Identity) -> Self {
         let verdict = match checked {
-            Ok(()) => Verdict::Welcome,
-            Err(Refusal::Version { .. }) => Verdict::Version,
-            Err(Refusal::Cluster { .. }) => Verdict::Cluster,
-            Err(Refusal::Removed(_)) => Verdict::Removed,
+            Ok(()) => Verdict::Accepted,
+            Err(HandshakeError::Version { .. }) => Verdict::Version,
+            Err(HandshakeError::Cluster { .. }) => Verdict::Cluster,
+            Err(HandshakeError::Removed(_)) => Verdict::Removed,
             Err(_) => Verdict::Member,
         };
         Self {
@@ -183,16 +183,16 @@ impl Answer {
     }
 
     /// Builds the reply to [`Hello::INQUIRY`].
-    pub(super) const fn told(by: Identity) -> Self {
+    pub(super) const fn member_list(by: Identity) -> Self {
         Self {
             version: VERSION,
-            verdict: Verdict::Told,
+            verdict: Verdict::MemberList,
             by,
         }
     }
 
-    pub(super) fn encode(&self) -> [u8; ANSWER_BYTES] {
-        let mut out = [0; ANSWER_BYTES];
+    pub(super) fn encode(&self) -> [u8; REPLY_BYTES] {
+        let mut out = [0; REPLY_BYTES];
         out[..8].copy_from_slice(&MAGIC);
         out[8..10].copy_from_slice(&self.version.to_be_bytes());
         out[10] = self.verdict as u8;
@@ -203,43 +203,46 @@ impl Answer {
     }
 
     /// Decodes the reply to `asked`. Returns the responder's identity or the reason for the rejection.
-    pub(super) fn decode(bytes: &[u8; ANSWER_BYTES], asked: &Hello) -> Result<Identity, Refusal> {
+    pub(super) fn decode(
+        bytes: &[u8; REPLY_BYTES],
+        asked: &Hello,
+    ) -> Result<Identity, HandshakeError> {
         let version = version(bytes)?;
         sealed(bytes)?;
         let (cluster, member) = (number(&bytes[11..]), number(&bytes[19..]));
         let hoped = if *asked == Hello::INQUIRY {
-            Verdict::Told
+            Verdict::MemberList
         } else {
-            Verdict::Welcome
+            Verdict::Accepted
         };
         match bytes[10] {
             verdict if verdict == hoped as u8 => Ok(Identity { cluster, member }),
             verdict if verdict == Verdict::Removed as u8 => {
-                Err(Refusal::Removed(asked.from.member))
+                Err(HandshakeError::Removed(asked.from.member))
             }
             verdict if verdict == Verdict::Version as u8 => {
-                Err(Refusal::Version { theirs: version })
+                Err(HandshakeError::Version { theirs: version })
             }
-            verdict if verdict == Verdict::Cluster as u8 => Err(Refusal::Cluster {
+            verdict if verdict == Verdict::Cluster as u8 => Err(HandshakeError::Cluster {
                 theirs: cluster,
                 ours: asked.from.cluster,
             }),
             verdict if verdict == Verdict::Member as u8 && member == asked.from.member => {
-                Err(Refusal::Itself(member))
+                Err(HandshakeError::Itself(member))
             }
-            verdict if verdict == Verdict::Member as u8 => Err(Refusal::NotFound {
+            verdict if verdict == Verdict::Member as u8 => Err(HandshakeError::NotFound {
                 found: member,
                 wanted: asked.to,
             }),
-            _ => Err(Refusal::Unknown),
+            _ => Err(HandshakeError::Unknown),
         }
     }
 }
 
-fn version(bytes: &[u8]) -> Result<u16, Refusal> {
+fn version(bytes: &[u8]) -> Result<u16, HandshakeError> {
     match bytes.split_first_chunk() {
         Some((&MAGIC, &[high, low, ..])) => Ok(u16::from_be_bytes([high, low])),
-        _ => Err(Refusal::Unknown),
+        _ => Err(HandshakeError::Unknown),
     }
 }
 
@@ -255,12 +258,12 @@ fn seal(bytes: &mut [u8]) {
     }
 }
 
-fn sealed(bytes: &[u8]) -> Result<(), Refusal> {
+fn sealed(bytes: &[u8]) -> Result<(), HandshakeError> {
     match bytes.split_last_chunk() {
         Some((content, checksum)) if crc32c::crc32c(content) == u32::from_be_bytes(*checksum) => {
             Ok(())
         }
-        _ => Err(Refusal::Unknown),
+        _ => Err(HandshakeError::Unknown),
     }
 }
 
@@ -287,40 +290,43 @@ mod tests {
             (hello(1, 3, 2), Ok(()), Ok(())),
             (
                 hello(9, 3, 2),
-                Err(Refusal::Cluster { theirs: 9, ours: 1 }),
-                Err(Refusal::Cluster { theirs: 1, ours: 9 }),
+                Err(HandshakeError::Cluster { theirs: 9, ours: 1 }),
+                Err(HandshakeError::Cluster { theirs: 1, ours: 9 }),
             ),
             (
                 hello(1, 3, 4),
-                Err(Refusal::NotWanted { wanted: 4, ours: 2 }),
-                Err(Refusal::NotFound {
+                Err(HandshakeError::NotWanted { wanted: 4, ours: 2 }),
+                Err(HandshakeError::NotFound {
                     found: 2,
                     wanted: 4,
                 }),
             ),
             (
                 hello(1, 2, 2),
-                Err(Refusal::Itself(2)),
-                Err(Refusal::Itself(2)),
+                Err(HandshakeError::Itself(2)),
+                Err(HandshakeError::Itself(2)),
             ),
         ] {
             let read = Hello::decode(&asked.encode()).unwrap();
             assert_eq!(read, asked);
             assert_eq!(read.check(HERE), here);
-            let answer = Answer::to(read.check(HERE), HERE).encode();
-            assert_eq!(Answer::decode(&answer, &asked).map(|_| ()), there);
+            let answer = HelloReply::to(read.check(HERE), HERE).encode();
+            assert_eq!(HelloReply::decode(&answer, &asked).map(|_| ()), there);
         }
     }
 
     #[test]
     fn former_members_are_told_and_inquiries_answered() {
         let asked = hello(1, 3, 2);
-        let removed = Refusal::Removed(3);
-        let answer = Answer::to(Err(removed), HERE).encode();
-        assert_eq!(Answer::decode(&answer, &asked), Err(removed));
-        let told = Answer::told(HERE).encode();
-        assert_eq!(Answer::decode(&told, &Hello::INQUIRY), Ok(HERE));
-        assert_eq!(Answer::decode(&told, &asked), Err(Refusal::Unknown));
+        let removed = HandshakeError::Removed(3);
+        let answer = HelloReply::to(Err(removed), HERE).encode();
+        assert_eq!(HelloReply::decode(&answer, &asked), Err(removed));
+        let member_list = HelloReply::member_list(HERE).encode();
+        assert_eq!(HelloReply::decode(&member_list, &Hello::INQUIRY), Ok(HERE));
+        assert_eq!(
+            HelloReply::decode(&member_list, &asked),
+            Err(HandshakeError::Unknown)
+        );
         let inquiry = Hello::decode(&Hello::INQUIRY.encode()).unwrap();
         assert_eq!(inquiry, Hello::INQUIRY);
     }
@@ -330,11 +336,11 @@ mod tests {
         let mut bytes = hello(1, 3, 2).encode();
         bytes[9] = 7;
         let refusal = Hello::decode(&bytes).unwrap_err();
-        assert_eq!(refusal, Refusal::Version { theirs: 7 });
-        let answer = Answer::to(Err(refusal), HERE).encode();
+        assert_eq!(refusal, HandshakeError::Version { theirs: 7 });
+        let answer = HelloReply::to(Err(refusal), HERE).encode();
         assert_eq!(
-            Answer::decode(&answer, &hello(1, 3, 2)),
-            Err(Refusal::Version { theirs: VERSION })
+            HelloReply::decode(&answer, &hello(1, 3, 2)),
+            Err(HandshakeError::Version { theirs: VERSION })
         );
     }
 
@@ -348,6 +354,6 @@ mod tests {
         }
         let mut http = [b' '; HELLO_BYTES];
         http[..14].copy_from_slice(b"GET / HTTP/1.1");
-        assert_eq!(Hello::decode(&http), Err(Refusal::Unknown));
+        assert_eq!(Hello::decode(&http), Err(HandshakeError::Unknown));
     }
 }

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use super::dialer::Dialer;
-use super::hello::{ANSWER_BYTES, Answer, Hello, Refusal};
+use super::hello::{HandshakeError, Hello, HelloReply, REPLY_BYTES};
 use super::link::CONNECT_TIMEOUT;
 use crate::config::address::Address;
 use crate::replica::roster;
@@ -28,7 +28,7 @@ const LIST_BYTES_MAX: usize = 1 << 20;
 
 /// One member's view of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct MemberList {
     /// The responding member.
     pub(crate) by: Identity,
     /// All members, including the responder.
@@ -38,32 +38,32 @@ pub(crate) struct Told {
 }
 
 #[derive(Debug, Error)]
-pub(crate) enum AskError {
+pub(crate) enum InquiryError {
     #[error("connect")]
     Connect(#[from] io::Error),
     #[error("get a response within {} s", CONNECT_TIMEOUT.as_secs())]
-    Silent,
+    TimedOut,
     #[error("greet")]
-    Refused(#[from] Refusal),
+    Refused(#[from] HandshakeError),
 }
 
 /// Requests the member list from the peer at `url`.
-pub(crate) async fn ask(url: &Address, dialer: &Dialer) -> Result<Told, AskError> {
+pub(crate) async fn ask(url: &Address, dialer: &Dialer) -> Result<MemberList, InquiryError> {
     let asked = async {
         let mut stream = dialer.dial(url).await?;
         stream.write_all(&Hello::INQUIRY.encode()).await?;
         stream.flush().await?;
-        let mut answer = [0; ANSWER_BYTES];
+        let mut answer = [0; REPLY_BYTES];
         match stream.read_exact(&mut answer).await {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Err(Refusal::Unknown.into());
+                return Err(HandshakeError::Unknown.into());
             }
             Err(error) => return Err(error.into()),
         }
-        let by = Answer::decode(&answer, &Hello::INQUIRY)?;
-        let (members, admits) = read(&mut stream).await?.ok_or(Refusal::Unknown)?;
-        Ok(Told {
+        let by = HelloReply::decode(&answer, &Hello::INQUIRY)?;
+        let (members, admits) = read(&mut stream).await?.ok_or(HandshakeError::Unknown)?;
+        Ok(MemberList {
             by,
             members,
             admits,
@@ -71,7 +71,7 @@ pub(crate) async fn ask(url: &Address, dialer: &Dialer) -> Result<Told, AskError
     };
     timeout(CONNECT_TIMEOUT, asked)
         .await
-        .map_err(|_| AskError::Silent)?
+        .map_err(|_| InquiryError::TimedOut)?
 }
 
 /// Encodes the handshake reply, followed by the member list.
@@ -86,7 +86,7 @@ pub(super) fn answer(by: Identity, members: Vec<MemberInfo>) -> Vec<u8> {
         members: members.into_iter().map(roster::entry).collect(),
     };
     let list = list.encode_to_vec();
-    let mut out = Answer::told(by).encode().to_vec();
+    let mut out = HelloReply::member_list(by).encode().to_vec();
     out.extend_from_slice(&u32::try_from(list.len()).unwrap_or(u32::MAX).to_be_bytes());
     out.extend_from_slice(&crc32c::crc32c(&list).to_be_bytes());
     out.extend_from_slice(&list);
@@ -132,7 +132,7 @@ mod tests {
             member: 2,
         };
         let bytes = answer(by, members.clone());
-        let list = &bytes[ANSWER_BYTES..];
+        let list = &bytes[REPLY_BYTES..];
         assert_eq!(read(&mut &*list).await.unwrap(), Some((members, true)));
         for length in 0..list.len() {
             assert!(read(&mut &list[..length]).await.is_err(), "{length}");

@@ -31,12 +31,12 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Lanes {
-    state: Mutex<State>,
+    state: Mutex<Queues>,
     wake: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct Queues {
     urgent: VecDeque<Frame>,
     bulk: VecDeque<(usize, PeerMessage)>,
     bulk_bytes: usize,
@@ -47,7 +47,7 @@ struct State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Put {
-    Waits,
+    Queued,
     /// A message that raft depends on was dropped: this one, and possibly earlier ones.
     Dropped,
 }
@@ -59,7 +59,7 @@ impl Lanes {
         let mut state = self.lock();
         if message::is_urgent(&message, bytes) {
             state.put_urgent(Frame::Message(message));
-            return Put::Waits;
+            return Put::Queued;
         }
         if !state.connected {
             return Put::Dropped;
@@ -71,7 +71,7 @@ impl Lanes {
         }
         state.bulk_bytes += bytes;
         state.bulk.push_back((bytes, message));
-        Put::Waits
+        Put::Queued
     }
 
     /// Answers a ping.
@@ -152,12 +152,12 @@ impl Lanes {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, Queues> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl Queues {
     /// Drops the oldest message if the lane is full, since newer ones supersede it.
     fn put_urgent(&mut self, frame: Frame) {
         let max = if self.connected {
@@ -201,7 +201,7 @@ mod tests {
             append(1, 2, 20),
             heartbeat(1, 2),
         ] {
-            assert_eq!(lanes.put(message), Put::Waits);
+            assert_eq!(lanes.put(message), Put::Queued);
         }
         lanes.pong(5);
         let first = vec![
@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(lanes.put(append(1, 2, 10)), Put::Dropped);
         lanes.pong(1);
         for to in 0..100 {
-            assert_eq!(lanes.put(heartbeat(to, 2)), Put::Waits);
+            assert_eq!(lanes.put(heartbeat(to, 2)), Put::Queued);
         }
         lanes.set_connected(true);
         let kept = taken(&lanes);
@@ -239,10 +239,10 @@ mod tests {
         let lanes = Lanes::default();
         lanes.set_connected(true);
         for _ in 0..BULK_MAX {
-            assert_eq!(lanes.put(append(1, 2, 1)), Put::Waits);
+            assert_eq!(lanes.put(append(1, 2, 1)), Put::Queued);
         }
         assert_eq!(lanes.put(append(1, 2, 1)), Put::Dropped);
-        assert_eq!(lanes.put(append(1, 2, 1)), Put::Waits, "it is empty again");
+        assert_eq!(lanes.put(append(1, 2, 1)), Put::Queued, "it is empty again");
         assert_eq!(lanes.put(append(1, 2, BULK_BYTES_MAX)), Put::Dropped);
         assert_eq!(taken(&lanes), []);
         for _ in 0..2 * URGENT_MAX {

@@ -17,21 +17,21 @@ use super::Peer;
 use super::backoff::Backoff;
 use super::dialer::Dialer;
 use super::frame::Frame;
-use super::hello::{ANSWER_BYTES, Answer, Hello, Refusal, VERSION};
+use super::hello::{HandshakeError, Hello, HelloReply, REPLY_BYTES, VERSION};
 use crate::config::address::Address;
 use crate::replica::driver::inbox::{DriverMessage, Inbox};
 
 /// Covers name resolution, connecting and the handshake.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The peer considers the stream broken after [`super::reception::SILENCE_MAX`] without data.
+/// The peer considers the stream broken after [`super::server::READ_TIMEOUT`] without data.
 const PING_PERIOD: Duration = Duration::from_secs(1);
 
 /// Maximum duration of a write. A paused peer gets a new stream when it resumes.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection that lasts this long resets the backoff.
-const GOOD: Duration = Duration::from_secs(1);
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// Buffer capacity retained between writes.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
@@ -43,7 +43,7 @@ enum LinkError {
     #[error("connect to {url}: timed out after {} s", CONNECT_TIMEOUT.as_secs())]
     ConnectTimeout { url: String },
     #[error("complete the handshake with {url}")]
-    Refused { url: String, source: Refusal },
+    Refused { url: String, source: HandshakeError },
     #[error("send to {url}")]
     Lost { url: String, source: io::Error },
 }
@@ -56,7 +56,7 @@ pub(super) struct Link {
     /// Origin of ping timestamps.
     epoch: Instant,
     /// The last logged error, to suppress repeats.
-    said: String,
+    last_logged: String,
 }
 
 impl Link {
@@ -73,7 +73,7 @@ impl Link {
             dialer,
             inbox,
             epoch,
-            said: String::new(),
+            last_logged: String::new(),
         }
     }
 
@@ -86,7 +86,7 @@ impl Link {
                 Ok(stream) => {
                     let began = Instant::now();
                     let error = self.carry(stream, url).await;
-                    if began.elapsed() >= GOOD {
+                    if began.elapsed() >= STABLE_AFTER {
                         backoff = Backoff::new();
                     }
                     error
@@ -96,14 +96,14 @@ impl Link {
             let refused = matches!(error, LinkError::Refused { .. });
             self.report(&error);
             if let LinkError::Refused {
-                source: Refusal::Removed(_),
+                source: HandshakeError::Removed(_),
                 ..
             } = error
             {
                 // This member has been removed from the cluster.
                 let message = PeerMessage::Removed;
                 let from = peer.id;
-                self.inbox.tell(DriverMessage::Peer { from, message });
+                self.inbox.push(DriverMessage::Peer { from, message });
                 return;
             }
             peer.counters.sent_failures.add(1);
@@ -129,17 +129,17 @@ impl Link {
             };
             stream.write_all(&hello.encode()).await?;
             stream.flush().await?;
-            let mut answer = [0; ANSWER_BYTES];
+            let mut answer = [0; REPLY_BYTES];
             let verdict = match stream.read_exact(&mut answer).await {
                 // A TLS alert (RFC 8446, 5.1).
-                Ok(_) if answer.starts_with(&[0x15, 3]) => Err(Refusal::SpeaksTls),
-                Ok(_) => Answer::decode(&answer, &hello),
+                Ok(_) if answer.starts_with(&[0x15, 3]) => Err(HandshakeError::SpeaksTls),
+                Ok(_) => HelloReply::decode(&answer, &hello),
                 // The remote side could not parse the hello and closed the connection.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     Err(if answer.starts_with(&[0x15, 3]) {
-                        Refusal::SpeaksTls
+                        HandshakeError::SpeaksTls
                     } else {
-                        Refusal::Unknown
+                        HandshakeError::Unknown
                     })
                 }
                 Err(error) => return Err(error),
@@ -169,7 +169,7 @@ impl Link {
             %url,
             "connected to a peer"
         );
-        self.said.clear();
+        self.last_logged.clear();
         peer.lanes.set_connected(true);
         peer.counters.connected.set(1);
         let source = match self.send(stream).await {
@@ -178,7 +178,7 @@ impl Link {
         };
         peer.counters.connected.set(0);
         peer.lanes.set_connected(false);
-        self.inbox.tell(DriverMessage::PeerUnreachable(peer.id));
+        self.inbox.push(DriverMessage::PeerUnreachable(peer.id));
         LinkError::Lost {
             url: url.to_string(),
             source,
@@ -227,7 +227,7 @@ impl Link {
     /// Logs the error unless it repeats the previous one.
     fn report(&mut self, error: &LinkError) {
         let text = chain(error);
-        if text == self.said {
+        if text == self.last_logged {
             return;
         }
         let hint = match error {
@@ -244,6 +244,6 @@ impl Link {
             hint,
             "no connection to a peer: failed to {text}"
         );
-        self.said = text;
+        self.last_logged = text;
     }
 }

@@ -49,13 +49,13 @@ fn end_over(
     directory.set(&[there], BTreeSet::new());
     let counters = Arc::clone(&directory.others()[&other].counters);
     let known = Arc::clone(&directory);
-    let door = PeerDoor {
+    let listener = PeerListener {
         bound: listener.into(),
         secure: tls.is_some(),
     };
     let peers = Peers::start(
         own,
-        vec![door],
+        vec![listener],
         Dialer { tls, from: None },
         known,
         Arc::clone(&inbox),
@@ -221,9 +221,9 @@ fn a_former_member_is_told_and_its_stream_ended() {
     one.wait("connected", |counters| counters.connected.get() == 1);
     two.wait("connected", |counters| counters.connected.get() == 1);
     one.directory.set(&[], BTreeSet::from([2]));
-    let told = |said: &Option<PeerMessage>| *said == Some(PeerMessage::Removed);
-    let heard = two.heard(|heard| heard.iter().any(told));
-    assert_eq!(heard.into_iter().filter(told).count(), 1);
+    let member_list = |said: &Option<PeerMessage>| *said == Some(PeerMessage::Removed);
+    let heard = two.heard(|heard| heard.iter().any(member_list));
+    assert_eq!(heard.into_iter().filter(member_list).count(), 1);
 }
 
 /// Says so much to the one who listens there, and waits until that one has closed.
@@ -326,9 +326,9 @@ async fn who_is_to_join_is_told_who_is_there() {
     let (here, there) = (listener(), listener());
     let url = Address::http(here.local_addr().unwrap());
     let end = end(id(7, 1), here, 2, &there);
-    let told = inquiry::ask(&url, &Dialer::default()).await.unwrap();
-    assert_eq!(told.by, id(7, 1));
-    assert_eq!(told.members, [member(2, &there)]);
+    let member_list = inquiry::ask(&url, &Dialer::default()).await.unwrap();
+    assert_eq!(member_list.by, id(7, 1));
+    assert_eq!(member_list.members, [member(2, &there)]);
     drop(end);
     // Something else listens there.
     let url = Address::http(there.local_addr().unwrap());
@@ -337,7 +337,7 @@ async fn who_is_to_join_is_told_who_is_there() {
     stranger.join().unwrap();
     let refused = matches!(
         error,
-        inquiry::AskError::Refused(_) | inquiry::AskError::Connect(_)
+        inquiry::InquiryError::Refused(_) | inquiry::InquiryError::Connect(_)
     );
     assert!(refused, "{error:?}");
 }

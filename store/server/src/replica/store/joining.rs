@@ -10,17 +10,17 @@ use store_wal::Identity;
 use thiserror::Error;
 
 use super::StoreConfig;
-use super::founding::Founding;
+use super::bootstrap::Bootstrap;
 use crate::config::address::Address;
 use crate::config::cluster::{same, texts};
 use crate::replica::peers::Dialer;
-use crate::replica::peers::inquiry::{self, Told};
+use crate::replica::peers::inquiry::{self, MemberList};
 
 /// How long to retry unreachable members, which may still be starting.
-const ASKING: Duration = Duration::from_secs(5);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to retry members that do not list this one. A `member add` reaches all of them within a few heartbeats.
-const EXPECTING: Duration = Duration::from_secs(1);
+const UNLISTED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Delay between retries.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[non_exhaustive]
 pub enum JoinError {
     #[error("--initial-cluster lists no other member to contact")]
-    Nobody,
+    NoOtherMembers,
     #[error("no member of --initial-cluster returned the member list: {reasons}")]
     Unanswered {
         /// The error for each URL.
@@ -89,7 +89,7 @@ pub enum JoinError {
 impl JoinError {
     pub(super) fn hint(&self) -> String {
         match self {
-            Self::Nobody => "list all members in --initial-cluster, as `member add` prints it, or start a new \
+            Self::NoOtherMembers => "list all members in --initial-cluster, as `member add` prints it, or start a new \
              cluster with --initial-cluster-state=new"
                 .to_owned(),
             Self::Unanswered { .. } => {
@@ -117,21 +117,24 @@ impl JoinError {
 }
 
 /// Queries the peers to determine this member's identity. `found` is the identity in its data folder, if any.
-pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Founding, JoinError> {
+pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Bootstrap, JoinError> {
     let (_, urls) = own_and_others(config);
     if urls.is_empty() {
-        return Err(JoinError::Nobody);
+        return Err(JoinError::NoOtherMembers);
     }
     let began = Instant::now();
     loop {
         let mut reasons = Vec::new();
         let mut refusal = None;
         let (mut settled, mut unfit) = (None, None);
-        let told = ask(&urls, &config.dialer)?;
-        let asks_peers = told.iter().flatten().all(|told| told.admits);
-        for (url, told) in urls.iter().zip(told) {
-            match told.map(|told| settle(config, found, &told)) {
-                Ok(Ok(founding)) => settled = Some(founding),
+        let member_list = ask(&urls, &config.dialer)?;
+        let asks_peers = member_list
+            .iter()
+            .flatten()
+            .all(|member_list| member_list.admits);
+        for (url, member_list) in urls.iter().zip(member_list) {
+            match member_list.map(|member_list| resolve(config, found, &member_list)) {
+                Ok(Ok(bootstrap)) => settled = Some(bootstrap),
                 // Another peer may have a newer list.
                 Ok(Err(error @ JoinError::NotListed { .. })) => refusal = Some(error),
                 // Final: a peer that disagrees has an older list.
@@ -140,17 +143,21 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Foun
                 Err(error) => reasons.push(format!("{url}: failed to {}", chain(&error))),
             }
         }
-        if let Some(founding) = settled {
-            return Ok(Founding {
+        if let Some(bootstrap) = settled {
+            return Ok(Bootstrap {
                 asks_peers,
-                ..founding
+                ..bootstrap
             });
         }
         if let Some(error) = unfit {
             return Err(error);
         }
-        let patience = if refusal.is_some() { EXPECTING } else { ASKING };
-        if began.elapsed() >= patience {
+        let timeout = if refusal.is_some() {
+            UNLISTED_TIMEOUT
+        } else {
+            UNREACHABLE_TIMEOUT
+        };
+        if began.elapsed() >= timeout {
             let reasons = reasons.join("; ");
             return Err(refusal.unwrap_or(JoinError::Unanswered { reasons }));
         }
@@ -166,8 +173,8 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Foun
 /// anything is written. `admission.rs` in `store_member` covers peers that respond later.
 pub(super) fn check_new(config: &StoreConfig) -> Result<(), JoinError> {
     let (ours, urls) = own_and_others(config);
-    for told in ask(&urls, &config.dialer)?.into_iter().flatten() {
-        let mut members = told.members.iter();
+    for member_list in ask(&urls, &config.dialer)?.into_iter().flatten() {
+        let mut members = member_list.members.iter();
         let known = members.find(|member| same(&addresses(&member.peer_urls), &ours));
         // A member has client URLs only after it has served.
         if let Some(known) = known.filter(|known| !known.client_urls.is_empty()) {
@@ -195,7 +202,10 @@ fn own_and_others(config: &StoreConfig) -> (Vec<Address>, Vec<Address>) {
 }
 
 /// Queries all URLs concurrently. Uses a separate thread, because the caller may be inside a runtime.
-fn ask(urls: &[Address], dialer: &Dialer) -> std::io::Result<Vec<Result<Told, inquiry::AskError>>> {
+fn ask(
+    urls: &[Address],
+    dialer: &Dialer,
+) -> std::io::Result<Vec<Result<MemberList, inquiry::InquiryError>>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .enable_time()
@@ -206,27 +216,27 @@ fn ask(urls: &[Address], dialer: &Dialer) -> std::io::Result<Vec<Result<Told, in
     };
     thread::scope(
         |scope| match scope.spawn(|| runtime.block_on(asked)).join() {
-            Ok(told) => Ok(told),
+            Ok(member_list) => Ok(member_list),
             Err(panic) => std::panic::resume_unwind(panic),
         },
     )
 }
 
 /// Checks a peer's member list against the configuration and derives this member's identity.
-fn settle(
+fn resolve(
     config: &StoreConfig,
     found: Option<Identity>,
-    told: &Told,
-) -> Result<Founding, JoinError> {
+    member_list: &MemberList,
+) -> Result<Bootstrap, JoinError> {
     let (ours, _) = own_and_others(config);
-    let cluster = told.by.cluster;
+    let cluster = member_list.by.cluster;
     let urls = texts(&ours);
     let place = |member: &&MemberInfo| same(&addresses(&member.peer_urls), &ours);
-    let Some(own) = told.members.iter().find(place) else {
+    let Some(own) = member_list.members.iter().find(place) else {
         return Err(JoinError::NotListed {
             cluster,
             urls,
-            listed: list(&told.members),
+            listed: list(&member_list.members),
             name: config.name.clone(),
         });
     };
@@ -251,16 +261,16 @@ fn settle(
             started: own.name.clone(),
         });
     }
-    if !same_lists(config, &told.members) {
+    if !same_lists(config, &member_list.members) {
         let given = config.members.iter();
         let given: Vec<String> = given.map(|(name, urls)| entry(name, urls)).collect();
         return Err(JoinError::OtherList {
             cluster,
             given: given.join(","),
-            listed: list(&told.members),
+            listed: list(&member_list.members),
         });
     }
-    let members = told.members.iter().map(|member| {
+    let members = member_list.members.iter().map(|member| {
         if member.id != own.id {
             return member.clone();
         }
@@ -270,11 +280,11 @@ fn settle(
             ..member.clone()
         }
     });
-    Ok(Founding {
+    Ok(Bootstrap {
         identity: expected,
         members: members.collect(),
         joining: true,
-        doubted: None,
+        unverified_cluster: None,
         asks_peers: true,
     })
 }
@@ -332,7 +342,7 @@ mod tests {
         }
     }
 
-    fn told(members: &[(u64, &str, &str)]) -> Told {
+    fn member_list(members: &[(u64, &str, &str)]) -> MemberList {
         let info = |&(id, name, url): &(u64, &str, &str)| MemberInfo {
             id,
             name: name.to_owned(),
@@ -340,7 +350,7 @@ mod tests {
             client_urls: Vec::new(),
             learner: false,
         };
-        Told {
+        MemberList {
             by: Identity {
                 cluster: 7,
                 member: 1,
@@ -356,23 +366,23 @@ mod tests {
 
     #[test]
     fn a_member_finds_itself_by_its_urls() {
-        let cluster = told(&[(1, "a", A), (2, "b", B), (3, "", C)]);
+        let cluster = member_list(&[(1, "a", A), (2, "b", B), (3, "", C)]);
         // Names of other members are ignored, and all loopback spellings are equal.
         let config = config("c", &[("x", A), ("b", B), ("c", "http://localhost:1")]);
-        let founding = settle(&config, None, &cluster).ok().unwrap();
-        assert!(founding.joining);
+        let bootstrap = resolve(&config, None, &cluster).ok().unwrap();
+        assert!(bootstrap.joining);
         assert_eq!(
-            (founding.identity.cluster, founding.identity.member),
+            (bootstrap.identity.cluster, bootstrap.identity.member),
             (7, 3)
         );
-        assert_eq!(founding.members.len(), 3);
-        assert_eq!(founding.members[0], cluster.members[0]);
-        assert_eq!(founding.members[2].name, "c");
-        assert_eq!(founding.members[2].client_urls, ["http://clients:1"]);
+        assert_eq!(bootstrap.members.len(), 3);
+        assert_eq!(bootstrap.members[0], cluster.members[0]);
+        assert_eq!(bootstrap.members[2].name, "c");
+        assert_eq!(bootstrap.members[2].client_urls, ["http://clients:1"]);
         // A member has a name once it has started. An interrupted start can resume.
-        let cluster = told(&[(1, "a", A), (2, "b", B), (3, "c", C)]);
-        let again = settle(&config, Some(founding.identity), &cluster);
-        assert_eq!(again.ok().unwrap().identity, founding.identity);
+        let cluster = member_list(&[(1, "a", A), (2, "b", B), (3, "c", C)]);
+        let again = resolve(&config, Some(bootstrap.identity), &cluster);
+        assert_eq!(again.ok().unwrap().identity, bootstrap.identity);
     }
 
     #[test]
@@ -430,7 +440,7 @@ mod tests {
                 "own folder",
             ),
         ] {
-            let error = settle(&config(name, list), found, &told(members));
+            let error = resolve(&config(name, list), found, &member_list(members));
             let error = error.err().unwrap();
             assert!(error.to_string().contains(said), "{error}");
             assert!(error.hint().contains(hint), "{}", error.hint());
@@ -440,7 +450,7 @@ mod tests {
     #[test]
     fn who_names_nobody_asks_nobody() {
         let error = join(&config("a", &[("a", A)]), None).err().unwrap();
-        assert!(matches!(error, JoinError::Nobody), "{error}");
+        assert!(matches!(error, JoinError::NoOtherMembers), "{error}");
         assert!(error.hint().contains("--initial-cluster-state=new"));
     }
 }

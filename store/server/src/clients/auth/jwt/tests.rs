@@ -167,7 +167,7 @@ fn foreign_expired_and_odd_tokens_are_refused() {
         ] {
             assert_eq!(
                 tokens.check(&token),
-                Err(Doubt::Invalid),
+                Err(TokenError::Invalid),
                 "{method} {token}"
             );
         }

@@ -109,7 +109,7 @@ fn after_a_start_it_gets_its_time_again() {
     let tokens = SimpleTokens::new(TTL);
     let now = tokens.started + seconds(301);
     let late = tokens.check_at(users.auth(), &token, NOW + 10_000, now);
-    assert_eq!(late, Err(Doubt::Invalid));
+    assert_eq!(late, Err(TokenError::Invalid));
 }
 
 #[test]
@@ -128,11 +128,11 @@ fn a_new_password_and_the_end_of_the_user_end_it() {
         name: "u".into(),
         password: "other".into(),
     });
-    assert_eq!(check(&users), Err(Doubt::Invalid));
+    assert_eq!(check(&users), Err(TokenError::Invalid));
     users.change(AuthChange::UserDelete { name: "u".into() });
-    assert_eq!(check(&users), Err(Doubt::Unknown));
+    assert_eq!(check(&users), Err(TokenError::Unknown));
     users.add("u");
-    assert_eq!(check(&users), Err(Doubt::Invalid), "another of that name");
+    assert_eq!(check(&users), Err(TokenError::Invalid), "another of that name");
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn only_this_cluster_makes_them() {
     }
     for token in wrong {
         let checked = tokens.check_at(users.auth(), &token, NOW, Instant::now());
-        assert_eq!(checked, Err(Doubt::Invalid), "{token}");
+        assert_eq!(checked, Err(TokenError::Invalid), "{token}");
     }
     assert!(
         tokens.uses.lock().unwrap().is_empty(),

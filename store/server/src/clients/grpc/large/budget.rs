@@ -9,75 +9,86 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::clients::grpc::errors::ApiError;
 
 /// Bytes per semaphore permit.
-const UNIT_BYTES: u64 = 1 << 10;
+const PERMIT_BYTES: u64 = 1 << 10;
 
 /// Maximum wait for a reservation. With a longer wait, the client would time out first.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const RESERVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Budget {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     units: u32,
 }
 
 /// One response's share of the budget, released on drop.
-pub(crate) struct Part(OwnedSemaphorePermit);
+pub(crate) struct Reservation(OwnedSemaphorePermit);
 
 impl Budget {
     pub(crate) fn new(bytes: u64) -> Self {
-        let units = u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX).max(1);
+        let units = u32::try_from(bytes / PERMIT_BYTES)
+            .unwrap_or(u32::MAX)
+            .max(1);
         Self {
-            places: Arc::new(Semaphore::new(units as usize)),
+            permits: Arc::new(Semaphore::new(units as usize)),
             units,
         }
     }
 
     /// Total size of the budget.
     pub(super) fn bytes(&self) -> u64 {
-        u64::from(self.units) * UNIT_BYTES
+        u64::from(self.units) * PERMIT_BYTES
     }
 
     /// Reserves `bytes`, capped at the whole budget.
-    pub(crate) async fn take(&self, bytes: u64, patience: Duration) -> Result<Part, ApiError> {
-        self.take_units(self.units(bytes), patience).await.map(Part)
+    pub(crate) async fn take(
+        &self,
+        bytes: u64,
+        timeout: Duration,
+    ) -> Result<Reservation, ApiError> {
+        self.take_units(self.units(bytes), timeout)
+            .await
+            .map(Reservation)
     }
 
     /// Grows a reservation to at least `bytes`.
     pub(crate) async fn grow(
         &self,
-        part: &mut Part,
+        reservation: &mut Reservation,
         bytes: u64,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(), ApiError> {
-        let missing = (self.units(bytes) as usize).saturating_sub(part.0.num_permits());
+        let missing = (self.units(bytes) as usize).saturating_sub(reservation.0.num_permits());
         if let Ok(missing @ 1..) = u32::try_from(missing) {
             // Two calls may wait for each other's permits here. The timeout breaks that deadlock.
-            part.0.merge(self.take_units(missing, patience).await?);
+            reservation
+                .0
+                .merge(self.take_units(missing, timeout).await?);
         }
         Ok(())
     }
 
     /// Shrinks a reservation to at most `bytes`.
-    pub(super) fn shrink(&self, part: &mut Part, bytes: u64) {
-        let left = part.0.num_permits();
+    pub(super) fn shrink(&self, reservation: &mut Reservation, bytes: u64) {
+        let left = reservation.0.num_permits();
         drop(
-            part.0
+            reservation
+                .0
                 .split(left.saturating_sub(self.units(bytes) as usize)),
         );
     }
 
     fn units(&self, bytes: u64) -> u32 {
-        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
+        let units = u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
         units.min(self.units)
     }
 
     async fn take_units(
         &self,
         units: u32,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<OwnedSemaphorePermit, ApiError> {
-        let part = Arc::clone(&self.places).acquire_many_owned(units);
-        match tokio::time::timeout(patience, part).await {
-            Ok(Ok(part)) => Ok(part),
+        let reservation = Arc::clone(&self.permits).acquire_many_owned(units);
+        match tokio::time::timeout(timeout, reservation).await {
+            Ok(Ok(reservation)) => Ok(reservation),
             // The semaphore is never closed.
             Ok(Err(_)) | Err(_) => Err(ApiError::TooManyRequests),
         }
@@ -94,32 +105,34 @@ mod tests {
     async fn who_waits_too_long_for_memory_is_refused() {
         let budget = Budget::new(1 << 20);
         let all = budget.take(u64::MAX, AT_ONCE).await.ok().unwrap();
-        let refused = budget.take(UNIT_BYTES, AT_ONCE).await.err();
+        let refused = budget.take(PERMIT_BYTES, AT_ONCE).await.err();
         assert_eq!(refused, Some(ApiError::TooManyRequests));
         drop(all);
         let half = budget.take(1 << 19, AT_ONCE).await.ok().unwrap();
-        let other = budget.take(1 << 19, PATIENCE).await.ok().unwrap();
+        let other = budget.take(1 << 19, RESERVE_TIMEOUT).await.ok().unwrap();
         drop((half, other));
     }
 
     #[tokio::test]
     async fn a_part_becomes_what_is_needed() {
-        let budget = Budget::new(100 * UNIT_BYTES);
-        let free = || budget.places.available_permits();
-        let mut part = budget.take(10 * UNIT_BYTES, AT_ONCE).await.ok().unwrap();
+        let budget = Budget::new(100 * PERMIT_BYTES);
+        let free = || budget.permits.available_permits();
+        let mut reservation = budget.take(10 * PERMIT_BYTES, AT_ONCE).await.ok().unwrap();
         assert_eq!(free(), 90);
-        for (bytes, left) in [(1, 90), (20 * UNIT_BYTES - 1, 80), (u64::MAX, 0), (1, 0)] {
-            let grown = budget.grow(&mut part, bytes, AT_ONCE).await;
+        for (bytes, left) in [(1, 90), (20 * PERMIT_BYTES - 1, 80), (u64::MAX, 0), (1, 0)] {
+            let grown = budget.grow(&mut reservation, bytes, AT_ONCE).await;
             assert_eq!((grown, free()), (Ok(()), left), "{bytes}");
         }
-        budget.shrink(&mut part, 30 * UNIT_BYTES);
+        budget.shrink(&mut reservation, 30 * PERMIT_BYTES);
         assert_eq!(free(), 70);
-        budget.shrink(&mut part, 31 * UNIT_BYTES);
+        budget.shrink(&mut reservation, 31 * PERMIT_BYTES);
         assert_eq!(free(), 70);
-        let other = budget.take(70 * UNIT_BYTES, AT_ONCE).await.ok().unwrap();
-        let refused = budget.grow(&mut part, 31 * UNIT_BYTES, AT_ONCE).await;
+        let other = budget.take(70 * PERMIT_BYTES, AT_ONCE).await.ok().unwrap();
+        let refused = budget
+            .grow(&mut reservation, 31 * PERMIT_BYTES, AT_ONCE)
+            .await;
         assert_eq!(refused, Err(ApiError::TooManyRequests));
-        drop((part, other));
+        drop((reservation, other));
         assert_eq!(free(), 100);
     }
 }

@@ -6,7 +6,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use crate::clients::grpc::errors::ApiError;
 
 /// Requests up to this size skip the check. They expand to a few megabytes at most.
-const UNSEEN_BYTES: usize = 64 << 10;
+const UNCHECKED_BYTES_MAX: usize = 64 << 10;
 
 /// The decoder's recursion limit.
 const LEVELS_MAX: usize = 100;
@@ -29,19 +29,19 @@ const fn all_max(ops_max: usize) -> usize {
 
 /// Rejects an encoded `TxnRequest` with too many operations. Malformed input is left to the decoder.
 pub(crate) fn check(encoded: &[u8], ops_max: usize) -> Result<(), ApiError> {
-    if encoded.len() <= UNSEEN_BYTES {
+    if encoded.len() <= UNCHECKED_BYTES_MAX {
         return Ok(());
     }
     let mut left = all_max(ops_max);
     match txn(encoded, LEVELS_MAX, &mut left) {
-        Seen::TooMany => Err(ApiError::TooManyOps),
-        Seen::All | Seen::Malformed => Ok(()),
+        ScanResult::TooMany => Err(ApiError::TooManyOps),
+        ScanResult::All | ScanResult::Malformed => Ok(()),
     }
 }
 
 /// Like [`check`], for a JSON request.
 pub(crate) fn check_json(text: &[u8], ops_max: usize) -> Result<(), ApiError> {
-    if text.len() <= UNSEEN_BYTES {
+    if text.len() <= UNCHECKED_BYTES_MAX {
         return Ok(());
     }
     let mut left = all_max(ops_max).saturating_mul(OBJECTS_PER_OP);
@@ -61,69 +61,69 @@ pub(crate) fn check_json(text: &[u8], ops_max: usize) -> Result<(), ApiError> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Seen {
+enum ScanResult {
     All,
     TooMany,
     Malformed,
 }
 
 /// Counts the operations of a transaction down from `left`.
-fn txn(encoded: &[u8], levels: usize, left: &mut usize) -> Seen {
+fn txn(encoded: &[u8], levels: usize, left: &mut usize) -> ScanResult {
     each_message(encoded, |field, message| {
         if !matches!(field, COMPARE | SUCCESS | FAILURE) {
-            return Seen::All;
+            return ScanResult::All;
         }
         let Some(less) = left.checked_sub(1) else {
-            return Seen::TooMany;
+            return ScanResult::TooMany;
         };
         *left = less;
         if field == COMPARE {
-            return Seen::All;
+            return ScanResult::All;
         }
         let Some(levels) = levels.checked_sub(1) else {
-            return Seen::Malformed;
+            return ScanResult::Malformed;
         };
         each_message(message, |field, inner| {
             if field == REQUEST_TXN {
                 txn(inner, levels, left)
             } else {
-                Seen::All
+                ScanResult::All
             }
         })
     })
 }
 
-/// Calls `look` for each length-delimited field, while it returns [`Seen::All`].
-fn each_message(mut encoded: &[u8], mut look: impl FnMut(u32, &[u8]) -> Seen) -> Seen {
+/// Calls `visit` for each length-delimited field, while it returns [`ScanResult::All`].
+fn each_message(mut encoded: &[u8], mut visit: impl FnMut(u32, &[u8]) -> ScanResult) -> ScanResult {
     while !encoded.is_empty() {
         let Ok((field, kind)) = decode_key(&mut encoded) else {
-            return Seen::Malformed;
+            return ScanResult::Malformed;
         };
         let bytes = match kind {
             WireType::Varint => match decode_varint(&mut encoded) {
                 Ok(_) => 0,
-                Err(_) => return Seen::Malformed,
+                Err(_) => return ScanResult::Malformed,
             },
             WireType::SixtyFourBit => 8,
             WireType::ThirtyTwoBit => 4,
             WireType::LengthDelimited => match decode_varint(&mut encoded) {
                 Ok(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX),
-                Err(_) => return Seen::Malformed,
+                Err(_) => return ScanResult::Malformed,
             },
-            WireType::StartGroup | WireType::EndGroup => return Seen::Malformed,
+            WireType::StartGroup | WireType::EndGroup => return ScanResult::Malformed,
         };
         let Some((message, rest)) = encoded.split_at_checked(bytes) else {
-            return Seen::Malformed;
+            return ScanResult::Malformed;
         };
         encoded = rest;
         if kind == WireType::LengthDelimited {
-            match look(field, message) {
-                Seen::All => {}
+            match visit(field, message) {
+                ScanResult::All => {}
                 other => return other,
             }
         }
     }
-    Seen::All
+    ScanResult::All
 }
 
 #[cfg(test)]
@@ -154,10 +154,10 @@ mod tests {
     fn counted(request: &TxnRequest) -> usize {
         let encoded = request.encode_to_vec();
         let mut left = usize::MAX;
-        assert_eq!(txn(&encoded, LEVELS_MAX, &mut left), Seen::All);
+        assert_eq!(txn(&encoded, LEVELS_MAX, &mut left), ScanResult::All);
         let counted = usize::MAX - left;
         if let Some(mut less) = counted.checked_sub(1) {
-            assert_eq!(txn(&encoded, LEVELS_MAX, &mut less), Seen::TooMany);
+            assert_eq!(txn(&encoded, LEVELS_MAX, &mut less), ScanResult::TooMany);
         }
         counted
     }
@@ -182,13 +182,13 @@ mod tests {
     #[test]
     fn large_ones_are_refused_by_their_number_only() {
         let many = TxnRequest {
-            success: vec![RequestOp::default(); UNSEEN_BYTES],
+            success: vec![RequestOp::default(); UNCHECKED_BYTES_MAX],
             ..TxnRequest::default()
         };
         let large = TxnRequest {
             success: vec![RequestOp {
                 request: Some(Request::RequestPut(PutRequest {
-                    value: vec![b'{'; 2 * UNSEEN_BYTES].into(),
+                    value: vec![b'{'; 2 * UNCHECKED_BYTES_MAX].into(),
                     ..PutRequest::default()
                 })),
             }],
@@ -199,13 +199,17 @@ mod tests {
             assert_eq!(check(&request.encode_to_vec(), 128), wanted);
             assert_eq!(check_json(json.as_bytes(), 128), wanted);
         }
-        let quoted = format!("{{\"a\\\"\":\"{}\"}}", "{".repeat(2 * UNSEEN_BYTES));
+        let quoted = format!("{{\"a\\\"\":\"{}\"}}", "{".repeat(2 * UNCHECKED_BYTES_MAX));
         assert_eq!(check_json(quoted.as_bytes(), 128), Ok(()));
     }
 
     #[test]
     fn what_is_malformed_is_left_to_the_decoder() {
-        let garbage = [vec![0x12, 0xff, 0xff, 0xff, 0x7f], vec![0xff; UNSEEN_BYTES]].concat();
+        let garbage = [
+            vec![0x12, 0xff, 0xff, 0xff, 0x7f],
+            vec![0xff; UNCHECKED_BYTES_MAX],
+        ]
+        .concat();
         assert_eq!(check(&garbage, 128), Ok(()));
         // Deeper than any decoder goes.
         let mut request = TxnRequest::default();
@@ -217,6 +221,6 @@ mod tests {
         }
         let mut left = usize::MAX;
         let seen = txn(&request.encode_to_vec(), LEVELS_MAX, &mut left);
-        assert_eq!(seen, Seen::Malformed);
+        assert_eq!(seen, ScanResult::Malformed);
     }
 }

@@ -447,7 +447,7 @@ fn duplicates_are_found_as_by_the_twin() {
             for third in ops.iter().take(8) {
                 let branch = [first.clone(), second.clone(), third.clone()];
                 assert_eq!(
-                    claims(&branch).is_err(),
+                    write_set(&branch).is_err(),
                     twin_finds_duplicate(&branch),
                     "{branch:?}"
                 );

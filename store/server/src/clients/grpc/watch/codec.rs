@@ -13,7 +13,7 @@ use store_proto::etcdserverpb as pb;
 use store_proto::mvccpb;
 use store_watch::batch::SharedEvent;
 
-use crate::clients::grpc::services::Answer;
+use crate::clients::grpc::services::StreamMessage;
 use crate::clients::grpc::translate;
 
 /// Number of the field `events` in `WatchResponse`.
@@ -21,7 +21,7 @@ const EVENTS: u32 = 11;
 
 /// One `WatchResponse`.
 #[derive(Clone, Debug)]
-pub(crate) struct WatchAnswer {
+pub(crate) struct WatchMessage {
     /// All fields except the events.
     pub(crate) head: pb::WatchResponse,
     pub(crate) events: Vec<Arc<SharedEvent>>,
@@ -65,7 +65,7 @@ fn message(event: &SharedEvent, prev_kv: bool) -> mvccpb::Event {
     }
 }
 
-impl Answer for WatchAnswer {
+impl StreamMessage for WatchMessage {
     type Message = pb::WatchResponse;
 
     fn write(&self, out: &mut BytesMut) {
@@ -89,7 +89,7 @@ impl Answer for WatchAnswer {
 }
 
 #[cfg(test)]
-impl WatchAnswer {
+impl WatchMessage {
     /// The response as a client would decode it.
     pub(crate) fn decoded(&self) -> pb::WatchResponse {
         let mut out = BytesMut::new();

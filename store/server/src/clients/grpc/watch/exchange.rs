@@ -38,7 +38,7 @@ pub(super) enum Step {
 pub(super) struct Exchange {
     requests: Messages<pb::WatchRequest>,
     /// The client has closed its sending side. Its watchers stay until it disconnects, as in etcd.
-    all_said: bool,
+    requests_ended: bool,
     handle: Handle,
     hub: WatchStream,
     /// The last step was a request, so a queued batch has priority.
@@ -53,7 +53,7 @@ impl Exchange {
     pub(super) fn new(handle: &Handle, requests: Messages<pb::WatchRequest>) -> Self {
         Self {
             requests,
-            all_said: false,
+            requests_ended: false,
             hub: handle.watch(),
             handle: handle.clone(),
             batch_first: false,
@@ -92,7 +92,7 @@ impl Exchange {
             }
         }
         loop {
-            let listens = !self.all_said && self.unanswered < CREATIONS_UNANSWERED_MAX;
+            let listens = !self.requests_ended && self.unanswered < CREATIONS_UNANSWERED_MAX;
             tokio::select! {
                 biased;
                 // Safe to cancel: a partly read request stays in the decoder's buffer.
@@ -103,7 +103,7 @@ impl Exchange {
                         return Step::Request(request);
                     }
                     Some(Err(status)) => return Step::Failed(status),
-                    None => self.all_said = true,
+                    None => self.requests_ended = true,
                 },
                 // Safe to cancel: a batch is either still queued or returned.
                 batch = self.hub.next() => return match batch {

@@ -14,21 +14,21 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Code, Status};
 
-use super::head::Patience;
+use super::head::Deadline;
 use super::objects::Objects;
 use super::{http_status, malformed, pieces, refused, text};
 use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
-use crate::clients::grpc::account::{StreamAccount, Tally};
-use crate::clients::grpc::large::{self, Ranged, Weighed};
-use crate::clients::grpc::metadata::{self, Wanted};
+use crate::clients::grpc::stats::{StreamStats, MessageCount};
+use crate::clients::grpc::large::{self, RangeResult, Budgeted};
+use crate::clients::grpc::metadata::{self, Precondition};
 use crate::clients::grpc::method::Method;
-use crate::clients::grpc::services::{Answer, Arrival};
-use crate::clients::grpc::stream::{Messages, led};
+use crate::clients::grpc::services::{StreamMessage, CallTransport};
+use crate::clients::grpc::stream::{Messages, require_leader};
 use crate::clients::grpc::txn::op_limit;
-use crate::clients::http::{JSON, json, json_held, response};
+use crate::clients::http::{JSON, json, json_with_reservation, response};
 use crate::clients::spans::End;
 use crate::clients::upload::Upload;
 
@@ -36,10 +36,10 @@ use crate::clients::upload::Upload;
 const OF_GRPC: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
 /// A call over the gateway.
-pub(super) struct Arrived {
+pub(super) struct GatewayCall {
     pub(super) api: Arc<Api>,
     pub(super) method: Method,
-    pub(super) patience: Patience,
+    pub(super) deadline: Deadline,
     pub(super) request: Request<Upload>,
 }
 
@@ -77,9 +77,9 @@ impl<'t> Broken<'t> {
     }
 }
 
-impl Arrived {
+impl GatewayCall {
     /// Who calls, and whether the method is for them.
-    async fn admitted(&self) -> Result<(Wanted, Call), Status> {
+    async fn admitted(&self) -> Result<(Precondition, Call), Status> {
         let headers = self.request.headers();
         let wanted = metadata::wanted(headers)?;
         let admission = Admission::of(&self.api, self.method, headers, self.request.extensions());
@@ -93,7 +93,7 @@ impl Arrived {
         let bytes_max = json_bytes_max(self.api.limits.receive_bytes_max);
         let body = self
             .api
-            .intake
+            .body_reader
             .whole(self.request.into_body(), bytes_max)
             .await?;
         if body.is_empty() {
@@ -107,9 +107,9 @@ impl Arrived {
     }
 }
 
-impl Arrived {
+impl GatewayCall {
     /// One message each way, and an answer that `write` makes of the message, with the length that has over gRPC.
-    async fn unary_written<C, M, R, F>(
+    async fn unary_with_encoder<C, M, R, F>(
         self,
         serve: impl FnOnce(C, M) -> F + Send,
         write: impl FnOnce(R) -> Result<(Response<Body>, usize), Status> + Send,
@@ -120,17 +120,17 @@ impl Arrived {
         F: Future<Output = Result<R, Status>> + Send,
     {
         let began = Instant::now();
-        let (accounts, method) = (Arc::clone(&self.api.accounts), self.method);
-        let patience = self.patience;
-        accounts.gateway_requests.fetch_add(1, Relaxed);
+        let (call_stats, method) = (Arc::clone(&self.api.call_stats), self.method);
+        let deadline = self.deadline;
+        call_stats.gateway_requests.fetch_add(1, Relaxed);
         let (call, message) = match self.asked::<M>().await {
             Ok(asked) => asked,
             Err(status) => return refused(&status),
         };
-        accounts.of(method).started.fetch_add(1, Relaxed);
-        accounts.unary_received(method, message.encoded_len());
+        call_stats.of(method).started.fetch_add(1, Relaxed);
+        call_stats.unary_received(method, message.encoded_len());
         let answer = match call {
-            Ok((_, call)) => patience.one(serve(call.into(), message)).await,
+            Ok((_, call)) => deadline.one(serve(call.into(), message)).await,
             Err(status) => Err(status),
         };
         let answer = answer.and_then(write);
@@ -138,7 +138,7 @@ impl Arrived {
             Ok((_, bytes)) => (Code::Ok, *bytes),
             Err(status) => (status.code(), 0),
         };
-        accounts.unary_answered(method, code, bytes, began.elapsed());
+        call_stats.unary_finished(method, code, bytes, began.elapsed());
         match answer {
             Ok((mut response, _)) => {
                 response.headers_mut().insert(OF_GRPC, grpc());
@@ -150,7 +150,7 @@ impl Arrived {
 
     /// Who calls, or why not, and the one message of a request; what is no request is an error, and counts as none, as
     /// in etcd.
-    async fn asked<M>(self) -> Result<(Result<(Wanted, Call), Status>, M), Status>
+    async fn asked<M>(self) -> Result<(Result<(Precondition, Call), Status>, M), Status>
     where
         M: DeserializeOwned + Default,
     {
@@ -163,7 +163,7 @@ impl Arrived {
     }
 }
 
-impl Arrival for Arrived {
+impl CallTransport for GatewayCall {
     async fn unary<C, M, R, F>(self, serve: impl FnOnce(C, M) -> F + Send) -> Response<Body>
     where
         C: From<Call> + Send,
@@ -172,30 +172,30 @@ impl Arrival for Arrived {
         F: Future<Output = Result<R, Status>> + Send,
     {
         let written = |answer: R| Ok((json(StatusCode::OK, &answer), answer.encoded_len()));
-        self.unary_written(serve, written).await
+        self.unary_with_encoder(serve, written).await
     }
 
-    async fn weighed<C, M, R, F>(self, serve: impl FnOnce(C, M) -> F + Send) -> Response<Body>
+    async fn budgeted<C, M, R, F>(self, serve: impl FnOnce(C, M) -> F + Send) -> Response<Body>
     where
         C: From<Call> + Send,
         M: Message + Default + DeserializeOwned + Send,
         R: Message + Serialize,
-        F: Future<Output = Result<Weighed<R>, Status>> + Send,
+        F: Future<Output = Result<Budgeted<R>, Status>> + Send,
     {
-        let written = |weighed: Weighed<R>| {
-            let (answer, part) = weighed.into_parts();
+        let written = |budgeted: Budgeted<R>| {
+            let (answer, reservation) = budgeted.into_parts();
             let bytes = answer.encoded_len();
             // Base64 makes bytes a third longer; a buffer that grows is there twice meanwhile.
             let text = bytes + bytes / 2;
-            Ok((json_held(StatusCode::OK, &answer, text, part), bytes))
+            Ok((json_with_reservation(StatusCode::OK, &answer, text, reservation), bytes))
         };
-        self.unary_written(serve, written).await
+        self.unary_with_encoder(serve, written).await
     }
 
     async fn range(self) -> Response<Body> {
-        let written = |ranged: Ranged| {
+        let written = |ranged: RangeResult| {
             let bytes = ranged.bytes()?;
-            if !Ranged::is_large(bytes) {
+            if !RangeResult::is_large(bytes) {
                 let (answer, _) = ranged.into_parts();
                 return Ok((json(StatusCode::OK, &answer), bytes));
             }
@@ -203,37 +203,37 @@ impl Arrival for Arrived {
                 .map_err(|error| Status::internal(format!("write an answer as JSON: {error}")))?;
             Ok((response(StatusCode::OK, JSON, body), bytes))
         };
-        self.unary_written(large::range, written).await
+        self.unary_with_encoder(large::range, written).await
     }
 
     async fn server<C, M, A, S, F>(self, open: impl FnOnce(C, M) -> F + Send) -> Response<Body>
     where
         C: From<Call> + Send,
         M: Message + Default + DeserializeOwned + Send + 'static,
-        A: Answer,
+        A: StreamMessage,
         S: Stream<Item = Result<A, Status>> + Send + 'static,
         F: Future<Output = Result<S, Status>> + Send,
     {
         let (api, method) = (Arc::clone(&self.api), self.method);
-        let patience = self.patience;
-        api.accounts.gateway_requests.fetch_add(1, Relaxed);
+        let deadline = self.deadline;
+        api.call_stats.gateway_requests.fetch_add(1, Relaxed);
         let (call, message) = match self.asked::<M>().await {
             Ok(asked) => asked,
             Err(status) => return refused(&status),
         };
-        let mut account = StreamAccount::new(&api.accounts, method);
-        account.inward().received(Tally::one(message.encoded_len()));
+        let mut stats = StreamStats::new(&api.call_stats, method);
+        stats.request_counter().received(MessageCount::one(message.encoded_len()));
         let opened = match call {
             Ok((wanted, call)) => {
-                let opened = patience.one(open(call.into(), message)).await;
-                opened.map(|answers| led(wanted, api.absence.clone(), answers).boxed())
+                let opened = deadline.one(open(call.into(), message)).await;
+                opened.map(|answers| require_leader(wanted, api.leader_loss.clone(), answers).boxed())
             }
             Err(status) => Err(status),
         };
         match opened {
-            Ok(answers) => lines(patience.many(answers), account).await,
+            Ok(answers) => lines(deadline.many(answers), stats).await,
             Err(status) => {
-                account.ended(status.code());
+                stats.ended(status.code());
                 refused(&status)
             }
         }
@@ -246,32 +246,32 @@ impl Arrival for Arrived {
     where
         C: From<Call> + Send,
         M: Message + Default + DeserializeOwned + Send + 'static,
-        A: Answer,
+        A: StreamMessage,
         S: Stream<Item = Result<A, Status>> + Send + 'static,
         F: Future<Output = S> + Send,
     {
-        self.api.accounts.gateway_requests.fetch_add(1, Relaxed);
-        let patience = self.patience;
-        let mut account = StreamAccount::new(&self.api.accounts, self.method);
+        self.api.call_stats.gateway_requests.fetch_add(1, Relaxed);
+        let deadline = self.deadline;
+        let mut stats = StreamStats::new(&self.api.call_stats, self.method);
         match self.admitted().await {
             Ok((wanted, call)) => {
-                let absence = self.api.absence.clone();
+                let leader_loss = self.api.leader_loss.clone();
                 let bytes_max = json_bytes_max(self.api.limits.receive_bytes_max);
                 let requests = Objects::new(self.api, self.request.into_body(), bytes_max);
-                let inward = account.inward();
+                let inward = stats.request_counter();
                 let requests = requests
                     .stream()
                     .inspect(move |request: &Result<M, Status>| {
                         if let Ok(request) = request {
-                            inward.received(Tally::one(request.encoded_len()));
+                            inward.received(MessageCount::one(request.encoded_len()));
                         }
                     });
                 let answers = open(call.into(), requests.boxed()).await;
-                let answers = led(wanted, absence, answers).boxed();
-                lines(patience.many(answers), account).await
+                let answers = require_leader(wanted, leader_loss, answers).boxed();
+                lines(deadline.many(answers), stats).await
             }
             Err(status) => {
-                account.ended(status.code());
+                stats.ended(status.code());
                 refused(&status)
             }
         }
@@ -280,9 +280,9 @@ impl Arrival for Arrived {
 
 /// Answers with a line for each message. An error before the first decides the status, one behind it is the last
 /// line.
-async fn lines<A: Answer>(
+async fn lines<A: StreamMessage>(
     answers: BoxStream<'static, Result<A, Status>>,
-    mut account: StreamAccount,
+    mut stats: StreamStats,
 ) -> Response<Body> {
     let mut answers = answers.fuse();
     let first = answers.next().await;
@@ -299,16 +299,16 @@ async fn lines<A: Answer>(
         .map(move |answer| match answer {
             Some(Ok(answer)) => {
                 let message = answer.into_message();
-                account.sent(Tally::one(message.encoded_len()));
+                stats.sent(MessageCount::one(message.encoded_len()));
                 line(&Line::Result(message))
             }
             Some(Err(error)) => {
-                account.ended(error.code());
+                stats.ended(error.code());
                 noted.note(&error);
                 line(&Line::<()>::Error(Broken::new(&error)))
             }
             None => {
-                account.ended(Code::Ok);
+                stats.ended(Code::Ok);
                 None
             }
         });

@@ -29,9 +29,9 @@ pub(super) fn add_metadata(headers: &mut HeaderMap) {
 
 /// Until when the client waits; `None` = as long as it takes.
 #[derive(Clone, Copy)]
-pub(super) struct Patience(Option<Instant>);
+pub(super) struct Deadline(Option<Instant>);
 
-impl Patience {
+impl Deadline {
     /// As the request says.
     pub(super) fn of(headers: &HeaderMap) -> Result<Self, Status> {
         let Some(given) = headers.get(TIMEOUT) else {

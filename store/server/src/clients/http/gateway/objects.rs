@@ -12,7 +12,7 @@ use tonic::Status;
 use super::{malformed, text};
 use crate::clients::api::Api;
 use crate::clients::grpc::errors::ApiError;
-use crate::clients::intake::{Intake, Unread};
+use crate::clients::body_reader::{BodyReader, BodyError};
 use crate::clients::upload::Upload;
 
 /// Room that is taken at least for an object that is half there: a piece of a body.
@@ -103,7 +103,7 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
             }
             if let Err(unread) = self.read().await {
                 return self.end(match unread {
-                    Unread::Broken(_) => malformed(unread),
+                    BodyError::Broken(_) => malformed(unread),
                     unread => unread.into(),
                 });
             }
@@ -115,22 +115,22 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
     }
 
     /// Reads on; safe to cancel.
-    async fn read(&mut self) -> Result<(), Unread> {
+    async fn read(&mut self) -> Result<(), BodyError> {
         let piece = if self.bytes.is_empty() {
             (self.room, self.room_bytes) = (None, 0);
-            Intake::piece_in_time(&mut self.body).await?
+            BodyReader::next_chunk_untimed(&mut self.body).await?
         } else {
             // Nobody says how long it will be: room for twice of what is there.
             if self.bytes.len() > self.room_bytes {
                 let more = self.bytes.len().max(ROOM_BYTES_MIN);
-                let room = self.api.intake.room(more).await?;
+                let room = self.api.body_reader.reserve(more).await?;
                 match &mut self.room {
                     Some(taken) => taken.merge(room),
                     None => self.room = Some(room),
                 }
                 self.room_bytes += more;
             }
-            self.api.intake.piece(&mut self.body).await?
+            self.api.body_reader.next_chunk(&mut self.body).await?
         };
         match piece {
             Some(piece) => self.bytes.extend_from_slice(&piece),

@@ -7,10 +7,10 @@ use store_proto::etcdserverpb as pb;
 use store_proto::mvccpb;
 
 use crate::clients::body::Body;
-use crate::clients::grpc::large::{FRAME_BYTES, Part, Ranged};
+use crate::clients::grpc::large::{FRAME_BYTES, Reservation, RangeResult};
 
 /// The text of an answer, from front to back.
-struct Pieces {
+struct Chunks {
     /// What goes before the pairs: their message without its end, and the begin of their list.
     head: Bytes,
     kvs: std::vec::IntoIter<mvccpb::KeyValue>,
@@ -19,20 +19,20 @@ struct Pieces {
     /// A pair has been written.
     begun: bool,
     /// Held until all has been written.
-    _part: Option<Part>,
+    _reservation: Option<Reservation>,
 }
 
 /// The body of an answer.
 ///
 /// # Errors
 /// It could not be written as JSON.
-pub(super) fn body(ranged: Ranged) -> serde_json::Result<Body> {
-    Ok(Body::Lines(stream::iter(Pieces::new(ranged)?).boxed()))
+pub(super) fn body(ranged: RangeResult) -> serde_json::Result<Body> {
+    Ok(Body::Lines(stream::iter(Chunks::new(ranged)?).boxed()))
 }
 
-impl Pieces {
-    fn new(ranged: Ranged) -> serde_json::Result<Self> {
-        let (response, part) = ranged.into_parts();
+impl Chunks {
+    fn new(ranged: RangeResult) -> serde_json::Result<Self> {
+        let (response, reservation) = ranged.into_parts();
         let pb::RangeResponse {
             header,
             kvs,
@@ -53,7 +53,7 @@ impl Pieces {
             kvs: kvs.into_iter(),
             tail: format!("]{}{behind}}}", comma(&behind)).into(),
             begun: false,
-            _part: part,
+            _reservation: reservation,
         })
     }
 }
@@ -67,7 +67,7 @@ fn fields(message: &impl Serialize) -> serde_json::Result<String> {
     Ok(fields.unwrap_or_default().to_owned())
 }
 
-impl Iterator for Pieces {
+impl Iterator for Chunks {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
@@ -120,7 +120,7 @@ mod tests {
             };
             let whole = serde_json::to_value(&response).unwrap();
             let text = serde_json::to_string(&response).unwrap();
-            let pieces: Vec<Bytes> = Pieces::new(Ranged::free(response)).unwrap().collect();
+            let pieces: Vec<Bytes> = Chunks::new(RangeResult::free(response)).unwrap().collect();
             let joined = pieces.concat();
             if pairs == 0 {
                 // An empty list is as good as none.

@@ -4,68 +4,68 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use diagnostics::metrics::{Exposition, Kind};
 
-use crate::clients::grpc::account::{Accounts, code_name};
+use crate::clients::grpc::stats::{CallStats, code_name};
 use crate::clients::grpc::method::Method;
 use crate::process::counters::TIME_BUCKETS_US;
 
 /// Calls, their messages and how they ended.
-pub(super) fn calls(page: &mut Exposition, accounts: &Accounts) {
+pub(super) fn calls(page: &mut Exposition, call_stats: &CallStats) {
     use Kind::Counter;
     for (name, help, value) in [
         (
             "etcd_network_client_grpc_received_bytes_total",
             "Bytes of requests from gRPC clients.",
-            &accounts.received_bytes,
+            &call_stats.received_bytes,
         ),
         (
             "etcd_network_client_grpc_sent_bytes_total",
             "Bytes of answers to gRPC clients.",
-            &accounts.sent_bytes,
+            &call_stats.sent_bytes,
         ),
         (
             "muster_gateway_requests_total",
             "Requests over the JSON gateway.",
-            &accounts.gateway_requests,
+            &call_stats.gateway_requests,
         ),
         (
             "etcd_server_health_success",
             "Health questions answered with yes.",
-            &accounts.health_success,
+            &call_stats.health_success,
         ),
         (
             "etcd_server_health_failures",
             "Health questions answered with no.",
-            &accounts.health_failures,
+            &call_stats.health_failures,
         ),
     ] {
         page.single(name, Counter, help, value.load(Relaxed));
     }
-    let mut per_method = |name: &str, help: &str, of: fn(&Accounts, Method) -> &AtomicU64| {
+    let mut per_method = |name: &str, help: &str, of: fn(&CallStats, Method) -> &AtomicU64| {
         page.metric(name, Counter, help);
         for method in Method::ALL {
             let labels = labels(*method);
-            page.sample(name, &labels, of(accounts, *method).load(Relaxed));
+            page.sample(name, &labels, of(call_stats, *method).load(Relaxed));
         }
     };
     per_method(
         "grpc_server_started_total",
         "Calls begun.",
-        |accounts, method| &accounts.of(method).started,
+        |call_stats, method| &call_stats.of(method).started,
     );
     per_method(
         "grpc_server_msg_received_total",
         "Messages from clients.",
-        |accounts, method| &accounts.of(method).received,
+        |call_stats, method| &call_stats.of(method).received,
     );
     per_method(
         "grpc_server_msg_sent_total",
         "Messages to clients.",
-        |accounts, method| &accounts.of(method).sent,
+        |call_stats, method| &call_stats.of(method).sent,
     );
     let name = "grpc_server_handled_total";
     page.metric(name, Counter, "Calls ended, by code.");
     for method in Method::ALL {
-        for (code, handled) in accounts.of(*method).handled.iter().enumerate() {
+        for (code, handled) in call_stats.of(*method).handled.iter().enumerate() {
             let handled = handled.load(Relaxed);
             // A row per method and code would be 800 lines of zeros; OK is always shown.
             if handled > 0 || code == 0 {
@@ -78,15 +78,15 @@ pub(super) fn calls(page: &mut Exposition, accounts: &Accounts) {
 }
 
 /// Times of calls by method, of those that have been called.
-pub(super) fn call_times(page: &mut Exposition, accounts: &Accounts) {
-    if !accounts.timed {
+pub(super) fn call_times(page: &mut Exposition, call_stats: &CallStats) {
+    if !call_stats.timed {
         return;
     }
     let name = "grpc_server_handling_seconds";
     let help = "Time from the begin of a call to its end.";
     page.metric(name, Kind::Histogram, help);
     for method in Method::ALL {
-        let times = &accounts.of(*method).took;
+        let times = &call_stats.of(*method).took;
         if times.count() > 0 {
             let buckets = times.buckets();
             let labels = labels(*method);
@@ -96,22 +96,22 @@ pub(super) fn call_times(page: &mut Exposition, accounts: &Accounts) {
 }
 
 /// What operators have done.
-pub(super) fn chores(page: &mut Exposition, accounts: &Accounts) {
+pub(super) fn chores(page: &mut Exposition, call_stats: &CallStats) {
     for (name, help, times) in [
         (
             "etcd_mvcc_hash_duration_seconds",
             "Time of a checksum of all pairs.",
-            &accounts.hash,
+            &call_stats.hash,
         ),
         (
             "etcd_mvcc_hash_rev_duration_seconds",
             "Time of a checksum of all pairs at a revision.",
-            &accounts.hash_kv,
+            &call_stats.hash_kv,
         ),
         (
             "etcd_disk_backend_snapshot_duration_seconds",
             "Time of making and sending a snapshot to a client.",
-            &accounts.snapshots,
+            &call_stats.snapshots,
         ),
     ] {
         let buckets = times.buckets();
@@ -121,12 +121,12 @@ pub(super) fn chores(page: &mut Exposition, accounts: &Accounts) {
         (
             "etcd_server_learner_promote_successes",
             "Learners promoted through this member.",
-            &accounts.promoted,
+            &call_stats.promoted,
         ),
         (
             "etcd_server_learner_promote_failures",
             "Promotions through this member that failed.",
-            &accounts.not_promoted,
+            &call_stats.not_promoted,
         ),
     ] {
         page.single(name, Kind::Counter, help, value.load(Relaxed));
@@ -134,13 +134,13 @@ pub(super) fn chores(page: &mut Exposition, accounts: &Accounts) {
 }
 
 /// The checks of health that were asked for.
-pub(super) fn checks(page: &mut Exposition, accounts: &Accounts) {
-    let checks = accounts.checks.all();
+pub(super) fn checks(page: &mut Exposition, call_stats: &CallStats) {
+    let checks = call_stats.checks.all();
     let name = "etcd_server_healthcheck";
     page.metric(name, Kind::Gauge, "1 if the check went well the last time.");
     for ((probe, check), counters) in &checks {
         let labels = [("type", *probe), ("name", *check)];
-        page.sample(name, &labels, u8::from(counters.well));
+        page.sample(name, &labels, u8::from(counters.passed));
     }
     let name = "etcd_server_healthchecks_total";
     page.metric(name, Kind::Counter, "Checks by their outcome.");

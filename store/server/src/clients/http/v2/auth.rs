@@ -179,7 +179,7 @@ async fn hash(api: &Api, password: String) -> Result<String, Denied> {
 
 async fn read(api: &Api, request: Request<Upload>) -> Result<Bytes, Denied> {
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api.intake.whole(request.into_body(), bytes_max).await;
+    let body = api.body_reader.whole(request.into_body(), bytes_max).await;
     body.map_err(|_| denied(400, "Invalid JSON in request body."))
 }
 

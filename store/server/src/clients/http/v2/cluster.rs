@@ -162,7 +162,7 @@ async fn peer_urls(api: &Api, request: Request<Upload>) -> Result<Vec<String>, R
     let unread =
         |cause: &dyn std::fmt::Display| message(StatusCode::BAD_REQUEST, &cause.to_string());
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api.intake.whole(request.into_body(), bytes_max).await;
+    let body = api.body_reader.whole(request.into_body(), bytes_max).await;
     let parsed = serde_json::from_slice::<PeerUrls>(&body.map_err(|cause| unread(&cause))?);
     Ok(parsed.map_err(|cause| unread(&cause))?.urls)
 }

@@ -17,7 +17,7 @@ use store_v2::{
 use super::{Guest, failed, is_read, not_allowed, now_ms, refused, watch, with_index};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
-use crate::clients::grpc::large::{Budget, LARGE_BYTES, PATIENCE, Part, held};
+use crate::clients::grpc::large::{Budget, LARGE_BYTES, RESERVE_TIMEOUT, Reservation, with_reservation};
 use crate::clients::http::{JSON, response};
 use crate::clients::upload::Upload;
 use crate::replica::handle::{Consistency, Failure, Handle};
@@ -84,7 +84,7 @@ async fn attempt(api: &Arc<Api>, guest: &Guest, params: &Params) -> Result<Respo
     if params.verb == Verb::Get {
         let answer = get(api, guest, params).await;
         api.v2.count("get", answer.is_ok());
-        return answer.map(|(answer, part)| told(api, &answer, part));
+        return answer.map(|(answer, reservation)| told(api, &answer, reservation));
     }
     let answer = write(api, guest, params).await;
     let action = match &answer {
@@ -107,7 +107,7 @@ async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
     }
     let unread = |cause: String| Error::early(Code::InvalidForm, cause);
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api.intake.whole(request.into_body(), bytes_max).await;
+    let body = api.body_reader.whole(request.into_body(), bytes_max).await;
     let body = body.map_err(|cause| unread(cause.to_string()))?;
     String::from_utf8(body.into()).map_err(|cause| unread(cause.to_string()))
 }
@@ -148,12 +148,12 @@ async fn look(handle: &Handle, path: Path, consistency: Consistency) -> Result<L
 }
 
 /// An answer, and its part of the budget for large ranges.
-type Listed = (Answer, Option<Part>);
+type Listed = (Answer, Option<Reservation>);
 
 /// What a listing has of that budget while it grows.
 struct Room<'b> {
     budget: &'b Budget,
-    part: Option<Part>,
+    reservation: Option<Reservation>,
     bytes: u64,
     /// All that its pages count will be kept, so that room for it can be made at once.
     keeps_all: bool,
@@ -163,7 +163,7 @@ impl<'b> Room<'b> {
     const fn of(budget: &'b Budget, keeps_all: bool) -> Self {
         Self {
             budget,
-            part: None,
+            reservation: None,
             bytes: 0,
             keeps_all,
         }
@@ -178,14 +178,14 @@ impl<'b> Room<'b> {
             return Ok(());
         }
         let full = |_| failed(Failure::TooManyRequests);
-        match &mut self.part {
-            Some(part) => self.budget.grow(part, self.bytes, PATIENCE).await,
+        match &mut self.reservation {
+            Some(reservation) => self.budget.grow(reservation, self.bytes, RESERVE_TIMEOUT).await,
             None => {
                 let pairs = (page.kvs.len() as u64).max(1);
                 let all = (bytes / pairs).saturating_mul(page.count);
                 let wanted = if self.keeps_all { all } else { 0 };
-                let part = self.budget.take(wanted.max(self.bytes), PATIENCE).await;
-                part.map(|part| self.part = Some(part))
+                let reservation = self.budget.take(wanted.max(self.bytes), RESERVE_TIMEOUT).await;
+                reservation.map(|reservation| self.reservation = Some(reservation))
             }
         }
         .map_err(full)
@@ -229,7 +229,7 @@ async fn get(api: &Api, guest: &Guest, params: &Params) -> Result<Listed, Error>
         }
         if whole {
             let lives = lives(&handle, &listing.foreign_leases()).await;
-            return Ok((listing.done(&lives, now_ms()), room.part));
+            return Ok((listing.done(&lives, now_ms()), room.reservation));
         }
     }
     Err(failed(Failure::TooManyRequests))
@@ -250,7 +250,7 @@ async fn get_nameless(
         consistency = Consistency::Serializable;
     }
     let answer = nameless.done(&Lives::new(), now_ms())?;
-    Ok((answer, room.part))
+    Ok((answer, room.reservation))
 }
 
 async fn write(api: &Api, guest: &Guest, params: &Params) -> Result<Answer, Error> {
@@ -336,13 +336,13 @@ async fn lives(handle: &Handle, leases: &[LeaseId]) -> Lives {
     lives
 }
 
-fn told(api: &Api, answer: &Answer, part: Option<Part>) -> Response<Body> {
+fn told(api: &Api, answer: &Answer, reservation: Option<Reservation>) -> Response<Body> {
     let status = if answer.created {
         StatusCode::CREATED
     } else {
         StatusCode::OK
     };
-    let mut told = response(status, JSON, held(answer.json().into(), part));
+    let mut told = response(status, JSON, with_reservation(answer.json().into(), reservation));
     with_index(api, &mut told, answer.index);
     told
 }

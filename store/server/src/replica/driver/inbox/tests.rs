@@ -11,7 +11,7 @@ use super::*;
 fn ask(inbox: &Inbox, bytes: u64) -> Result<(), Failure> {
     let (answer, _) = oneshot::channel();
     inbox.ask(
-        Ask::Read(Read::Status, Consistency::Serializable),
+        Request::Read(Read::Status, Consistency::Serializable),
         bytes,
         answer,
     )
@@ -27,7 +27,7 @@ fn take_now(inbox: &Inbox) -> Vec<DriverMessage> {
 fn gives_all_there_is_in_order() {
     let inbox = Inbox::default();
     for number in 0..10 {
-        inbox.tell(DriverMessage::Synced(number));
+        inbox.push(DriverMessage::Synced(number));
     }
     let numbers: Vec<u64> = take_now(&inbox)
         .into_iter()
@@ -45,13 +45,13 @@ fn requests_are_bounded_and_facts_are_not() {
     let inbox = Inbox::default();
     assert_eq!(ask(&inbox, REQUEST_BYTES_MAX), Ok(()));
     assert_eq!(ask(&inbox, 0), Err(Failure::TooManyRequests));
-    inbox.tell(DriverMessage::Synced(1));
+    inbox.push(DriverMessage::Synced(1));
     assert_eq!(take_now(&inbox).len(), 2);
     for _ in 0..REQUESTS_MAX {
         assert_eq!(ask(&inbox, 1), Ok(()));
     }
     assert_eq!(ask(&inbox, 1), Err(Failure::TooManyRequests));
-    inbox.tell(DriverMessage::Synced(2));
+    inbox.push(DriverMessage::Synced(2));
     assert_eq!(take_now(&inbox).len(), REQUESTS_MAX + 1);
     assert_eq!(ask(&inbox, 1), Ok(()));
 }
@@ -69,7 +69,7 @@ fn a_sleeping_driver_is_woken() {
             (taken.len(), Instant::now() < until)
         }
     });
-    inbox.tell(DriverMessage::Synced(1));
+    inbox.push(DriverMessage::Synced(1));
     assert_eq!(driver.join().unwrap(), (1, true));
 }
 
@@ -79,7 +79,7 @@ fn a_closed_queue_takes_nothing() {
     assert_eq!(ask(&inbox, 1), Ok(()));
     assert_eq!(inbox.close().len(), 1);
     assert_eq!(ask(&inbox, 1), Err(Failure::Stopped));
-    inbox.tell(DriverMessage::Synced(1));
+    inbox.push(DriverMessage::Synced(1));
     assert!(take_now(&inbox).is_empty());
 }
 
@@ -101,7 +101,7 @@ fn it_is_quiet_when_the_driver_sleeps_and_requests_are_lone() {
     take_now(&inbox);
     assert!(!inbox.is_quiet(), "nobody sleeps");
     let driver = sleeps(&inbox, None);
-    inbox.tell(DriverMessage::Synced(1));
+    inbox.push(DriverMessage::Synced(1));
     driver.join().unwrap();
     assert!(!inbox.is_quiet(), "it is awake");
 }
@@ -110,7 +110,7 @@ fn it_is_quiet_when_the_driver_sleeps_and_requests_are_lone() {
 fn it_is_not_quiet_after_a_crowd_until_some_turns_were_lone() {
     let inbox = Arc::new(Inbox::default());
     for _ in 0..4 {
-        inbox.tell(DriverMessage::Synced(1));
+        inbox.push(DriverMessage::Synced(1));
     }
     for lone in [false, false, true] {
         take_now(&inbox);

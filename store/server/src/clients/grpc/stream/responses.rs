@@ -10,8 +10,8 @@ use http::HeaderMap;
 use hyper::body::Frame;
 use tonic::{Code, Status};
 
-use crate::clients::grpc::account::{StreamAccount, Tally};
-use crate::clients::grpc::services::Answer;
+use crate::clients::grpc::services::StreamMessage;
+use crate::clients::grpc::stats::{MessageCount, StreamStats};
 use crate::clients::grpc::unary::PREFIX_BYTES;
 
 /// Target size of a body frame: two HTTP/2 frames, small enough to stay in the CPU cache while it is copied.
@@ -27,7 +27,7 @@ trait Writes: Send {
     ) -> Poll<Option<Result<(), Status>>>;
 }
 
-impl<A: Answer, S: Stream<Item = Result<A, Status>> + Send> Writes for S {
+impl<A: StreamMessage, S: Stream<Item = Result<A, Status>> + Send> Writes for S {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -39,7 +39,7 @@ impl<A: Answer, S: Stream<Item = Result<A, Status>> + Send> Writes for S {
 }
 
 /// Appends a response with its prefix. The quota and the request limits keep it far below gRPC's 4 GiB maximum.
-fn write(answer: &impl Answer, out: &mut BytesMut) {
+fn write(answer: &impl StreamMessage, out: &mut BytesMut) {
     let start = out.len();
     out.put_bytes(0, PREFIX_BYTES);
     answer.write(out);
@@ -49,30 +49,30 @@ fn write(answer: &impl Answer, out: &mut BytesMut) {
 }
 
 /// The response body of a streaming call.
-pub(crate) struct Outward {
+pub(crate) struct ResponseStream {
     /// `None` once the responses have ended.
     answers: Option<Pin<Box<dyn Writes>>>,
     /// The final status, until it is sent.
     status: Option<Status>,
-    account: StreamAccount,
+    stats: StreamStats,
 }
 
-impl Outward {
-    pub(super) fn new<A: Answer>(
+impl ResponseStream {
+    pub(super) fn new<A: StreamMessage>(
         answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
-        account: StreamAccount,
+        stats: StreamStats,
     ) -> Self {
         Self {
             answers: Some(Box::pin(answers)),
             status: None,
-            account,
+            stats,
         }
     }
 
     pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
         if let Some(answers) = &mut self.answers {
             let mut out = BytesMut::new();
-            let mut sent = Tally::default();
+            let mut sent = MessageCount::default();
             let ended = loop {
                 let before = out.len();
                 match answers.as_mut().poll_write(cx, &mut out) {
@@ -91,12 +91,12 @@ impl Outward {
                 self.status = ended;
             }
             if !out.is_empty() {
-                self.account.sent(sent);
+                self.stats.sent(sent);
                 return Poll::Ready(Some(Frame::data(out.freeze())));
             }
         }
         Poll::Ready(self.status.take().map(|status| {
-            self.account.ended(status.code());
+            self.stats.ended(status.code());
             Frame::trailers(trailers(&status))
         }))
     }
@@ -130,8 +130,8 @@ mod tests {
     use store_proto::etcdserverpb::LeaseKeepAliveResponse;
 
     use super::*;
-    use crate::clients::grpc::account::Accounts;
     use crate::clients::grpc::method::Method;
+    use crate::clients::grpc::stats::CallStats;
 
     fn answer(id: i64) -> LeaseKeepAliveResponse {
         LeaseKeepAliveResponse {
@@ -154,11 +154,11 @@ mod tests {
 
     #[test]
     fn what_is_ready_goes_out_together_and_the_status_behind_it() {
-        let accounts = Arc::new(Accounts::new(false));
-        let account = StreamAccount::new(&accounts, Method::LeaseKeepAlive);
+        let call_stats = Arc::new(CallStats::new(false));
+        let stats = StreamStats::new(&call_stats, Method::LeaseKeepAlive);
         let failed = Err(Status::unavailable("gone"));
         let answers = stream::iter([Ok(answer(0)), Ok(answer(300)), failed, Ok(answer(1))]);
-        let mut outward = Outward::new(answers, account);
+        let mut outward = ResponseStream::new(answers, stats);
         let mut cx = Context::from_waker(Waker::noop());
         let mut next = || match outward.poll_frame(&mut cx) {
             Poll::Ready(frame) => frame,
@@ -173,7 +173,7 @@ mod tests {
         assert!(next().is_none());
         assert!(outward.has_ended());
         drop(outward);
-        let counters = accounts.of(Method::LeaseKeepAlive);
+        let counters = call_stats.of(Method::LeaseKeepAlive);
         assert_eq!(counters.sent.load(std::sync::atomic::Ordering::Relaxed), 2);
         let ended = &counters.handled[Code::Unavailable as usize];
         assert_eq!(ended.load(std::sync::atomic::Ordering::Relaxed), 1);
@@ -181,9 +181,9 @@ mod tests {
 
     #[test]
     fn a_frame_has_a_bound() {
-        let accounts = Arc::new(Accounts::new(false));
-        let account = StreamAccount::new(&accounts, Method::LeaseKeepAlive);
-        let mut outward = Outward::new(stream::repeat_with(|| Ok(answer(1))), account);
+        let call_stats = Arc::new(CallStats::new(false));
+        let stats = StreamStats::new(&call_stats, Method::LeaseKeepAlive);
+        let mut outward = ResponseStream::new(stream::repeat_with(|| Ok(answer(1))), stats);
         let mut cx = Context::from_waker(Waker::noop());
         for _ in 0..3 {
             let Poll::Ready(Some(frame)) = outward.poll_frame(&mut cx) else {

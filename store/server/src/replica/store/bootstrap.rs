@@ -17,7 +17,7 @@ use crate::process::identity;
 /// The member list contradicts the data folder or the running cluster.
 #[derive(Debug, Error)]
 #[non_exhaustive]
-pub enum FoundingError {
+pub enum BootstrapError {
     /// The folder belongs to another member of the cluster.
     #[error(
         "data folder {} belongs to member {found_name} ({found:016x}), not to {name} ({expected:016x})",
@@ -49,7 +49,7 @@ pub enum FoundingError {
     Joining(#[from] JoinError),
 }
 
-impl FoundingError {
+impl BootstrapError {
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
@@ -71,23 +71,23 @@ impl FoundingError {
 }
 
 /// This member's identity and the initial membership.
-pub(super) struct Founding {
+pub(super) struct Bootstrap {
     pub(super) identity: Identity,
     pub(super) members: Vec<MemberInfo>,
     /// This is not an initial member, so it receives its state from its peers.
     pub(super) joining: bool,
     /// The cluster id derived from the flags, if it differs from the folder's. Only the log can show whether it is the
     /// same cluster: see [`check_cluster`].
-    pub(super) doubted: Option<u64>,
+    pub(super) unverified_cluster: Option<u64>,
     /// See `store_member::Config::asks_peers`.
     pub(super) asks_peers: bool,
 }
 
 /// Resolves identity and membership. `found` is the identity stored in the data folder.
-pub(super) fn settle(
+pub(super) fn resolve(
     config: &StoreConfig,
     found: Option<Identity>,
-) -> Result<Founding, FoundingError> {
+) -> Result<Bootstrap, BootstrapError> {
     let token = &config.cluster_token;
     let mut own = 0;
     let mut members = Vec::new();
@@ -115,20 +115,21 @@ pub(super) fn settle(
         if config.cluster_state == ClusterState::Existing {
             return Ok(joining::join(config, None)?);
         }
-        return Ok(Founding {
+        return Ok(Bootstrap {
             identity: expected,
             members,
             joining: false,
-            doubted: None,
+            unverified_cluster: None,
             asks_peers: true,
         });
     };
-    let mut doubted = None;
+    let mut unverified_cluster = None;
     if config.members_given {
         check(config, &config.data_dir, &members, expected, found)?;
         // A member id derives from its URLs and the token. If it matches, only the list has changed.
         let other = found.cluster != expected.cluster && found.member != expected.member;
-        doubted = (other && config.cluster_state == ClusterState::New).then_some(expected.cluster);
+        unverified_cluster =
+            (other && config.cluster_state == ClusterState::New).then_some(expected.cluster);
     }
     // A data folder keeps its original ids, as in etcd.
     for member in &mut members {
@@ -136,11 +137,11 @@ pub(super) fn settle(
             member.id = found.member;
         }
     }
-    Ok(Founding {
+    Ok(Bootstrap {
         identity: found,
         members,
         joining: config.cluster_state == ClusterState::Existing || found != expected,
-        doubted,
+        unverified_cluster,
         asks_peers: true,
     })
 }
@@ -151,10 +152,10 @@ fn check(
     members: &[MemberInfo],
     expected: Identity,
     found: Identity,
-) -> Result<(), FoundingError> {
+) -> Result<(), BootstrapError> {
     let other = members.iter().find(|member| member.id == found.member);
     if let Some(other) = other.filter(|other| other.id != expected.member) {
-        return Err(FoundingError::OtherMember {
+        return Err(BootstrapError::OtherMember {
             dir: dir.to_owned(),
             name: config.name.clone(),
             expected: expected.member,
@@ -175,7 +176,7 @@ pub(super) fn check_cluster(
     found: Identity,
     expected: u64,
     members: &[MemberRecord],
-) -> Result<(), FoundingError> {
+) -> Result<(), BootstrapError> {
     let listed = config.members.iter().find(|(name, _)| *name == config.name);
     let ours = listed.map(|(_, urls)| addresses(urls)).unwrap_or_default();
     let is_here = |member: &MemberRecord| {
@@ -189,7 +190,7 @@ pub(super) fn check_cluster(
     if members.iter().any(is_here) && (changed || members.iter().any(of_token)) {
         return Ok(());
     }
-    Err(FoundingError::OtherCluster {
+    Err(BootstrapError::OtherCluster {
         dir: config.data_dir.clone(),
         expected,
         found: found.cluster,
@@ -202,7 +203,7 @@ pub(super) fn check_folder(
     config: &StoreConfig,
     found: u64,
     members: &[MemberRecord],
-) -> Result<(), FoundingError> {
+) -> Result<(), BootstrapError> {
     let listed = config.members.iter().find(|(name, _)| *name == config.name);
     let ours = listed.map(|(_, urls)| addresses(urls)).unwrap_or_default();
     let is_ours = |member: &MemberRecord| same(&addresses(&member.peer_urls), &ours);
@@ -215,7 +216,7 @@ pub(super) fn check_folder(
     if !config.members_given || expected.id == found {
         return Ok(());
     }
-    Err(FoundingError::OtherMember {
+    Err(BootstrapError::OtherMember {
         dir: config.data_dir.clone(),
         name: config.name.clone(),
         expected: expected.id,
@@ -248,16 +249,16 @@ mod tests {
     #[test]
     fn all_members_settle_on_the_same() {
         let settled = ["a", "b", "c"].map(|name| {
-            let founding = settle(&config(name, "t", ClusterState::New), None);
-            founding.ok().unwrap()
+            let bootstrap = resolve(&config(name, "t", ClusterState::New), None);
+            bootstrap.ok().unwrap()
         });
-        for founding in &settled {
-            assert_eq!(founding.identity.cluster, settled[0].identity.cluster);
-            assert_eq!(founding.members.len(), 3);
-            let own = founding
+        for bootstrap in &settled {
+            assert_eq!(bootstrap.identity.cluster, settled[0].identity.cluster);
+            assert_eq!(bootstrap.members.len(), 3);
+            let own = bootstrap
                 .members
                 .iter()
-                .filter(|member| member.id == founding.identity.member);
+                .filter(|member| member.id == bootstrap.identity.member);
             assert_eq!(own.count(), 1);
         }
     }
@@ -266,8 +267,8 @@ mod tests {
     fn a_folder_that_does_not_fit_is_refused() {
         use ClusterState::{Existing, New};
         let of = |name: &str, token: &str| {
-            let founding = settle(&config(name, token, New), None);
-            Some(founding.ok().unwrap().identity)
+            let bootstrap = resolve(&config(name, token, New), None);
+            Some(bootstrap.ok().unwrap().identity)
         };
         let added_later = of("a", "t").map(|found| Identity { member: 9, ..found });
         for (name, token, state, found, wanted) in [
@@ -285,7 +286,7 @@ mod tests {
             ),
             ("a", "t", Existing, of("a", "u"), None),
         ] {
-            let said = settle(&config(name, token, state), found).err();
+            let said = resolve(&config(name, token, state), found).err();
             let said = said.map(|error| error.to_string());
             assert_eq!(said.is_some(), wanted.is_some(), "{said:?}");
             if let (Some(said), Some(wanted)) = (said, wanted) {
@@ -343,8 +344,8 @@ mod tests {
             cluster,
             member: founder("a").0,
         };
-        let settled = settle(&now, Some(found)).ok().unwrap();
-        assert_eq!(settled.doubted, None, "the same URLs and token");
+        let settled = resolve(&now, Some(found)).ok().unwrap();
+        assert_eq!(settled.unverified_cluster, None, "the same URLs and token");
     }
 
     #[test]

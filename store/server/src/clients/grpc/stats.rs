@@ -49,13 +49,13 @@ pub(crate) struct MethodCounters {
     pub(crate) received: AtomicU64,
     /// Messages to clients.
     pub(crate) sent: AtomicU64,
-    /// Call durations. Empty unless [`Accounts::timed`] is set.
+    /// Call durations. Empty unless [`CallStats::timed`] is set.
     pub(crate) took: Histogram,
 }
 
 /// Counters of all methods.
 #[derive(Default)]
-pub(crate) struct Accounts {
+pub(crate) struct CallStats {
     methods: Vec<MethodCounters>,
     /// `--metrics=extensive`: calls are timed by method.
     pub(crate) timed: bool,
@@ -72,7 +72,7 @@ pub(crate) struct Accounts {
     /// Durations of completed snapshot transfers.
     pub(crate) snapshots: Histogram,
     /// Outcomes of the checks behind `/livez` and `/readyz`.
-    pub(crate) checks: CheckAccounts,
+    pub(crate) checks: HealthCheckStats,
     /// Successful learner promotions requested through this member.
     pub(crate) promoted: AtomicU64,
     /// Failed learner promotions requested through this member.
@@ -83,7 +83,7 @@ pub(crate) struct Accounts {
     pub(crate) health_failures: AtomicU64,
 }
 
-impl Accounts {
+impl CallStats {
     pub(crate) fn new(timed: bool) -> Self {
         Self {
             methods: Method::ALL.iter().map(|_| Default::default()).collect(),
@@ -103,7 +103,7 @@ impl Accounts {
     }
 
     /// Counts a finished unary call.
-    pub(crate) fn unary_answered(&self, method: Method, code: Code, bytes: usize, took: Duration) {
+    pub(crate) fn unary_finished(&self, method: Method, code: Code, bytes: usize, took: Duration) {
         let counters = self.of(method);
         if self.timed {
             counters.took.observe(took);
@@ -118,23 +118,23 @@ impl Accounts {
 
 /// Health check results, by probe and check name.
 #[derive(Default)]
-pub(crate) struct CheckAccounts(Mutex<BTreeMap<(&'static str, &'static str), CheckCounters>>);
+pub(crate) struct HealthCheckStats(Mutex<BTreeMap<(&'static str, &'static str), CheckCounters>>);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckCounters {
     /// Whether the latest check passed.
-    pub(crate) well: bool,
+    pub(crate) passed: bool,
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
 }
 
-impl CheckAccounts {
-    pub(crate) fn note(&self, probe: &'static str, check: &'static str, well: bool) {
+impl HealthCheckStats {
+    pub(crate) fn note(&self, probe: &'static str, check: &'static str, passed: bool) {
         let mut checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let counters = checks.entry((probe, check)).or_default();
-        counters.well = well;
-        counters.succeeded += u64::from(well);
-        counters.failed += u64::from(!well);
+        counters.passed = passed;
+        counters.succeeded += u64::from(passed);
+        counters.failed += u64::from(!passed);
     }
 
     /// Returns the results of every check that has run at least once.
@@ -146,13 +146,13 @@ impl CheckAccounts {
 
 /// A number of messages and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub(crate) struct MessageCount {
     pub(crate) count: u64,
     /// Excludes the gRPC prefixes.
     pub(crate) bytes: u64,
 }
 
-impl Tally {
+impl MessageCount {
     /// A single message of the given size.
     pub(crate) const fn one(bytes: usize) -> Self {
         Self {
@@ -168,20 +168,20 @@ impl Tally {
 }
 
 /// Records the statistics of one streaming call. Counts the call as finished when dropped.
-pub(crate) struct StreamAccount {
-    accounts: Arc<Accounts>,
+pub(crate) struct StreamStats {
+    call_stats: Arc<CallStats>,
     method: Method,
     /// Final status. A stream dropped without one counts as cancelled.
     code: Option<Code>,
     began: Instant,
 }
 
-impl StreamAccount {
+impl StreamStats {
     /// Counts the call as started.
-    pub(crate) fn new(accounts: &Arc<Accounts>, method: Method) -> Self {
-        accounts.of(method).started.fetch_add(1, Relaxed);
+    pub(crate) fn new(call_stats: &Arc<CallStats>, method: Method) -> Self {
+        call_stats.of(method).started.fetch_add(1, Relaxed);
         Self {
-            accounts: Arc::clone(accounts),
+            call_stats: Arc::clone(call_stats),
             method,
             code: None,
             began: Instant::now(),
@@ -189,9 +189,9 @@ impl StreamAccount {
     }
 
     /// Returns the counter for the request side of the stream.
-    pub(crate) fn inward(&self) -> InwardAccount {
-        InwardAccount {
-            accounts: Arc::clone(&self.accounts),
+    pub(crate) fn request_counter(&self) -> RequestCounter {
+        RequestCounter {
+            call_stats: Arc::clone(&self.call_stats),
             method: self.method,
         }
     }
@@ -201,35 +201,35 @@ impl StreamAccount {
         self.code.get_or_insert(code);
     }
 
-    pub(crate) fn sent(&self, messages: Tally) {
-        let sent = &self.accounts.of(self.method).sent;
+    pub(crate) fn sent(&self, messages: MessageCount) {
+        let sent = &self.call_stats.of(self.method).sent;
         sent.fetch_add(messages.count, Relaxed);
-        let bytes = &self.accounts.sent_bytes;
+        let bytes = &self.call_stats.sent_bytes;
         bytes.fetch_add(messages.bytes, Relaxed);
     }
 }
 
 /// Counts the messages received on a stream.
-pub(crate) struct InwardAccount {
-    accounts: Arc<Accounts>,
+pub(crate) struct RequestCounter {
+    call_stats: Arc<CallStats>,
     method: Method,
 }
 
-impl InwardAccount {
-    pub(crate) fn received(&self, messages: Tally) {
-        let received = &self.accounts.of(self.method).received;
+impl RequestCounter {
+    pub(crate) fn received(&self, messages: MessageCount) {
+        let received = &self.call_stats.of(self.method).received;
         received.fetch_add(messages.count, Relaxed);
-        let bytes = &self.accounts.received_bytes;
+        let bytes = &self.call_stats.received_bytes;
         bytes.fetch_add(messages.bytes, Relaxed);
     }
 }
 
-impl Drop for StreamAccount {
+impl Drop for StreamStats {
     fn drop(&mut self) {
-        let counters = self.accounts.of(self.method);
+        let counters = self.call_stats.of(self.method);
         let code = self.code.unwrap_or(Code::Cancelled);
         counters.handled[code as usize].fetch_add(1, Relaxed);
-        if self.accounts.timed {
+        if self.call_stats.timed {
             counters.took.observe(self.began.elapsed());
         }
     }

@@ -15,30 +15,30 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const WORTH_WRITING_BYTES: usize = 8 * 1024;
 
 /// A connection that coalesces small writes.
-pub(super) struct Gathering<S> {
+pub(super) struct Coalescing<S> {
     inner: S,
     /// The current write has already yielded.
-    stepped_back: bool,
+    yielded: bool,
 }
 
-impl<S> Gathering<S> {
+impl<S> Coalescing<S> {
     pub(super) fn new(inner: S) -> Self {
         Self {
             inner,
-            stepped_back: false,
+            yielded: false,
         }
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if !this.stepped_back && buf.len() < WORTH_WRITING_BYTES {
-            this.stepped_back = true;
+        if !this.yielded && buf.len() < WORTH_WRITING_BYTES {
+            this.yielded = true;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -48,7 +48,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         // The flush ends this write, so the next one may yield again.
-        this.stepped_back = false;
+        this.yielded = false;
         Pin::new(&mut this.inner).poll_flush(cx)
     }
 
@@ -57,7 +57,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Coalescing<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -75,9 +75,9 @@ mod tests {
 
     /// Accepts every write and records its size.
     #[derive(Default)]
-    struct Pieces(Vec<usize>);
+    struct Chunks(Vec<usize>);
 
-    impl AsyncWrite for Pieces {
+    impl AsyncWrite for Chunks {
         fn poll_write(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -99,26 +99,26 @@ mod tests {
     #[test]
     fn a_small_write_steps_back_once_and_a_large_one_never() {
         let mut cx = Context::from_waker(Waker::noop());
-        let mut gathering = Gathering::new(Pieces::default());
+        let mut coalescing = Coalescing::new(Chunks::default());
         let mut write = |bytes: usize| {
             let buf = vec![0; bytes];
-            Pin::new(&mut gathering)
+            Pin::new(&mut coalescing)
                 .poll_write(&mut cx, &buf)
                 .is_ready()
         };
         assert!(!write(10), "another may join");
         assert!(write(20));
         assert!(write(30), "the rest of the same flush");
-        assert!(Pin::new(&mut gathering).poll_flush(&mut cx).is_ready());
+        assert!(Pin::new(&mut coalescing).poll_flush(&mut cx).is_ready());
         let mut write = |bytes: usize| {
             let buf = vec![0; bytes];
-            Pin::new(&mut gathering)
+            Pin::new(&mut coalescing)
                 .poll_write(&mut cx, &buf)
                 .is_ready()
         };
         assert!(write(WORTH_WRITING_BYTES));
         assert!(!write(10));
         assert!(write(10));
-        assert_eq!(gathering.inner.0, [20, 30, WORTH_WRITING_BYTES, 10]);
+        assert_eq!(coalescing.inner.0, [20, 30, WORTH_WRITING_BYTES, 10]);
     }
 }

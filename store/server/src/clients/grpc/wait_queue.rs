@@ -16,7 +16,7 @@ use tonic::Status;
 use super::errors::{ApiError, status};
 use super::kv;
 use crate::clients::call::Call;
-use crate::replica::handle::{Answer, Consistency, Header, WatchStream};
+use crate::replica::handle::{Consistency, Header, WatchStream, WithHeader};
 
 /// TTL of the lease granted to a caller that supplies none, as in etcd. The server does not renew it.
 const LEASE_SECONDS: i64 = 60;
@@ -109,7 +109,10 @@ pub(super) async fn txn(call: &Call, txn: TxnRequest) -> Result<(Header, TxnRepl
     }
 }
 
-pub(super) async fn read(call: &Call, range: RangeRequest) -> Result<Answer<RangeReply>, Status> {
+pub(super) async fn read(
+    call: &Call,
+    range: RangeRequest,
+) -> Result<WithHeader<RangeReply>, Status> {
     let answer = call.handle().range(range, Consistency::Linearizable).await;
     answer.map_err(status)
 }
@@ -137,7 +140,7 @@ pub(super) async fn wait(call: &Call, prefix: &Bytes, revision: i64) -> Result<(
             return Ok(());
         };
         let start = Revision(answer.header.revision.0 + 1);
-        let mut watched = Watched::new(call, KeyRange::single(before.key), start);
+        let mut watched = EventStream::new(call, KeyRange::single(before.key), start);
         loop {
             let (_, event) = watched.next(call).await?;
             if event.event.kind == EventKind::Delete {
@@ -148,12 +151,12 @@ pub(super) async fn wait(call: &Call, prefix: &Bytes, revision: i64) -> Result<(
 }
 
 /// A watch that yields one event at a time.
-pub(super) struct Watched {
+pub(super) struct EventStream {
     stream: WatchStream,
     events: std::collections::VecDeque<(Header, std::sync::Arc<SharedEvent>)>,
 }
 
-impl Watched {
+impl EventStream {
     /// Watches from revision `start`. The preceding read has already checked the caller's permission.
     pub(super) fn new(call: &Call, keys: KeyRange, start: Revision) -> Self {
         let stream = call.handle().watch();
@@ -201,13 +204,13 @@ impl Watched {
     }
 }
 
-/// Deletes a waiter's key on drop, unless [`Claim::keep`] was called.
-pub(super) struct Claim {
+/// Deletes a waiter's key on drop, unless [`KeyGuard::keep`] was called.
+pub(super) struct KeyGuard {
     call: Call,
     key: Option<Bytes>,
 }
 
-impl Claim {
+impl KeyGuard {
     pub(super) fn new(call: &Call, key: &Bytes) -> Self {
         Self {
             call: call.clone(),
@@ -221,7 +224,7 @@ impl Claim {
     }
 }
 
-impl Drop for Claim {
+impl Drop for KeyGuard {
     fn drop(&mut self) {
         let Some(key) = self.key.take() else { return };
         let call = self.call.clone();

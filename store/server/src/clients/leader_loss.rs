@@ -12,28 +12,28 @@ use crate::replica::handle::Handle;
 const ELECTIONS: u32 = 3;
 
 /// Looks per election timeout: a stream ends at most this part of one late.
-const LOOKS: u32 = 4;
+const CHECKS_PER_ELECTION: u32 = 4;
 
 /// Tells whether there has been no leader for too long.
 #[derive(Clone, Debug)]
-pub(crate) struct Absence(watch::Receiver<bool>);
+pub(crate) struct LeaderLoss(watch::Receiver<bool>);
 
-impl Absence {
+impl LeaderLoss {
     /// One to be told, and who tells it: to be run beside the server.
     pub(crate) fn new(handle: Handle, election: Duration) -> (Self, impl Future<Output = ()>) {
         let (sender, receiver) = watch::channel(false);
-        let looks = async move {
-            let mut ticks = tokio::time::interval(election / LOOKS);
+        let monitor = async move {
+            let mut ticks = tokio::time::interval(election / CHECKS_PER_ELECTION);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut led = Instant::now();
+            let mut last_led = Instant::now();
             loop {
                 tokio::select! {
                     // Safe to cancel: a tick not returned is returned next time.
                     now = ticks.tick() => {
                         if handle.counters().leader.get() != 0 {
-                            led = now;
+                            last_led = now;
                         }
-                        let long = now.duration_since(led) >= election * ELECTIONS;
+                        let long = now.duration_since(last_led) >= election * ELECTIONS;
                         sender.send_if_modified(|was| std::mem::replace(was, long) != long);
                     }
                     // Safe to cancel: it stays closed.
@@ -41,7 +41,7 @@ impl Absence {
                 }
             }
         };
-        (Self(receiver), looks)
+        (Self(receiver), monitor)
     }
 
     /// Waits until there has been no leader for too long; for ever when nobody looks any more.

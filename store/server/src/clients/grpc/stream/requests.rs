@@ -16,16 +16,16 @@ use prost::Message;
 use tonic::Status;
 
 use crate::clients::api::Api;
-use crate::clients::grpc::account::{InwardAccount, Tally};
+use crate::clients::body_reader::BodyError;
+use crate::clients::grpc::stats::{MessageCount, RequestCounter};
 use crate::clients::grpc::unary::{PREFIX_BYTES, decoded, unwrapped, wanted_bytes};
-use crate::clients::intake::Unread;
 
-pub(super) struct Inward<M> {
+pub(super) struct RequestStream<M> {
     source: Source,
     /// Bytes received but not yet decoded.
     rest: Bytes,
     api: Arc<Api>,
-    account: InwardAccount,
+    stats: RequestCounter,
     messages: PhantomData<fn() -> M>,
 }
 
@@ -37,13 +37,13 @@ enum Source {
     Ended,
 }
 
-impl<M: Message + Default> Inward<M> {
-    pub(super) fn new(body: Incoming, api: Arc<Api>, account: InwardAccount) -> Self {
+impl<M: Message + Default> RequestStream<M> {
+    pub(super) fn new(body: Incoming, api: Arc<Api>, stats: RequestCounter) -> Self {
         Self {
             source: Source::Body(body),
             rest: Bytes::new(),
             api,
-            account,
+            stats,
             messages: PhantomData,
         }
     }
@@ -53,7 +53,7 @@ impl<M: Message + Default> Inward<M> {
         let Some(message) = split(&mut self.rest, self.api.limits.receive_bytes_max)? else {
             return Ok(None);
         };
-        self.account.received(Tally::one(message.len()));
+        self.stats.received(MessageCount::one(message.len()));
         decoded(message).map(Some)
     }
 
@@ -79,7 +79,7 @@ impl<M: Message + Default> Inward<M> {
                 Source::Body(body) => match ready!(Pin::new(body).poll_frame(cx)) {
                     None => self.source = Source::Ended,
                     Some(frame) => {
-                        let frame = frame.map_err(Unread::Broken)?;
+                        let frame = frame.map_err(BodyError::Broken)?;
                         // The only other frames are trailers, which are ignored.
                         self.rest = frame.into_data().unwrap_or_default();
                     }
@@ -89,7 +89,7 @@ impl<M: Message + Default> Inward<M> {
     }
 }
 
-impl<M: Message + Default> Stream for Inward<M> {
+impl<M: Message + Default> Stream for RequestStream<M> {
     type Item = Result<M, Status>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -127,10 +127,10 @@ async fn joined(
             return Ok((body, joined.freeze()));
         }
         if joined.len() >= PREFIX_BYTES && room.is_none() {
-            room = Some(api.intake.room(wanted).await?);
+            room = Some(api.body_reader.reserve(wanted).await?);
             joined.reserve(wanted - joined.len());
         }
-        match api.intake.piece(&mut body).await? {
+        match api.body_reader.next_chunk(&mut body).await? {
             Some(piece) => joined.put_slice(&piece),
             None => return Err(Status::internal("grpc: the stream ends inside a message")),
         }

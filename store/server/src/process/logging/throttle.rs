@@ -4,21 +4,21 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Between two lines: often enough to follow what goes on, some megabytes a day at most.
-const SAID_AGAIN: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pace of one kind of line.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct LogThrottle {
     /// When a line was logged last, and how many were not since.
-    said: Mutex<Option<(Instant, u64)>>,
+    last: Mutex<Option<(Instant, u64)>>,
 }
 
-impl Pace {
+impl LogThrottle {
     /// Whether a line may be logged now, and how many were not since the last.
-    pub(crate) fn speak(&self) -> Option<u64> {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        match &mut *said {
-            Some((when, quiet)) if when.elapsed() < SAID_AGAIN => {
+    pub(crate) fn admit(&self) -> Option<u64> {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        match &mut *last {
+            Some((when, quiet)) if when.elapsed() < LOG_INTERVAL => {
                 *quiet += 1;
                 None
             }
@@ -37,14 +37,14 @@ mod tests {
 
     #[test]
     fn a_line_a_second_and_the_rest_counted() {
-        let pace = Pace::default();
-        assert_eq!(pace.speak(), Some(0));
+        let throttle = LogThrottle::default();
+        assert_eq!(throttle.admit(), Some(0));
         // Only a machine that stands still for a second lets another through here.
-        *pace.said.lock().unwrap() = Some((Instant::now() + SAID_AGAIN, 0));
-        assert_eq!((pace.speak(), pace.speak()), (None, None));
-        let before = Instant::now().checked_sub(SAID_AGAIN).unwrap();
-        let quiet = pace.said.lock().unwrap().unwrap().1;
-        *pace.said.lock().unwrap() = Some((before, quiet));
-        assert_eq!(pace.speak(), Some(2));
+        *throttle.last.lock().unwrap() = Some((Instant::now() + LOG_INTERVAL, 0));
+        assert_eq!((throttle.admit(), throttle.admit()), (None, None));
+        let before = Instant::now().checked_sub(LOG_INTERVAL).unwrap();
+        let quiet = throttle.last.lock().unwrap().unwrap().1;
+        *throttle.last.lock().unwrap() = Some((before, quiet));
+        assert_eq!(throttle.admit(), Some(2));
     }
 }

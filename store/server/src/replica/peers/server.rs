@@ -20,17 +20,17 @@ use tokio::time::timeout;
 
 use super::directory::Directory;
 use super::frame::{FRAME_BYTES_MAX, Frame, FrameError};
-use super::hello::{Answer, HELLO_BYTES, Hello, Refusal};
+use super::hello::{HELLO_BYTES, HandshakeError, Hello, HelloReply};
 use super::inquiry;
 use crate::replica::driver::inbox::Inbox;
 
 /// Read timeout of a stream. Peers send a ping every second.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum concurrent handshakes. Further connections are closed, so silent ones cannot exhaust file descriptors.
-const GREETINGS_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 64;
 
 /// Maximum concurrent streams, far more than any cluster has members. Further ones are closed.
 const STREAMS_MAX: usize = 64;
@@ -40,7 +40,7 @@ const STREAMS_MAX: usize = 64;
 const UNKNOWN_BYTES_MAX: usize = FRAME_BYTES_MAX;
 
 /// Bytes per permit of that budget.
-const UNIT_BYTES: usize = 1 << 10;
+const PERMIT_BYTES: usize = 1 << 10;
 
 /// Bytes read at once: a batch of small messages, a quarter of a large one.
 const READ_BYTES: usize = 256 << 10;
@@ -49,50 +49,50 @@ const READ_BYTES: usize = 256 << 10;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Minimum interval between identical log lines. A rejected peer retries every few seconds.
-const SAID_AGAIN: Duration = Duration::from_mins(1);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// State shared by all incoming streams.
-pub(super) struct Reception {
+pub(super) struct PeerServer {
     own: Identity,
     directory: Arc<Directory>,
     inbox: Arc<Inbox>,
     /// Origin of ping timestamps.
     epoch: Instant,
-    greetings: Semaphore,
+    handshakes: Semaphore,
     /// Memory budget for partial frames from unknown members.
     unknown: Semaphore,
     /// The active stream of each peer. Replacing an entry closes the previous stream.
     streams: Mutex<BTreeMap<u64, watch::Sender<()>>>,
     /// The last logged rejection and its time.
-    said: Mutex<Option<(String, Instant)>>,
+    last_logged: Mutex<Option<(String, Instant)>>,
 }
 
 #[derive(Debug, Error)]
 enum StreamError {
     #[error("read from the peer")]
     Read(#[from] io::Error),
-    #[error("read from the peer: no data for {} s", SILENCE_MAX.as_secs())]
-    Silent,
+    #[error("read from the peer: no data for {} s", READ_TIMEOUT.as_secs())]
+    TimedOut,
     #[error("read from the peer")]
     Frame(#[from] FrameError),
     #[error("read from the peer: the memory limit for frames from unknown members is reached")]
-    OpLimit,
+    MemoryLimit,
 }
 
 /// Why an incoming connection was rejected.
 #[derive(Debug, Error)]
-enum Stranger {
+enum AcceptError {
     #[error("read the handshake")]
     Read(#[from] io::Error),
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] HandshakeError),
     #[error(transparent)]
     Rejected(#[from] Rejected),
     #[error("the peer began a TLS handshake on a plaintext port")]
     Tls,
 }
 
-impl Stranger {
+impl AcceptError {
     fn hint(&self) -> &'static str {
         match self {
             Self::Read(_) => "the peer will retry",
@@ -112,7 +112,7 @@ impl Stranger {
     }
 }
 
-impl Reception {
+impl PeerServer {
     pub(super) fn new(
         own: Identity,
         directory: Arc<Directory>,
@@ -124,22 +124,22 @@ impl Reception {
             directory,
             inbox,
             epoch,
-            greetings: Semaphore::new(GREETINGS_MAX),
-            unknown: Semaphore::new(UNKNOWN_BYTES_MAX / UNIT_BYTES),
+            handshakes: Semaphore::new(HANDSHAKES_MAX),
+            unknown: Semaphore::new(UNKNOWN_BYTES_MAX / PERMIT_BYTES),
             streams: Mutex::default(),
-            said: Mutex::default(),
+            last_logged: Mutex::default(),
         }
     }
 
     async fn serve(&self, socket: Socket, remote: Remote, tls: Option<&Keeper>) {
-        let Ok(greeting) = self.greetings.try_acquire() else {
+        let Ok(greeting) = self.handshakes.try_acquire() else {
             return;
         };
-        let met = timeout(HELLO_TIMEOUT, self.meet(socket, remote, tls)).await;
+        let met = timeout(HELLO_TIMEOUT, self.handshake(socket, remote, tls)).await;
         let (stream, hello) = match met {
             Ok(Ok((_, Hello::INQUIRY))) => return,
             Ok(Ok(met)) => met,
-            Ok(Err(stranger)) => return self.turn_away(remote, &stranger),
+            Ok(Err(error)) => return self.reject(remote, &error),
             Err(_) => {
                 tracing::debug!(%remote, "peer handshake timed out");
                 return;
@@ -176,22 +176,22 @@ impl Reception {
     }
 
     /// Performs the TLS handshake, if any, and then the peer handshake.
-    async fn meet(
+    async fn handshake(
         &self,
         socket: Socket,
         remote: Remote,
         tls: Option<&Keeper>,
-    ) -> Result<(Stream, Hello), Stranger> {
+    ) -> Result<(Stream, Hello), AcceptError> {
         let mut stream = match tls {
             Some(keeper) => accept::secure(socket, remote, keeper).await?.0,
-            None if Opening::of(&socket).await? == Opening::Tls => return Err(Stranger::Tls),
+            None if Opening::of(&socket).await? == Opening::Tls => return Err(AcceptError::Tls),
             None => Stream::Plain(socket),
         };
         let hello = self.greet(&mut stream).await??;
         Ok((stream, hello))
     }
 
-    async fn greet(&self, stream: &mut Stream) -> io::Result<Result<Hello, Refusal>> {
+    async fn greet(&self, stream: &mut Stream) -> io::Result<Result<Hello, HandshakeError>> {
         let mut bytes = [0; HELLO_BYTES];
         stream.read_exact(&mut bytes).await?;
         let hello = Hello::decode(&bytes);
@@ -205,13 +205,13 @@ impl Reception {
             hello.check(self.own)?;
             let from = hello.from.member;
             if self.directory.is_former(from) {
-                return Err(Refusal::Removed(from));
+                return Err(HandshakeError::Removed(from));
             }
             Ok(())
         });
         // A client of another protocol could not parse the reply.
-        if checked != Err(Refusal::Unknown) {
-            let answer = Answer::to(checked, self.own);
+        if checked != Err(HandshakeError::Unknown) {
+            let answer = HelloReply::to(checked, self.own);
             stream.write_all(&answer.encode()).await?;
             stream.flush().await?;
         }
@@ -246,8 +246,8 @@ impl Reception {
         let mut room = None;
         loop {
             buffer.reserve(READ_BYTES);
-            let read = timeout(SILENCE_MAX, stream.read_buf(&mut buffer));
-            let bytes = read.await.map_err(|_| StreamError::Silent)??;
+            let read = timeout(READ_TIMEOUT, stream.read_buf(&mut buffer));
+            let bytes = read.await.map_err(|_| StreamError::TimedOut)??;
             if bytes == 0 {
                 return Ok(());
             }
@@ -271,9 +271,9 @@ impl Reception {
                 None if room.is_none() => room = self.room(&buffer)?,
                 None => {}
             }
-            self.inbox.tell_from_peer(from, &mut messages, bytes as u64);
+            self.inbox.push_from_peer(from, &mut messages, bytes as u64);
             // Backpressure: while the driver is behind, messages queue up at the sender.
-            self.inbox.peer_room().await;
+            self.inbox.peer_capacity().await;
         }
     }
 
@@ -283,52 +283,51 @@ impl Reception {
         if bytes <= READ_BYTES {
             return Ok(None);
         }
-        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
+        let units = u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
         let room = self.unknown.try_acquire_many(units);
-        room.map(Some).map_err(|_| StreamError::OpLimit)
+        room.map(Some).map_err(|_| StreamError::MemoryLimit)
     }
 
-    fn turn_away(&self, remote: Remote, stranger: &Stranger) {
+    fn reject(&self, remote: Remote, error: &AcceptError) {
         let from = remote
             .ip()
             .map_or_else(|| remote.to_string(), |ip| ip.to_string());
         let text = format!(
             "rejected connection on peer endpoint from {from}: {}",
-            chain(stranger)
+            chain(error)
         );
         if matches!(
-            stranger,
-            Stranger::Read(_) | Stranger::Rejected(Rejected::Gone)
+            error,
+            AcceptError::Read(_) | AcceptError::Rejected(Rejected::Gone)
         ) {
             tracing::debug!("{text}");
             return;
         }
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        if said
+        let mut last_logged = self
+            .last_logged
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if last_logged
             .as_ref()
-            .is_some_and(|(before, when)| *before == text && when.elapsed() < SAID_AGAIN)
+            .is_some_and(|(before, when)| *before == text && when.elapsed() < LOG_INTERVAL)
         {
             return;
         }
-        tracing::warn!(hint = stranger.hint(), "{text}");
-        *said = Some((text, Instant::now()));
+        tracing::warn!(hint = error.hint(), "{text}");
+        *last_logged = Some((text, Instant::now()));
     }
 }
 
 /// Accepts connections until the future is dropped.
-pub(super) async fn accept(
-    listener: Listener,
-    tls: Option<Arc<Keeper>>,
-    reception: Arc<Reception>,
-) {
+pub(super) async fn accept(listener: Listener, tls: Option<Arc<Keeper>>, server: Arc<PeerServer>) {
     let mut streams = JoinSet::new();
     loop {
         tokio::select! {
             // Safe to cancel: a pending connection stays in the backlog.
             accepted = listener.accept() => match accepted {
                 Ok((socket, remote)) => {
-                    let (reception, tls) = (Arc::clone(&reception), tls.clone());
-                    streams.spawn(async move { reception.serve(socket, remote, tls.as_deref()).await });
+                    let (server, tls) = (Arc::clone(&server), tls.clone());
+                    streams.spawn(async move { server.serve(socket, remote, tls.as_deref()).await });
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a peer");

@@ -8,34 +8,34 @@ use store_proto::etcdserverpb as pb;
 use store_proto::mvccpb;
 use tonic::Status;
 
-use super::budget::Part;
-use super::{FRAME_BYTES, Ranged};
+use super::budget::Reservation;
+use super::{FRAME_BYTES, RangeResult};
 
 /// Field number of `RangeResponse.kvs`.
 const KVS: u32 = 2;
 
-pub(crate) struct Writing {
+pub(crate) struct ChunkEncoder {
     /// The gRPC prefix and the response header, written before the pairs.
     head: Bytes,
     kvs: std::vec::IntoIter<mvccpb::KeyValue>,
     /// The fields `more` and `count`, written after the pairs.
     tail: Bytes,
     /// Held until all has been written.
-    _part: Option<Part>,
+    _reservation: Option<Reservation>,
 }
 
-pub(crate) enum Written {
+pub(crate) enum RangeEncoding {
     Whole(pb::RangeResponse),
     /// The chunk encoder and the total message length.
-    Pieces(Box<Writing>, usize),
+    Chunks(Box<ChunkEncoder>, usize),
 }
 
-impl Ranged {
+impl RangeResult {
     /// Chooses whole or chunked encoding. Returns grpc-go's error if the message exceeds the send limit.
-    pub(crate) fn written(self) -> Result<Written, Status> {
+    pub(crate) fn written(self) -> Result<RangeEncoding, Status> {
         let bytes = self.bytes()?;
         if !Self::is_large(bytes) {
-            return Ok(Written::Whole(self.response));
+            return Ok(RangeEncoding::Whole(self.response));
         }
         // The send limit is below `u32::MAX`.
         let prefix = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -55,17 +55,17 @@ impl Ranged {
             count,
         };
         only(header, false, 0).encode_raw(&mut head);
-        let writing = Writing {
+        let writing = ChunkEncoder {
             head: head.freeze(),
             kvs: kvs.into_iter(),
             tail: only(None, more, count).encode_to_vec().into(),
-            _part: self.part,
+            _reservation: self.reservation,
         };
-        Ok(Written::Pieces(Box::new(writing), bytes))
+        Ok(RangeEncoding::Chunks(Box::new(writing), bytes))
     }
 }
 
-impl Writing {
+impl ChunkEncoder {
     /// Returns the next chunk, or `None` after the last.
     pub(crate) fn next(&mut self) -> Option<Bytes> {
         let mut out = BytesMut::from(std::mem::take(&mut self.head));
@@ -104,8 +104,8 @@ mod tests {
                 count: pairs + 1,
             };
             let whole = response.encode_to_vec();
-            let ranged = Ranged::free(response);
-            let Written::Pieces(mut writing, length) = ranged.written().unwrap() else {
+            let ranged = RangeResult::free(response);
+            let RangeEncoding::Chunks(mut writing, length) = ranged.written().unwrap() else {
                 panic!("{pairs} of {bytes} are large");
             };
             let mut joined = Vec::new();
@@ -123,7 +123,7 @@ mod tests {
             assert!(joined[5..] == whole, "{pairs} of {bytes}");
             assert!(pairs == 1 || pieces > 10);
         }
-        let small = Ranged::free(pb::RangeResponse::default());
-        assert!(matches!(small.written().unwrap(), Written::Whole(_)));
+        let small = RangeResult::free(pb::RangeResponse::default());
+        assert!(matches!(small.written().unwrap(), RangeEncoding::Whole(_)));
     }
 }

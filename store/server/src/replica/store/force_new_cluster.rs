@@ -4,7 +4,7 @@
 use store_member::record::Recovered;
 use store_wal::{Disk, Entry, Record, Vote, Wal, WalConfig};
 
-use super::{StartError, recovering};
+use super::{StartError, recovery};
 use crate::replica::disk::log::kind;
 
 /// The records to append, computed before the log is opened for writing.
@@ -18,7 +18,7 @@ pub(super) fn survivor<D: Disk>(
     disk: &D,
     config: &WalConfig,
 ) -> Result<Option<Survivor>, StartError> {
-    let Some((identity, machine, recovered)) = recovering::whole(disk, config)? else {
+    let Some((identity, machine, recovered)) = recovery::whole(disk, config)? else {
         tracing::warn!("--force-new-cluster has no effect on an empty data folder");
         return Ok(None);
     };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use store_machine::request::{RangeEnd, RangeRequest, TxnOp, TxnRequest};
 use tonic::Status;
 
-use super::budget::{self, Part};
+use super::budget::{self, Reservation};
 use super::{LARGE_BYTES, sendable};
 use crate::clients::body::Body;
 use crate::clients::call::Call;
@@ -21,45 +21,51 @@ const LIGHT_PAIRS: u64 = 4;
 const COPIES: u64 = 2;
 
 /// A response and its memory reservation.
-pub(crate) struct Weighed<R> {
+pub(crate) struct Budgeted<R> {
     response: R,
-    part: Option<Part>,
+    reservation: Option<Reservation>,
 }
 
-impl<R> Weighed<R> {
-    pub(crate) const fn new(response: R, part: Option<Part>) -> Self {
-        Self { response, part }
+impl<R> Budgeted<R> {
+    pub(crate) const fn new(response: R, reservation: Option<Reservation>) -> Self {
+        Self {
+            response,
+            reservation,
+        }
     }
 
     /// The caller must hold the reservation until the response is written.
-    pub(crate) fn into_parts(self) -> (R, Option<Part>) {
-        (self.response, self.part)
+    pub(crate) fn into_parts(self) -> (R, Option<Reservation>) {
+        (self.response, self.reservation)
     }
 }
 
-impl<R: prost::Message> Weighed<R> {
+impl<R: prost::Message> Budgeted<R> {
     /// Returns the gRPC body and the message length, or grpc-go's error if it exceeds the send limit.
     pub(crate) fn written(self) -> Result<(Body, usize), Status> {
         let bytes = sendable(self.response.encoded_len())?;
         let message = framed(&self.response);
         drop(self.response);
-        Ok((Body::Message(held(message, self.part)), bytes))
+        Ok((
+            Body::Message(with_reservation(message, self.reservation)),
+            bytes,
+        ))
     }
 }
 
 /// Attaches a reservation to `bytes`. It is released when the last clone is dropped.
-pub(crate) fn held(bytes: Bytes, part: Option<Part>) -> Bytes {
+pub(crate) fn with_reservation(bytes: Bytes, reservation: Option<Reservation>) -> Bytes {
     struct Held(
         Bytes,
-        #[expect(dead_code, reason = "released on drop")] Part,
+        #[expect(dead_code, reason = "released on drop")] Reservation,
     );
     impl AsRef<[u8]> for Held {
         fn as_ref(&self) -> &[u8] {
             &self.0
         }
     }
-    match part {
-        Some(part) => Bytes::from_owner(Held(bytes, part)),
+    match reservation {
+        Some(reservation) => Bytes::from_owner(Held(bytes, reservation)),
         None => bytes,
     }
 }
@@ -70,7 +76,7 @@ pub(crate) fn held(bytes: Bytes, part: Option<Part>) -> Bytes {
 /// # Errors
 /// The budget is exhausted. A response larger than the whole budget is admitted alone if it has at most one unbounded
 /// range, because it then cannot exceed the size of the store.
-pub(crate) async fn admit(call: &Call, txn: &TxnRequest) -> Result<Option<Part>, Status> {
+pub(crate) async fn admit(call: &Call, txn: &TxnRequest) -> Result<Option<Reservation>, Status> {
     let demand = Demand::of(txn);
     if demand.ranges == 0 && demand.pairs <= LIGHT_PAIRS {
         return Ok(None);
@@ -86,8 +92,8 @@ pub(crate) async fn admit(call: &Call, txn: &TxnRequest) -> Result<Option<Part>,
         if bytes >= all && demand.ranges > 1 {
             return Err(ApiError::TooManyRequests.into());
         }
-        let part = call.ranges.take(bytes, budget::PATIENCE).await?;
-        Ok(Some(part))
+        let reservation = call.ranges.take(bytes, budget::RESERVE_TIMEOUT).await?;
+        Ok(Some(reservation))
     })
     .await
 }
