@@ -1,16 +1,17 @@
 //! Serves clients: connections, authentication, gRPC and HTTP.
+//! Requests enter in `connection.rs` and reach the store through `replica::handle`.
 
-pub(crate) mod leader_loss;
 pub(crate) mod api;
 pub mod auth;
 pub(crate) mod body;
+pub(crate) mod body_reader;
 pub(crate) mod call;
 pub(crate) mod caller;
 pub(crate) mod connection;
 pub mod decoding;
 pub(crate) mod grpc;
 pub(crate) mod http;
-pub(crate) mod body_reader;
+pub(crate) mod leader_loss;
 pub(crate) mod port;
 pub(crate) mod spans;
 pub(crate) mod upload;

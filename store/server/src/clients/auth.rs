@@ -1,7 +1,7 @@
-//! Who calls: tokens, certificates and passwords made into an actor, for the machine to judge.
+//! Authentication: resolves tokens, certificates and passwords to an actor.
 //!
-//! What an actor may do is the machine's business; which methods need one at all is in `rule.rs`. No
-//! token, password or key is ever logged.
+//! The state machine checks the actor's permissions, and `rule.rs` lists the methods that require one. Tokens,
+//! passwords and keys are never logged.
 
 mod admission;
 mod jwt;
@@ -26,19 +26,19 @@ use crate::clients::caller::Caller;
 use crate::config::auth::{AuthConfig, TokenConfig};
 use crate::process::logging::throttle::LogThrottle;
 
-/// Metadata of gRPC clients that carries the token.
+/// The gRPC metadata key that carries the token.
 const TOKEN: &str = "token";
 
-/// Some clients put this before the token, as HTTP has it.
+/// Optional token prefix, as in HTTP.
 const BEARER: &str = "Bearer ";
 
-/// Longest token that is looked at: several times what either kind needs.
+/// Maximum token length, several times the size of either token kind.
 const TOKEN_BYTES_MAX: usize = 4096;
 
-/// Characters of a name that are logged: whoever guesses may send a megabyte as one.
+/// Logged user names are truncated, because an attacker could send a megabyte.
 const NAME_SHOWN_MAX: usize = 64;
 
-/// What a call brings along to say whose it is.
+/// The token and client certificate of a request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Credentials {
     token: Option<HeaderValue>,
@@ -56,31 +56,29 @@ impl Credentials {
         }
     }
 
-    /// Whether they name anybody.
+    /// Whether the request has a token or a certificate with a common name.
     fn are_shown(&self) -> bool {
         let certificate = self.caller.as_ref();
         self.token.is_some() || certificate.is_some_and(|it| it.common_name.is_some())
     }
 }
 
-/// Why a token does not say who calls.
+/// Why a token was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenError {
-    /// Nobody could make anything of it.
+    /// The token is malformed, forged or expired.
     Invalid,
-    /// It is genuine, but of a user or a password this member does not know: it may lag.
+    /// The signature is valid, but the user or password is unknown here. This member may be lagging.
     Unknown,
 }
 
-/// Makes and checks tokens.
+/// The configured token provider.
 enum Tokens {
-    /// See [`SimpleTokens`].
     Simple(SimpleTokens),
-    /// See [`JwtTokens`].
     Jwt(Box<JwtTokens>),
 }
 
-/// Who calls, and by what it is known.
+/// Verifies credentials and issues tokens.
 pub(crate) struct Authenticator {
     tokens: Tokens,
     pub(crate) passwords: Passwords,
@@ -88,8 +86,7 @@ pub(crate) struct Authenticator {
 }
 
 impl Authenticator {
-    /// # Errors
-    /// When keys of tokens cannot be read.
+    /// Fails if the JWT keys cannot be loaded.
     pub(crate) fn new(config: &AuthConfig) -> Result<Self, JwtError> {
         Ok(Self {
             tokens: match &config.tokens {
@@ -101,7 +98,7 @@ impl Authenticator {
         })
     }
 
-    /// Somebody showed a password that is not that of the name.
+    /// Logs a failed login, with a rate limit.
     pub(crate) fn refused_password(&self, name: &str) {
         if let Some(quiet) = self.refused.admit() {
             let user: String = name.chars().take(NAME_SHOWN_MAX).collect();
@@ -109,7 +106,7 @@ impl Authenticator {
         }
     }
 
-    /// Who calls, as far as the state `auth` tells; `None` = nobody says so.
+    /// Resolves credentials against `auth`. Returns `None` for an anonymous caller.
     pub(crate) fn actor(
         &self,
         auth: &Auth,
@@ -136,7 +133,7 @@ impl Authenticator {
         }
     }
 
-    /// A token for a user whose password was shown.
+    /// Issues a token for a user whose password has been verified.
     pub(crate) fn issue(&self, auth: &Auth, name: &str) -> Option<String> {
         match &self.tokens {
             Tokens::Simple(tokens) => tokens.issue(auth, name),
@@ -145,7 +142,7 @@ impl Authenticator {
     }
 }
 
-/// Tokens carry times that other machines are to understand.
+/// Tokens use wall-clock time, because other machines must interpret it.
 fn unix_seconds() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| since.as_secs())

@@ -1,7 +1,6 @@
-//! The body of every answer the client port gives, gRPC or plain HTTP.
+//! The body type of all gRPC and plain HTTP responses.
 //!
-//! One concrete type, so that the common answers (one gRPC message, one short text) need no box and
-//! no virtual call.
+//! It is an enum, so that common responses (one gRPC message, one short text) need no box or virtual call.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -20,27 +19,26 @@ use crate::clients::spans::Traced;
 /// Trailer that carries a gRPC code.
 pub(crate) const GRPC_STATUS: &str = "grpc-status";
 
-/// See the module.
 #[derive(Default)]
 pub(crate) enum Body {
-    /// Nothing, or nothing more.
+    /// Empty, or already sent.
     #[default]
     Empty,
     /// A plain HTTP body.
     Plain(Bytes),
-    /// A plain HTTP body that comes line by line.
+    /// A streamed plain HTTP body.
     Lines(BoxStream<'static, Bytes>),
     /// One gRPC message with its five-byte prefix, to be followed by the OK trailer.
     Message(Bytes),
-    /// The same, of a large answer in pieces.
+    /// Like `Message`, for a large response encoded in chunks.
     Chunks(Box<ChunkEncoder>),
-    /// The OK trailer of a message that has been taken.
+    /// The message has been sent, and the OK trailer remains.
     Ok,
-    /// A gRPC answer on which no stats are kept.
+    /// A gRPC response that is excluded from the statistics.
     Uncounted(tonic::body::Body),
     /// A gRPC stream.
     Stream(Box<ResponseStream>),
-    /// Any of these, of a request with a span.
+    /// Wraps the body of a traced request.
     Traced(Box<Traced>),
 }
 
@@ -101,7 +99,7 @@ impl hyper::body::Body for Body {
         match self {
             Self::Empty => SizeHint::with_exact(0),
             Self::Plain(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            // No content-length on gRPC answers: trailers follow.
+            // gRPC responses have no content-length, because trailers follow.
             Self::Lines(_)
             | Self::Message(_)
             | Self::Chunks(_)
@@ -131,5 +129,5 @@ impl From<String> for Body {
     }
 }
 
-/// What the service of a connection returns; it cannot fail, errors are answers.
+/// The result of a connection's service. Errors are sent as responses, so it is infallible.
 pub(crate) type ServiceResult = Result<http::Response<Body>, Infallible>;

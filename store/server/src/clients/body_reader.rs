@@ -1,7 +1,7 @@
-//! Bodies of requests on their way in: bounded each, bounded together, and bounded in how long they stand still.
+//! Reads request bodies with a size limit, a shared memory budget and a stall timeout.
 //!
-//! A body that comes in one piece costs nothing here. One that does not needs room for all of it before the second
-//! piece is taken, and gives the room back when it is whole: so many half-finished ones are held in memory, and no more.
+//! A body that arrives in one chunk needs no reservation. A longer one reserves its full size until it is complete,
+//! which bounds the memory held by partial requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,27 +17,23 @@ use tonic::Status;
 
 use crate::clients::grpc::errors::ApiError;
 
-/// What room is counted in.
+/// Bytes per semaphore permit.
 const PERMIT_BYTES: usize = 1 << 10;
 
-/// Requests of the largest size that are held half-finished, 128 MiB by default: who has more at once uploads
-/// them one after the other.
+/// The budget holds this many partial requests of the maximum size, 128 MiB by default. Further uploads wait.
 const LARGEST_AT_ONCE: usize = 64;
 
-/// Why a body was not read.
 #[derive(Debug, Error)]
 pub(crate) enum BodyError {
-    /// More than is taken.
     #[error("http: request body too large")]
     TooLarge,
-    /// Nothing more came of it.
-    #[error("the request stood still for {} s", .0.as_secs())]
+    #[error("no request data received for {} s", .0.as_secs())]
     Stalled(Duration),
-    /// Others, half-finished, take all the room.
-    #[error("too many requests are half-finished")]
+    /// Other partial requests have exhausted the budget.
+    #[error("too many partially received requests")]
     Full,
-    /// The stream broke; nobody will see the answer.
-    #[error("the request was not read to its end: {0}")]
+    /// The stream failed, so the client will not see the response.
+    #[error("failed to read the request body: {0}")]
     Broken(hyper::Error),
 }
 
@@ -52,16 +48,15 @@ impl From<BodyError> for Status {
     }
 }
 
-/// See the module.
 pub(crate) struct BodyReader {
     room: Arc<Semaphore>,
     units: u32,
-    /// Longest time between two pieces.
+    /// Maximum time between two chunks.
     read_timeout: Duration,
 }
 
 impl BodyReader {
-    /// `largest_bytes` is the largest request there may be.
+    /// `largest_bytes` is the maximum request size.
     pub(crate) fn new(largest_bytes: usize, read_timeout: Duration) -> Self {
         let units = (largest_bytes / PERMIT_BYTES).saturating_mul(LARGEST_AT_ONCE);
         let units = u32::try_from(units).unwrap_or(u32::MAX).max(1);
@@ -73,16 +68,16 @@ impl BodyReader {
         }
     }
 
-    /// The next piece of a body.
+    /// Reads the next data chunk, subject to the stall timeout.
     pub(crate) async fn next_chunk(
         &self,
         body: &mut (impl Body<Data = Bytes, Error = hyper::Error> + Unpin),
     ) -> Result<Option<Bytes>, BodyError> {
         loop {
-            // Nearly always it is there: a clock is read only for those who are waited for.
+            // The frame is nearly always ready, so start a timer only if it is not.
             let frame = match body.frame().now_or_never() {
                 Some(frame) => frame,
-                // In a box: every call would be larger by it.
+                // Boxed so that the timer does not enlarge the future of every call.
                 None => Box::pin(timeout(self.read_timeout, body.frame()))
                     .await
                     .map_err(|_| BodyError::Stalled(self.read_timeout))?,
@@ -99,7 +94,7 @@ impl BodyReader {
         }
     }
 
-    /// The next piece of a body that may stand still for ever.
+    /// Reads the next data chunk without a timeout.
     pub(crate) async fn next_chunk_untimed(
         body: &mut (impl Body<Data = Bytes, Error = hyper::Error> + Unpin),
     ) -> Result<Option<Bytes>, BodyError> {
@@ -111,18 +106,18 @@ impl BodyReader {
         Ok(None)
     }
 
-    /// Room for a body that comes in pieces, of so many bytes at most. More than there is counts as all.
+    /// Reserves memory for a body of up to `bytes`, capped at the whole budget.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, BodyError> {
         let units = u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).acquire_many_owned(units.min(self.units));
         match Box::pin(timeout(self.read_timeout, room)).await {
             Ok(Ok(room)) => Ok(room),
-            // It is never closed.
+            // The semaphore is never closed.
             Ok(Err(_)) | Err(_) => Err(BodyError::Full),
         }
     }
 
-    /// All of a body. One that is announced as larger than `bytes_max` is not read at all.
+    /// Reads a whole body. Fails without reading if its declared length exceeds `bytes_max`.
     pub(crate) async fn whole(
         &self,
         mut body: impl Body<Data = Bytes, Error = hyper::Error> + Unpin,

@@ -1,4 +1,5 @@
-//! One call of a client: all that a handler can reach, on behalf of whoever called.
+//! The context of one client call:
+//! the shared server state and the caller's identity.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,20 +11,20 @@ use crate::clients::auth::{Credentials, of_message};
 use crate::clients::grpc::errors::ApiError;
 use crate::replica::handle::Handle;
 
-/// A call. What is asked over [`Call::handle`] is asked on the caller's behalf; over the handle of
-/// [`Api`] it would be on nobody's, and refused while authentication is on.
+/// Requests through [`Call::handle`] run as the caller. Requests through the handle of [`Api`] are anonymous, and are
+/// rejected while auth is enabled.
 #[derive(Clone)]
 pub(crate) struct Call {
     api: Arc<Api>,
-    /// `None` = nobody's: nobody asks, or the method is open to all.
+    /// `None` if auth is disabled or the method needs no authentication.
     principal: Option<Arc<Principal>>,
 }
 
-/// Whose a call is.
+/// The identity behind a call.
 pub(crate) enum Principal {
-    /// A user's: asks on its behalf.
+    /// A handle that acts as the authenticated user.
     User(Handle),
-    /// To be found out with each message.
+    /// Credentials that are checked for each stream message.
     Stream(Credentials),
 }
 
@@ -38,7 +39,7 @@ impl Call {
         Self { api, principal }
     }
 
-    /// The way to the driver on the caller's behalf.
+    /// Returns a handle that acts as the caller.
     pub(crate) fn handle(&self) -> &Handle {
         match self.principal.as_deref() {
             Some(Principal::User(handle)) => handle,
@@ -46,10 +47,7 @@ impl Call {
         }
     }
 
-    /// Refuses a caller that has not what is needed, by the state as this member knows it.
-    ///
-    /// # Errors
-    /// What the caller is told.
+    /// Checks the caller's permission against this member's auth state.
     pub(crate) fn require(&self, need: &Need<'_>) -> Result<(), ApiError> {
         if !self.api.handle.auth_view().enabled() {
             return Ok(());
@@ -59,15 +57,12 @@ impl Call {
             .map_err(ApiError::from)
     }
 
-    /// The call as of this moment, for a message on a stream: who opened it may not be anybody any
-    /// more. `None`: as it is.
-    ///
-    /// # Errors
-    /// What the caller is told.
+    /// Authenticates a stream message, since the user who opened the stream may have been deleted. Returns `None` if
+    /// this call can be used unchanged.
     pub(crate) async fn message(&self) -> Result<Option<Self>, ApiError> {
         match self.principal.as_deref() {
             Some(Principal::Stream(credentials)) => {
-                // In a box: it is rare, and every stream would keep room for it.
+                // Boxed so that this rare path does not enlarge every stream.
                 let actor = Box::pin(of_message(&self.api, credentials)).await?;
                 let principal = Principal::user(&self.api, actor);
                 Ok(Some(Self::new(Arc::clone(&self.api), principal)))
@@ -85,7 +80,7 @@ impl Deref for Call {
     }
 }
 
-/// For handlers whose rule says all there is to say about their callers.
+/// For handlers that need no permission check beyond their method's rule.
 impl From<Call> for Arc<Api> {
     fn from(call: Call) -> Self {
         call.api

@@ -1,15 +1,15 @@
-//! Who calls, as far as the connection tells.
+//! The identity from a connection's client certificate.
+//! It travels in the extensions of each request.
 
 use std::sync::Arc;
 
 use http::Extensions;
 use store_transport::tls::certificate::Certificate;
 
-/// The holder of a connection that had to show a certificate. Every request on it carries this; requests
-/// on other connections carry none.
+/// Present only on connections that require a client certificate.
 ///
-/// With `--client-cert-auth` the common name is a user's, as in etcd, for gRPC calls without a token. The
-/// JSON gateway does not take it: in etcd its calls come over a connection of the gateway's own.
+/// With `--client-cert-auth`, the common name is the user of gRPC calls without a token, as in etcd. The JSON gateway
+/// ignores it, because etcd's gateway forwards calls over a separate connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Caller {
     /// The certificate's common name; never empty.
@@ -24,7 +24,6 @@ impl Caller {
         }
     }
 
-    /// Who sent the request these belong to.
     pub(crate) fn of_request(extensions: &Extensions) -> Option<&Arc<Self>> {
         extensions.get()
     }

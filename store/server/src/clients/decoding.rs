@@ -1,7 +1,6 @@
-//! From the bytes of a request to what it asks of the machine, without a server behind it: the steps every call takes
-//! before anybody waits for it. For whoever wants to look at these alone, such as a fuzzer.
+//! Decodes and validates requests without a running server, for fuzzing.
 //!
-//! Methods are named by their path behind `/v3/`, whichever form the message has.
+//! Both JSON and protobuf requests name their method by its gateway path after `/v3/`.
 
 use prost::Message;
 use serde::Serialize;
@@ -19,51 +18,42 @@ use crate::clients::grpc::txn::op_limit;
 use crate::clients::grpc::{translate, txn};
 use crate::clients::http::gateway;
 
-/// A request that was understood.
 #[derive(Debug)]
 pub struct Decoded {
-    /// The message as it was understood, in the form of gRPC.
+    /// The message, re-encoded as protobuf.
     pub protobuf: Vec<u8>,
-    /// The same in the form of the gateway.
+    /// The message, re-encoded as gateway JSON.
     pub json: String,
-    /// What it asks, if that is about pairs.
+    /// The resulting operation, for KV requests.
     pub asked: Option<Asked>,
 }
 
-/// What a request about pairs asks of the machine.
+/// The state machine operation of a KV request.
 #[derive(Debug)]
 pub enum Asked {
-    /// To read a range.
     Range(RangeRequest),
-    /// To run a transaction that writes nothing.
+    /// A read-only transaction.
     Read(TxnRequest),
-    /// To have a command applied.
     Command(Command),
-    /// Nothing: it is refused, with these words.
+    /// Validation failed with this message.
     Refused(String),
 }
 
-/// Reads the body of a request to the gateway; `ops_max` is `--max-txn-ops`.
-///
-/// # Errors
-/// There is no such method, or what is sent is none of its requests: with these words.
+/// Decodes a gateway request body. `ops_max` is `--max-txn-ops`. Fails for an unknown method or a malformed body.
 pub fn of_json(path: &str, body: &[u8], ops_max: usize) -> Result<Decoded, String> {
     of(path, &Json(body), ops_max)
 }
 
-/// Reads the message of a gRPC request, without its prefix.
-///
-/// # Errors
-/// As [`of_json`].
+/// Like [`of_json`], for a gRPC message without its prefix.
 pub fn of_protobuf(path: &str, message: &[u8], ops_max: usize) -> Result<Decoded, String> {
     of(path, &Protobuf(message), ops_max)
 }
 
-/// A message in one of its forms.
+/// An encoded message: JSON or protobuf.
 trait Form {
     fn message<M: Message + Default + DeserializeOwned>(&self) -> Result<M, String>;
 
-    /// Refuses a transaction that holds too much.
+    /// Rejects a transaction with too many operations.
     fn crowd(&self, ops_max: usize) -> Result<(), String>;
 }
 
@@ -155,7 +145,7 @@ fn of(path: &str, form: &impl Form, ops_max: usize) -> Result<Decoded, String> {
         M::Proclaim => plain::<v3electionpb::ProclaimRequest>(form),
         M::Leader | M::Observe => plain::<v3electionpb::LeaderRequest>(form),
         M::Resign => plain::<v3electionpb::ResignRequest>(form),
-        // Nothing can be said to these, or they are not for the gateway.
+        // These methods have an empty request or no gateway path.
         M::RangeStream
         | M::LeaseLeases
         | M::Status
@@ -198,7 +188,7 @@ fn written(message: &(impl Message + Serialize)) -> Result<Decoded, String> {
     })
 }
 
-/// What a client is told.
+/// The error text that a client would receive.
 fn words(error: ApiError) -> String {
     Status::from(error).message().to_owned()
 }

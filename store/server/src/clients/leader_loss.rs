@@ -1,4 +1,5 @@
-//! How long there has been no leader: streams that asked for one end when it is long enough.
+//! Detects a prolonged loss of the leader.
+//! Streams opened with `hasleader` end when that happens.
 
 use std::future::Future;
 use std::time::Duration;
@@ -8,18 +9,18 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::replica::handle::Handle;
 
-/// Election timeouts without a leader after which streams that asked for one end: etcd's three.
+/// Election timeouts without a leader before such streams end, as in etcd.
 const ELECTIONS: u32 = 3;
 
-/// Looks per election timeout: a stream ends at most this part of one late.
+/// A stream ends at most a quarter of an election timeout late.
 const CHECKS_PER_ELECTION: u32 = 4;
 
-/// Tells whether there has been no leader for too long.
+/// Signals that the member has had no leader for too long.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderLoss(watch::Receiver<bool>);
 
 impl LeaderLoss {
-    /// One to be told, and who tells it: to be run beside the server.
+    /// Returns the signal and the monitor that updates it. The caller must run the monitor.
     pub(crate) fn new(handle: Handle, election: Duration) -> (Self, impl Future<Output = ()>) {
         let (sender, receiver) = watch::channel(false);
         let monitor = async move {
@@ -28,7 +29,7 @@ impl LeaderLoss {
             let mut last_led = Instant::now();
             loop {
                 tokio::select! {
-                    // Safe to cancel: a tick not returned is returned next time.
+                    // Safe to cancel: no tick is lost.
                     now = ticks.tick() => {
                         if handle.counters().leader.get() != 0 {
                             last_led = now;
@@ -44,7 +45,7 @@ impl LeaderLoss {
         (Self(receiver), monitor)
     }
 
-    /// Waits until there has been no leader for too long; for ever when nobody looks any more.
+    /// Waits until the member has had no leader for too long. Never completes once the monitor has stopped.
     pub(crate) async fn long(mut self) {
         if self.0.wait_for(|long| *long).await.is_err() {
             std::future::pending::<()>().await;

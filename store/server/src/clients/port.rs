@@ -1,17 +1,17 @@
-//! Ports that clients come to: what each serves, and whether in the clear, over TLS or both.
+//! Derives the client ports from the configuration:
+//! what each serves, and whether it accepts plaintext, TLS or both.
 
 use crate::config::address::Address;
 use crate::config::{Config, Serves};
 
-/// A port for clients.
 pub(crate) struct Port {
-    /// The flag that names it.
+    /// The flag that configured this port.
     pub(crate) flag: &'static str,
     pub(crate) address: Address,
     pub(crate) serves: Serves,
-    /// It takes connections in the clear.
+    /// Accepts plaintext connections.
     pub(crate) plain: bool,
-    /// It takes connections over TLS.
+    /// Accepts TLS connections.
     pub(crate) secure: bool,
 }
 
@@ -28,8 +28,8 @@ impl Port {
     }
 }
 
-/// All ports for clients, those of `--listen-client-urls` first. A port that one flag names in the clear and over TLS is
-/// one port that takes both.
+/// Lists all client ports, those of `--listen-client-urls` first. A port that one flag lists with and without TLS
+/// accepts both.
 pub(crate) fn of_clients(config: &Config) -> Vec<Port> {
     let main = config.listen_client.iter();
     let main = main.map(|address| Port::new("listen-client-urls", address, config.serves));

@@ -1,8 +1,8 @@
-//! Spans of requests for a collector, with `--enable-distributed-tracing`: one for each call, from its head to its last byte,
-//! below the caller's own where that is named in the head (W3C Trace Context).
+//! Distributed tracing (`--enable-distributed-tracing`): one span per call, from its headers to its last byte. The
+//! parent span comes from the request's W3C Trace Context.
 //!
-//! What they say is what etcd's say: the library for it follows the conventions for RPC. A thread of the library's sends them
-//! in batches; with more than it can send, spans are lost, never requests held up.
+//! Attributes follow the OpenTelemetry RPC conventions, as in etcd. A background thread exports spans in batches, and
+//! drops them under overload instead of delaying requests.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -31,22 +31,22 @@ use crate::clients::grpc;
 use crate::clients::grpc::method::Method;
 use crate::config::traces::Traces;
 
-/// What the spans are said to come from: the name etcd's library gives itself would be untrue.
+/// The instrumentation scope. It differs from etcd's, which names a Go library.
 const SCOPE: &str = "muster";
-/// How long the last spans may take to be sent when the server stops: a collector that is gone is not waited for.
+/// Timeout for exporting the remaining spans, so that an unreachable collector cannot block shutdown.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
-/// Who is told of requests.
+/// The tracer and its exporter.
 pub(crate) struct Spans {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
 }
 
-/// A request that is under way, or one nobody wants to hear of.
+/// The span of a running request. It may be unsampled.
 pub(crate) struct Span(sdk::Span);
 
 impl Spans {
-    /// Needs a runtime with network and time. A collector that does not answer is no error.
+    /// Requires a runtime with I/O and timers. Succeeds even if the collector is unreachable.
     pub(crate) fn new(config: &Traces) -> Result<Self, ExporterBuildError> {
         let exporter = SpanExporter::builder()
             .with_tonic()
@@ -74,7 +74,7 @@ impl Spans {
         })
     }
 
-    /// A call begins.
+    /// Starts the span of a call.
     pub(crate) fn begin(&self, method: Method, headers: &HeaderMap) -> Span {
         let caller = TraceContextPropagator::new().extract(&Head(headers));
         let (service, name) = (method.service(), method.name());
@@ -90,9 +90,9 @@ impl Spans {
         Span(span.start_with_context(&self.tracer, &caller))
     }
 
-    /// Sends what is left. Blocks.
+    /// Exports the remaining spans. Blocks.
     pub(crate) fn stop(&self) {
-        // It has been said that the collector does not answer.
+        // The exporter has already logged any failure.
         let _ = self.provider.shutdown_with_timeout(LAST_WORDS);
     }
 }
@@ -111,7 +111,7 @@ pub(crate) async fn serve(api: Arc<Api>, request: Request<Incoming>) -> Response
 }
 
 impl Span {
-    /// Ends with the answer, whenever that is.
+    /// Ties the span to the response, so that it ends with the body.
     pub(crate) fn follow(self, response: Response<Body>) -> Response<Body> {
         if !self.0.is_recording() {
             return response;
@@ -135,7 +135,7 @@ impl Span {
         let code = i64::from(status.code() as i32);
         self.0
             .set_attribute(KeyValue::new("rpc.grpc.status_code", code));
-        // The others are the caller's mistakes, or none.
+        // The remaining codes mean success or a client error.
         if let Code::Unknown
         | Code::DeadlineExceeded
         | Code::Unimplemented
@@ -150,13 +150,12 @@ impl Span {
     }
 }
 
-/// How a stream of JSON ends. It has no trailers to say so in: whoever writes it notes the error of its last line here,
-/// among the extensions of the answer.
+/// The final status of a JSON stream, which has no trailers. The writer stores its error in this response extension.
 #[derive(Clone, Default)]
 pub(crate) struct End(Arc<OnceLock<Status>>);
 
 impl End {
-    /// It ends with an error.
+    /// Records the error that ended the stream.
     pub(crate) fn note(&self, error: &Status) {
         self.0.get_or_init(|| error.clone());
     }
@@ -166,7 +165,7 @@ impl End {
     }
 }
 
-/// The body of an answer, and the span that ends with it.
+/// A response body that ends its span when it completes or is dropped.
 pub(crate) struct Traced {
     body: Body,
     span: Option<Span>,
@@ -208,13 +207,13 @@ impl Drop for Traced {
             span.end(&match self.end.status() {
                 Some(error) => error,
                 None if all => Status::ok(""),
-                None => Status::cancelled("the client left"),
+                None => Status::cancelled("the client disconnected"),
             });
         }
     }
 }
 
-/// The head of a request, where the caller's span is named.
+/// Extracts the trace context from request headers.
 struct Head<'r>(&'r HeaderMap);
 
 impl Extractor for Head<'_> {
@@ -227,7 +226,7 @@ impl Extractor for Head<'_> {
     }
 }
 
-/// Says once in the log that spans are lost, and once that they are not any more.
+/// An exporter that logs once when exports start failing and once when they recover.
 #[derive(Debug)]
 struct Telling {
     exporter: SpanExporter,
@@ -246,13 +245,10 @@ impl sdk::SpanExporter for Telling {
                 spans,
                 %error,
                 hint = "check --distributed-tracing-address",
-                "spans of requests are lost: the collector does not take them"
+                "failed to export spans to the collector; dropping them"
             ),
             Ok(()) if was_silent => {
-                tracing::info!(
-                    collector = self.collector,
-                    "spans of requests are taken again"
-                );
+                tracing::info!(collector = self.collector, "span export recovered");
             }
             _ => {}
         }

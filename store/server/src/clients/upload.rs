@@ -1,8 +1,8 @@
-//! The body of a plain HTTP request, which may be answered before it has come.
+//! A plain HTTP request body that is drained when dropped.
 //!
-//! A refusal or a "not found" needs no body. If the body is dropped at once over HTTP/2, the stream has to be reset behind
-//! the answer (RFC 9113, 8.1), and clients that still send then lose the answer: curl 7.88 ends with status 92. So what
-//! is dropped early is read to its end in the background, within bounds.
+//! An error response may be sent before the body has arrived. Dropping an HTTP/2 body then resets the stream (RFC 9113,
+//! 8.1), and a client that is still sending loses the response: curl 7.88 exits with status 92. The rest is therefore
+//! read in the background, up to a size and time limit.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -15,22 +15,20 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-/// 16 MiB: ten times the largest request by default. Behind it the stream is reset.
+/// Ten times the default request limit. Beyond this, the stream is reset.
 const DRAINED_BYTES_MAX: usize = 16 << 20;
 
-/// Longest time that a client may take to send the rest; a server that stops waits no longer for it.
+/// Maximum time spent draining, which also bounds the delay at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// See the module.
 pub(crate) struct Upload {
-    /// `None` only while it is dropped.
+    /// `None` only during drop.
     body: Option<Incoming>,
-    /// Over HTTP/1, hyper itself takes care of what was not read.
+    /// False for HTTP/1, where hyper handles unread bodies.
     drained: bool,
 }
 
 impl Upload {
-    /// Takes care of the body of a request.
     pub(crate) fn of(request: Request<Incoming>) -> Request<Self> {
         let drained = request.version() == Version::HTTP_2;
         request.map(|body| Self {
@@ -50,7 +48,7 @@ impl Drop for Upload {
     }
 }
 
-/// Reads a body to its end, or to the bound.
+/// Discards the body, up to the size limit.
 async fn drain(mut rest: Incoming) {
     let mut bytes = 0;
     while let Some(Ok(frame)) = rest.frame().await {

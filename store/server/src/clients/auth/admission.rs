@@ -1,4 +1,5 @@
-//! The way in: who calls, and whether the method is for them.
+//! Authenticates a call and checks that the caller may use the method.
+//! Runs before the request body is read.
 
 use std::sync::Arc;
 
@@ -13,18 +14,16 @@ use crate::clients::grpc::errors::ApiError;
 use crate::clients::grpc::method::Method;
 use crate::replica::handle::Consistency;
 
-/// What is known of a caller before the request is read.
+/// The result of checking a request's headers.
 pub(crate) enum Admission {
-    /// Come in.
     Pass(Option<Arc<Principal>>),
-    /// Only a member that does not lag can say.
+    /// The local auth state may be stale, so the decision needs a linearizable read.
     Ask(Box<Credentials>),
-    /// No.
     Refused(ApiError),
 }
 
 impl Admission {
-    /// Looks at the head of a request. While authentication is off that costs one look at a flag.
+    /// Checks the request's credentials. While auth is disabled, this only reads atomic flags.
     pub(crate) fn of(
         api: &Api,
         method: Method,
@@ -58,15 +57,12 @@ impl Admission {
         }
     }
 
-    /// The call, once it is clear whose it is.
-    ///
-    /// # Errors
-    /// What the caller is told.
+    /// Completes the check and returns the authenticated call, or the error for the client.
     pub(crate) async fn call(self, api: &Arc<Api>, method: Method) -> Result<Call, ApiError> {
         let principal = match self {
             Self::Pass(principal) => principal,
             Self::Refused(refused) => return Err(refused),
-            // In a box: few calls come here, and all would be larger.
+            // Boxed so that this rare path does not enlarge the future of every call.
             Self::Ask(credentials) => {
                 let actor = Box::pin(ask(api, Rule::of(method), &credentials)).await?;
                 Principal::user(api, actor)
@@ -76,7 +72,7 @@ impl Admission {
     }
 }
 
-/// Catches up with the cluster and looks again.
+/// Repeats the check against a linearizable read of the auth state.
 pub(super) async fn ask(
     api: &Api,
     rule: Rule,
@@ -101,10 +97,10 @@ fn judge(rule: Rule, auth: &Auth, actor: Option<&Actor>) -> Result<(), ApiError>
     auth.check(actor, &need).map_err(ApiError::from)
 }
 
-/// Who is behind a message on a stream, now.
+/// Authenticates one stream message against the current auth state.
 ///
 /// # Errors
-/// `invalid auth token`, or `user name is empty` for nobody.
+/// `invalid auth token`, or `user name is empty` for an anonymous caller.
 pub(crate) async fn of_message(
     api: &Api,
     credentials: &Credentials,

@@ -1,8 +1,7 @@
-//! JSON web tokens: signed by us, or by somebody whose key we are given, with etcd's claims.
+//! JSON web tokens with etcd's claims, issued by this store or by an external issuer. Keys are in `keys.rs`.
 //!
-//! The claims are `username`, `revision` (of the users and roles when it was given out) and `exp`; others may say `nbf`
-//! or leave the times out. A token of an earlier revision says so where keys are read or written, as etcd has it. What
-//! they are signed with is in `keys.rs`.
+//! The claims are `username`, `revision` (the auth revision at issue time) and `exp`. External tokens may add `nbf` or
+//! omit the times. As in etcd, a token with an old revision is rejected when it reads or writes keys.
 
 mod es512;
 mod keys;
@@ -21,67 +20,53 @@ use self::keys::Keys;
 use super::{TokenError, unix_seconds};
 use crate::config::auth::JwtConfig;
 
-/// Tokens remembered as genuine, so that a signature is checked once and not with every request:
-/// half a MiB. When there are more, all are forgotten and checked again.
+/// Size of the cache of verified tokens (half a MiB), which saves a signature check per request. A full cache is
+/// cleared.
 const KNOWN_MAX: usize = 1024;
 
-/// Why the keys are of no use.
+/// Why the JWT keys cannot be loaded.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum JwtError {
-    /// Nobody knows it, or not this version.
+    /// The signing method is unknown or unsupported.
     #[error("sign tokens with the method {method:?}")]
-    Method {
-        /// As written.
-        method: String,
-    },
-    /// A file cannot be read.
-    #[error("read the key of tokens from {}", path.display())]
+    Method { method: String },
+    #[error("read the JWT key from {}", path.display())]
     Read {
-        /// Which.
         path: PathBuf,
-        /// The system's reason.
         #[source]
         source: std::io::Error,
     },
-    /// It holds something else.
-    #[error("take the key of tokens from {}: no key for {method}", path.display())]
+    #[error("load the JWT key from {}: not a valid key for {method}", path.display())]
     Key {
-        /// Which.
         path: PathBuf,
-        /// For which method.
         method: String,
-        /// The library's reason.
         #[source]
         source: jsonwebtoken::errors::Error,
     },
-    /// The private key belongs to another public key.
-    #[error("take the keys of tokens: the private key does not belong to the public key")]
+    #[error("load the JWT keys: the private key does not match the public key")]
     Mismatch,
-    /// There is none.
-    #[error("take the keys of tokens: there is none")]
+    #[error("load the JWT keys: no key is given")]
     Missing,
 }
 
 impl JwtError {
-    /// What a person can do.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
             Self::Method { .. } => {
-                "one of RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, \
-                                    ES512, EdDSA, HS256, HS384, HS512"
+                "use one of RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512, EdDSA, HS256, HS384, HS512"
                     .to_owned()
             }
-            Self::Read { .. } => "see pub-key= and priv-key= in --auth-token".to_owned(),
-            Self::Key { .. } => "a PEM file: PKCS#8, for RSA also PKCS#1, for ECDSA also SEC 1, \
-                                 for a public key also a certificate"
+            Self::Read { .. } => "check pub-key= and priv-key= in --auth-token".to_owned(),
+            Self::Key { .. } => "use a PEM file in PKCS#8 format, PKCS#1 for RSA or SEC 1 for ECDSA; a public \
+             key may also be a certificate"
                 .to_owned(),
             Self::Mismatch => {
-                "give the private key alone: the public one follows from it".to_owned()
+                "set only priv-key=; the public key is derived from it".to_owned()
             }
             Self::Missing => {
-                "give priv-key=FILE, or pub-key=FILE to check tokens of others".to_owned()
+                "set priv-key=FILE, or pub-key=FILE to verify externally issued tokens".to_owned()
             }
         }
     }
@@ -90,12 +75,12 @@ impl JwtError {
 #[derive(Debug, Serialize, Deserialize)]
 struct Claims {
     username: String,
-    /// A JSON number; others may write it with a fraction of zero.
+    /// A float, because other issuers may write `1.0`.
     revision: f64,
-    /// Good from then on, in seconds of Unix.
+    /// Start of validity, in Unix seconds.
     #[serde(default)]
     nbf: f64,
-    /// Good until then.
+    /// Expiry, in Unix seconds.
     #[serde(default = "endless")]
     exp: f64,
 }
@@ -104,7 +89,7 @@ const fn endless() -> f64 {
     f64::INFINITY
 }
 
-/// As [`Claims`], in the form they are signed in.
+/// The claims of tokens that this store issues.
 #[derive(Serialize)]
 struct NewClaims<'a> {
     exp: u64,
@@ -112,15 +97,15 @@ struct NewClaims<'a> {
     username: &'a str,
 }
 
-/// What a genuine token says.
+/// The cached claims of a verified token.
 struct Known {
     name: Arc<str>,
     revision: u64,
-    /// When it is good, in seconds of Unix.
+    /// Validity period, in Unix seconds.
     good: Range<u64>,
 }
 
-/// Makes and checks JSON web tokens.
+/// Issues and verifies JSON web tokens.
 pub(crate) struct JwtTokens {
     keys: Keys,
     ttl: Duration,
@@ -128,7 +113,6 @@ pub(crate) struct JwtTokens {
 }
 
 impl JwtTokens {
-    /// Reads the keys.
     pub(crate) fn load(config: &JwtConfig) -> Result<Self, JwtError> {
         Ok(Self {
             keys: Keys::load(config)?,
@@ -137,7 +121,7 @@ impl JwtTokens {
         })
     }
 
-    /// A token for a user whose password was shown; `None` when this store only checks tokens.
+    /// Issues a token for an authenticated user. Returns `None` without a private key.
     pub(crate) fn issue(&self, auth: &Auth, name: &str) -> Option<String> {
         let claims = NewClaims {
             exp: unix_seconds().saturating_add(self.ttl.as_secs()),
@@ -147,7 +131,7 @@ impl JwtTokens {
         self.keys.sign(&claims)
     }
 
-    /// Whose the token is.
+    /// Verifies a token and returns its user.
     pub(crate) fn check(&self, token: &str) -> Result<Actor, TokenError> {
         let now = unix_seconds();
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
@@ -158,7 +142,7 @@ impl JwtTokens {
         let claims: Claims = self.keys.claims(token).ok_or(TokenError::Invalid)?;
         let it = Known {
             name: Arc::from(claims.username),
-            // Saturates: a negative one is old, a huge one is not old.
+            // The cast saturates, so a negative revision counts as old and a huge one as current.
             revision: claims.revision as u64,
             good: claims.nbf.ceil() as u64..claims.exp.ceil() as u64,
         };

@@ -1,51 +1,46 @@
-//! Passwords: hashed and compared by bcrypt, away from whatever serves requests.
+//! Hashes and verifies passwords with bcrypt.
 //!
-//! A hash takes tens of milliseconds of a core by design. So few run at once, few wait, and all of it
-//! happens on threads of their own.
+//! A hash takes tens of milliseconds by design, so it runs on a blocking thread, with bounded concurrency and a bounded
+//! queue.
 
 use std::sync::Arc;
 
 use thiserror::Error;
 use tokio::sync::Semaphore;
 
-/// Compared with when there is no user of that name, so that the time does not tell. Its cost is that
-/// of real hashes; it fits no password.
+/// Prefix of the dummy hash that is checked for unknown users, so that timing does not reveal which users exist. It has
+/// the configured cost and matches no password.
 const NOBODY: &str = "$2b$";
 
-/// Longest password bcrypt takes into account; longer ones would be cut without a word.
+/// bcrypt would silently truncate longer passwords.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// Hashes that wait for their turn, at some 50 ms each: whoever comes later is told to come back
-/// rather than kept for longer than a request may take.
+/// Maximum queued hashes. At about 50 ms each, a longer queue would exceed the request timeout.
 const WAITING_MAX: usize = 128;
 
-/// Why there is no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub(crate) enum HashError {
-    /// More than bcrypt takes.
     #[error("the password is longer than {PASSWORD_BYTES_MAX} bytes")]
     TooLong,
-    /// Too many are being hashed.
     #[error("too many passwords are being hashed")]
     Busy,
-    /// The library or the system would not.
+    /// bcrypt or the blocking task failed.
     #[error("the password could not be hashed")]
     Failed,
 }
 
-/// Hashes passwords.
 pub(crate) struct Passwords {
     cost: u32,
-    /// As many as may run at once.
+    /// Limits running hashes.
     running: Arc<Semaphore>,
-    /// As many as may run or wait.
+    /// Limits running plus queued hashes.
     admitted: Arc<Semaphore>,
 }
 
 impl Passwords {
     pub(crate) fn new(cost: u32) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        // Half of the cores at most: somebody guessing passwords leaves the other half to the rest.
+        // Use at most half of the cores, so that password guessing cannot starve other requests.
         let running = (cores / 2).max(1);
         Self {
             cost,
@@ -64,7 +59,7 @@ impl Passwords {
             .await?
     }
 
-    /// Whether the password is the one of the hash. Without a hash it takes as long and is not.
+    /// Checks a password against a hash. Without a hash, takes the same time and returns false.
     pub(crate) async fn verify(
         &self,
         password: String,
@@ -86,7 +81,7 @@ impl Passwords {
         let admitted = admitted.map_err(|_| HashError::Busy)?;
         let running = Arc::clone(&self.running).acquire_owned().await;
         let running = running.map_err(|_| HashError::Failed)?;
-        // The places go with the work: it does not end when a client that waits for it goes away.
+        // The task owns the permits, because it keeps running if the client disconnects.
         let placed = move || {
             let _places = (admitted, running);
             work()
@@ -96,7 +91,7 @@ impl Passwords {
     }
 }
 
-/// A well-formed hash of that cost: 22 characters of salt, 31 of digest.
+/// Builds a well-formed hash with the given cost: 22 characters of salt and 31 of digest.
 fn nobody(cost: u32) -> String {
     format!("{NOBODY}{cost:02}${}", ".".repeat(22 + 31))
 }
@@ -105,7 +100,7 @@ fn nobody(cost: u32) -> String {
 mod tests {
     use super::*;
 
-    /// The least bcrypt does.
+    /// bcrypt's minimum.
     const COST: u32 = 4;
 
     #[tokio::test]
@@ -127,7 +122,7 @@ mod tests {
         assert_eq!(long, Err(HashError::TooLong));
     }
 
-    /// Made by Go's bcrypt, which writes another letter of the version.
+    /// Go's bcrypt writes the version `2a` instead of `2b`.
     #[tokio::test]
     async fn hashes_of_etcd_are_understood() {
         let hash = "$2a$04$/jXyoEAuJEUbQmcBUIpbaeGPKzNMTRtKnFyRx8rB3fEmSL0LKZLRG";
@@ -145,7 +140,7 @@ mod tests {
         assert!(bcrypt::verify("x", &nobody(COST)).is_ok_and(|fits| !fits));
     }
 
-    /// Who asks, goes away and asks again would otherwise have any number of them run at once.
+    /// Otherwise a client could exceed the concurrency limit by cancelling and retrying.
     #[tokio::test]
     async fn work_that_nobody_waits_for_keeps_its_place() {
         let passwords = Passwords::new(COST);

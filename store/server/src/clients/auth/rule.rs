@@ -1,25 +1,24 @@
-//! What each method asks of its caller before anything else is done. A method without a rule does not
-//! compile.
+//! The authentication that each method requires.
+//! The match is exhaustive, so a new method does not compile without a rule.
 
 use crate::clients::grpc::method::Method;
 
-/// What a caller must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Anybody, known or not.
+    /// No authentication.
     Open,
-    /// Somebody.
+    /// Any authenticated user.
     Identity,
-    /// Somebody with the root role.
+    /// A user with the root role.
     Root,
-    /// Somebody; what exactly depends on the request, and is judged where it is applied or answered.
+    /// An authenticated user. Permissions depend on the request and are checked when it executes.
     Content,
-    /// Whoever opens a stream is asked with each message on it.
+    /// The stream's credentials are checked for each message.
     Stream,
 }
 
 impl Rule {
-    /// The rule of a method. They are etcd's of version 3.7.
+    /// The rules match etcd 3.7.
     pub(crate) const fn of(method: Method) -> Self {
         use Method as M;
         match method {

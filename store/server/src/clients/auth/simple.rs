@@ -1,15 +1,15 @@
-//! Simple tokens: the store's own, signed with a key that every member has.
+//! Simple tokens, signed with a key that all members share.
 //!
-//! Nothing is kept per token, so one is good on every member and after a restart, and giving one out
-//! is no write. It says for whom it is, which password was shown, and when:
+//! No token is stored, so issuing needs no write, and a token is valid on every member and across restarts. It encodes
+//! the issue time, the password generation and the user:
 //!
 //! ```text
 //! base64url( 1 | issued, seconds (8 bytes) | generation (8) | name … | HMAC-SHA256 (32) )
 //! ```
 //!
-//! A new password or the end of the user ends it; so does the end of authentication, which forgets the
-//! key. Else it lives for a time after its last use, as etcd's do. Who used what is known to this
-//! process only, so after a start each token gets its whole time again, as leases do from a new leader.
+//! Changing the password, deleting the user or disabling auth (which discards the key) invalidates a token. Otherwise
+//! it expires one TTL after its last use, as in etcd. Last use is tracked per process, so a restart gives every token a
+//! full TTL again.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,27 +22,27 @@ use store_machine::auth::{Actor, Auth};
 
 use super::{TokenError, unix_seconds};
 
-/// First byte; another layout gets another.
+/// Format version, stored in the first byte.
 const LAYOUT: u8 = 1;
 
 const HEAD_BYTES: usize = 17;
 
 const MAC_BYTES: usize = 32;
 
-/// Uses remembered: 3 MiB. Beyond it, tokens live from when they were given out.
+/// Maximum tokens whose last use is tracked (3 MiB). Further tokens expire one TTL after they were issued.
 const USES_MAX: usize = 65_536;
 
-/// A use is noted again after this share of the time to live: the clock of a token is that coarse.
+/// The last-use time is updated at most once per 1/16 of the TTL.
 const NOTE_SHARE: u32 = 16;
 
-/// What identifies a token among those in use.
+/// The first bytes of a token's MAC.
 type TokenId = [u8; 16];
 
-/// Makes and checks simple tokens.
+/// Issues and verifies simple tokens.
 pub(crate) struct SimpleTokens {
     ttl: Duration,
     started: Instant,
-    /// When each was used last, as far as known.
+    /// Last use of each token on this member.
     uses: Mutex<HashMap<TokenId, Instant>>,
 }
 
@@ -55,13 +55,13 @@ impl SimpleTokens {
         }
     }
 
-    /// A token for a user whose password was shown; `None` when there is no such user (any more).
+    /// Issues a token for an authenticated user. Returns `None` if the user no longer exists.
     pub(crate) fn issue(&self, auth: &Auth, name: &str) -> Option<String> {
         let generation = auth.user(name)?.generation;
         Some(sign(auth, name, generation, unix_seconds()))
     }
 
-    /// Whose the token is.
+    /// Verifies a token and returns its user.
     pub(crate) fn check(&self, auth: &Auth, token: &str) -> Result<Actor, TokenError> {
         self.check_at(auth, token, unix_seconds(), Instant::now())
     }
@@ -73,7 +73,9 @@ impl SimpleTokens {
         unix_seconds: u64,
         now: Instant,
     ) -> Result<Actor, TokenError> {
-        let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| TokenError::Invalid)?;
+        let bytes = URL_SAFE_NO_PAD
+            .decode(token)
+            .map_err(|_| TokenError::Invalid)?;
         let (signed, mac) = bytes
             .split_last_chunk::<MAC_BYTES>()
             .ok_or(TokenError::Invalid)?;
@@ -100,13 +102,13 @@ impl SimpleTokens {
                 name: Arc::from(name),
                 revision: auth.revision(),
             }),
-            // A password that has been changed here is not unknown, it is over.
+            // The password has changed since the token was issued.
             Some(user) if user.generation > generation => Err(TokenError::Invalid),
             _ => Err(TokenError::Unknown),
         }
     }
 
-    /// Whether the token's time is not over, and it is in use again.
+    /// Checks that the token has not expired, and records this use.
     fn is_alive(&self, id: &TokenId, age_seconds: u64, now: Instant) -> bool {
         let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
         let young = Duration::from_secs(age_seconds) <= self.ttl;

@@ -1,8 +1,7 @@
-//! Who may use plain HTTP from a browser: the hosts a request may name, and the pages whose scripts may
-//! read answers.
+//! Browser protections for plain HTTP: the host allow list and CORS.
 //!
-//! A page of a stranger can have its own name lead to an address of ours (DNS rebinding, CVE-2018-5702);
-//! then the request names the stranger's host. Over TLS it could not, as the certificate would not fit.
+//! A malicious page can point its own domain at this server (DNS rebinding, CVE-2018-5702), but its requests still
+//! carry that domain as `Host`. TLS needs no such check, because the certificate would not match.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
@@ -14,24 +13,26 @@ use super::text;
 use crate::clients::body::Body;
 use crate::clients::connection::ConnectionInfo;
 
-/// What `--host-whitelist`, `--cors`, `--enable-grpc-gateway`, `--enable-v2` and `--enable-ui` say.
+/// The values of `--host-whitelist`, `--cors`, `--enable-grpc-gateway`, `--enable-v2` and `--enable-ui`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Access {
-    /// `None` = any.
+    /// `None` allows any host.
     pub(crate) hosts: Option<Vec<String>>,
-    /// `None` = any.
+    /// `None` allows any origin.
     pub(crate) origins: Option<Vec<String>>,
-    /// JSON is served for gRPC methods.
     pub(crate) gateway: bool,
-    /// The API of etcd 2 is served.
     pub(crate) v2: bool,
-    /// The web page is served. It needs the gateway.
+    /// Requires the gateway.
     pub(crate) ui: bool,
 }
 
 impl Access {
-    /// The refusal of a request in the clear that names a host nobody said is ours.
-    pub(super) fn foreign_host<B>(&self, info: ConnectionInfo, request: &Request<B>) -> Option<Response<Body>> {
+    /// Returns an error response for a plaintext request whose host is not allowed.
+    pub(super) fn foreign_host<B>(
+        &self,
+        info: ConnectionInfo,
+        request: &Request<B>,
+    ) -> Option<Response<Body>> {
         let hosts = self.hosts.as_ref().filter(|_| !info.secure)?;
         let header = request
             .headers()
@@ -45,13 +46,13 @@ impl Access {
         Some(text(
             StatusCode::MISDIRECTED_REQUEST,
             format!(
-                "This server is not asked for the host {host:?} (protection against DNS rebinding).\n\
-                 If it should be: restart it with --host-whitelist set to its hosts, comma-separated.\n"
+                "The host {host:?} is not allowed (protection against DNS rebinding).\n\
+                 To allow it, restart the server with the host added to --host-whitelist (comma-separated).\n"
             ),
         ))
     }
 
-    /// Whose scripts may read the answer, if anybody's.
+    /// Returns the value for `Access-Control-Allow-Origin`, if the request's origin is allowed.
     pub(super) fn origin<B>(&self, request: &Request<B>) -> Option<HeaderValue> {
         let Some(origins) = &self.origins else {
             return Some(HeaderValue::from_static("*"));
@@ -64,7 +65,7 @@ impl Access {
     }
 }
 
-/// Lets scripts of that origin read the answer.
+/// Adds the CORS headers for `origin`.
 pub(super) fn let_scripts_read(headers: &mut HeaderMap, origin: HeaderValue) {
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     for (name, value) in [

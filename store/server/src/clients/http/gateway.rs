@@ -1,7 +1,7 @@
-//! The JSON gateway: every method also as `POST /v3/…` with JSON in the body, as etcd's.
+//! The JSON gateway: serves gRPC methods as `POST /v3/…`, like etcd's.
 //!
-//! A request takes the same functions as over gRPC, by the same table; only its clothes differ (`gateway/call.rs`).
-//! A method with a stream answers a line for each message, and takes one object after the other.
+//! It shares its handlers with gRPC and differs only in the encoding (`gateway/call.rs`). A streaming method reads
+//! consecutive JSON objects and writes one line per response.
 
 mod call;
 mod head;
@@ -39,7 +39,7 @@ pub(super) async fn serve(
     let Some(method) = method(rpc) else {
         return not_found();
     };
-    // Somebody who logs in, or shows a token, does not rely on the name in a certificate.
+    // A client that logs in or sends a token does not rely on its certificate's name.
     let relies_on_name =
         !matches!(method, Method::Authenticate) && !request.headers().contains_key(AUTHORIZATION);
     if relies_on_name && let Some(refused) = certificate(&api, &request) {
@@ -68,19 +68,18 @@ pub(super) async fn serve(
     }
 }
 
-/// The method a path behind `/v3/` stands for.
+/// Looks up a method by its path after `/v3/`.
 pub(crate) fn method(rpc: &str) -> Option<Method> {
     let row = PATHS.iter().find(|(path, _)| *path == rpc);
     row.map(|(_, method)| *method)
 }
 
-/// All of them, without what stands before.
+/// All gateway paths, without the `/v3/` prefix.
 pub(super) fn paths() -> impl Iterator<Item = &'static str> {
     PATHS.iter().map(|(path, _)| *path)
 }
 
-/// The paths behind `/v3/`: those of etcd's protos. Those of leases have two, streams of pairs and health checks
-/// none.
+/// The paths after `/v3/`, from etcd's protos. Some lease methods have two. `RangeStream` and health checks have none.
 const PATHS: &[(&str, Method)] = &[
     ("kv/range", Method::Range),
     ("kv/put", Method::Put),
@@ -135,8 +134,8 @@ const PATHS: &[(&str, Method)] = &[
     ("election/resign", Method::Resign),
 ];
 
-/// Refuses a certificate that names somebody, while anybody asks who calls: over the gateway names in
-/// certificates do not count, and nobody is to believe they did.
+/// Rejects a certificate with a common name while auth is enabled. The gateway ignores that name, and the client must
+/// not assume that it was used.
 fn certificate(api: &Api, request: &Request<Upload>) -> Option<Response<Body>> {
     let caller = Caller::of_request(request.extensions());
     let named = caller.is_some_and(|caller| caller.common_name.is_some());
@@ -150,17 +149,16 @@ fn certificate(api: &Api, request: &Request<Upload>) -> Option<Response<Body>> {
 
 fn refused(status: &Status) -> Response<Body> {
     let mut refused = problem(http_status(status.code()), status.code(), status.message());
-    // For the span of the request, if there is one.
+    // Lets the request's span record the status.
     refused.extensions_mut().insert(status.clone());
     refused
 }
 
-/// A request that is not what it should be.
 fn malformed(why: impl Display) -> Status {
     Status::invalid_argument(why.to_string())
 }
 
-/// The status codes of the gateway, those of the grpc-gateway project.
+/// Maps a gRPC code to an HTTP status, as grpc-gateway does.
 pub(super) fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

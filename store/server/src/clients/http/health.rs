@@ -1,4 +1,5 @@
-//! `/health`, `/livez` and `/readyz`.
+//! The health endpoints `/health`, `/livez` and `/readyz`.
+//! Their parameters and responses follow etcd.
 
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +21,7 @@ use crate::replica::handle::{Consistency, Failure, StatusReport};
 
 #[derive(Serialize)]
 struct Health {
-    /// A text, not a boolean, as in etcd.
+    /// A string instead of a boolean, as in etcd.
     health: &'static str,
     reason: String,
 }
@@ -59,9 +60,9 @@ async fn reason(api: &Api, excluded: &[&str], consistency: Consistency) -> Optio
     }
 }
 
-/// What the state itself says against the member's health.
+/// Checks the status report for alarms and a missing leader.
 fn unfit(report: &StatusReport, excluded: &[&str], consistency: Consistency) -> Option<String> {
-    // Where the others agree, a member that differs says nothing about this one.
+    // Another member's CORRUPT alarm does not make this member unhealthy.
     let concerns = |alarm: &&Alarm| alarm.kind != AlarmKind::Corrupt || report.corrupt;
     let kinds = report.alarms.iter().filter(concerns);
     let mut kinds = kinds.map(|alarm| alarm_name(alarm.kind));
@@ -93,12 +94,12 @@ fn read_failed(failure: Failure) -> String {
     format!("RANGE ERROR:{}", ApiError::from(failure).text())
 }
 
-/// What is asked: is the process worth keeping (`livez`), or should it get requests (`readyz`).
+/// A liveness (`livez`) or readiness (`readyz`) probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Probe {
     name: &'static str,
     checks: &'static [Check],
-    /// One check that was asked for by its name.
+    /// Whether the path names a single check.
     single: bool,
 }
 
@@ -188,8 +189,8 @@ impl Probe {
     }
 }
 
-/// `GET` of a probe, with `exclude=NAME` (repeatable, where it is not a single check that is asked for) and `verbose`. A
-/// failure always tells all.
+/// Runs a probe. Supports `verbose` and, unless the path names a single check, repeated `exclude=NAME`. Failures are
+/// always verbose.
 pub(super) async fn probe(api: &Api, probe: Probe, query: &Query) -> Response<Body> {
     let mut lines = String::new();
     let mut healthy = true;
@@ -199,7 +200,9 @@ pub(super) async fn probe(api: &Api, probe: Probe, query: &Query) -> Response<Bo
             continue;
         }
         let outcome = check.run(api).await;
-        api.call_stats.checks.note(probe.name, name, outcome.is_ok());
+        api.call_stats
+            .checks
+            .note(probe.name, name, outcome.is_ok());
         // Writing to a string does not fail.
         let _ = match outcome {
             Ok(()) => writeln!(lines, "[+]{name} ok"),
@@ -211,7 +214,7 @@ pub(super) async fn probe(api: &Api, probe: Probe, query: &Query) -> Response<Bo
     }
     if !healthy {
         tracing::warn!(probe = probe.name, lines, "not healthy");
-        // As Go's servers end an error.
+        // Go's servers end an error with a newline.
         lines.push('\n');
         return text(StatusCode::SERVICE_UNAVAILABLE, lines);
     }

@@ -1,5 +1,5 @@
-//! `/metrics`: etcd's names for what has a real value here, and a few of our own
-//! under `muster_`. A name without a meaning here is absent rather than zero.
+//! `/metrics`: etcd's metrics where they apply to this store, and additional ones under `muster_`. Metrics that do not
+//! apply are omitted instead of reported as zero.
 
 mod calls;
 mod process;
@@ -15,8 +15,8 @@ use super::response;
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::connection::ConnectionStats;
-use crate::clients::grpc::stats::CallStats;
 use crate::clients::grpc::maintenance::alarm_name;
+use crate::clients::grpc::stats::CallStats;
 use crate::process::counters::{Counters, Histogram, Number, PeerCounters, TIME_BUCKETS_US};
 use crate::process::version;
 use crate::replica::handle::StatusReport;
@@ -24,11 +24,10 @@ use crate::replica::handle::StatusReport;
 const EXPOSITION: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 
-/// What the page is made of.
 struct Numbers<'n> {
     member: u64,
     counters: &'n Counters,
-    /// `None` on a member that goes down.
+    /// `None` while the member is stopping.
     report: Option<&'n StatusReport>,
     auth_revision: u64,
     call_stats: &'n CallStats,
@@ -52,7 +51,7 @@ pub(super) async fn metrics(api: &Api) -> Response<Body> {
     response(StatusCode::OK, EXPOSITION, page.text())
 }
 
-/// Every metric there is, those included that appear with peers, with TLS or with `--metrics=extensive`.
+/// Lists all metric names, including those that need peers, TLS or `--metrics=extensive`.
 pub(crate) fn names() -> Vec<String> {
     let counters = Counters::default();
     counters.set_peers(vec![(1, Arc::default())]);
@@ -100,13 +99,17 @@ fn page(numbers: &Numbers<'_>) -> Exposition {
 fn versions(page: &mut Exposition, member: u64) {
     use Kind::Gauge;
     let name = "etcd_server_version";
-    page.metric(name, Gauge, "The etcd version whose behaviour is matched.");
+    page.metric(
+        name,
+        Gauge,
+        "The etcd version that this server is compatible with.",
+    );
     page.sample(name, &[("server_version", version::ETCD_VERSION)], 1);
     let name = "etcd_cluster_version";
     page.metric(name, Gauge, "Version of the cluster.");
     page.sample(name, &[("cluster_version", version::API_VERSION)], 1);
     let name = "muster_build_info";
-    page.metric(name, Gauge, "The product's own version.");
+    page.metric(name, Gauge, "Version of muster.");
     page.sample(name, &[("version", version::PRODUCT_VERSION)], 1);
     let name = "etcd_server_id";
     page.metric(name, Gauge, "Id of this member.");
@@ -121,25 +124,25 @@ fn connections(page: &mut Exposition, connection_stats: &ConnectionStats) {
         (
             "muster_client_connections",
             Gauge,
-            "Connections of clients that are open.",
+            "Open client connections.",
             accepted.saturating_sub(ended),
         ),
         (
             "muster_client_connections_accepted_total",
             Counter,
-            "Connections of clients so far.",
+            "Accepted client connections.",
             accepted,
         ),
         (
             "muster_client_connections_rejected_total",
             Counter,
-            "Connections that were not served: failed handshakes, TLS or none where it had to be the other.",
+            "Client connections rejected for a failed handshake or a TLS/plaintext mismatch.",
             connection_stats.rejected.load(Relaxed),
         ),
         (
             "muster_client_connections_waited_total",
             Counter,
-            "How often a connection had to wait because there were as many as there may be.",
+            "Times the client connection limit was reached.",
             connection_stats.waited.load(Relaxed),
         ),
     ] {
@@ -152,7 +155,7 @@ fn expiry(page: &mut Exposition, keepers: &[Arc<Keeper>]) {
     page.metric(
         name,
         Kind::Gauge,
-        "Days until a TLS file ends; negative once it has.",
+        "Days until a certificate or revocation list expires; negative if it has expired.",
     );
     for keeper in keepers {
         for (part, days) in keeper.days_left() {
@@ -175,13 +178,13 @@ fn raft(page: &mut Exposition, counters: &Counters, member: u64) {
         (
             "etcd_server_is_leader",
             Gauge,
-            "1 if this member leads.",
+            "1 if this member is the leader.",
             u64::from(leader == member),
         ),
         (
             "etcd_server_leader_changes_seen_total",
             Counter,
-            "Changes of the leader.",
+            "Leader changes seen.",
             counters.leader_changes.get(),
         ),
         (
@@ -199,7 +202,7 @@ fn raft(page: &mut Exposition, counters: &Counters, member: u64) {
         (
             "etcd_server_proposals_pending",
             Gauge,
-            "Proposals without an outcome yet.",
+            "Pending proposals.",
             counters.proposals_pending.get(),
         ),
         (
@@ -212,13 +215,13 @@ fn raft(page: &mut Exposition, counters: &Counters, member: u64) {
         (
             "muster_checks_total",
             Counter,
-            "Comparisons of the members' states this one made as leader.",
+            "Corruption checks that this member ran as leader.",
             counters.checks.get(),
         ),
         (
             "muster_checks_differing_total",
             Counter,
-            "Those in which a member differed.",
+            "Corruption checks that found a mismatch.",
             counters.checks_differing.get(),
         ),
         (
@@ -230,13 +233,13 @@ fn raft(page: &mut Exposition, counters: &Counters, member: u64) {
         (
             "muster_driver_turns_total",
             Counter,
-            "Turns of the driver.",
+            "Iterations of the event loop.",
             counters.turns.get(),
         ),
         (
             "muster_driver_inputs_total",
             Counter,
-            "Facts the driver was told; by turns, the size of its batches.",
+            "Messages processed by the event loop; divide by turns for the batch size.",
             counters.inputs.get(),
         ),
     ] {
@@ -245,7 +248,7 @@ fn raft(page: &mut Exposition, counters: &Counters, member: u64) {
     histogram(
         page,
         "muster_driver_turn_duration_seconds",
-        "Time of one turn of the driver, without waiting.",
+        "Duration of one event loop iteration, excluding idle time.",
         &counters.turn,
     );
 }
@@ -255,17 +258,17 @@ fn disk(page: &mut Exposition, counters: &Counters) {
     for (name, help, times) in [
         (
             "etcd_disk_wal_fsync_duration_seconds",
-            "Time of one sync of the log.",
+            "Duration of a log sync.",
             &counters.wal_sync,
         ),
         (
             "etcd_disk_wal_write_duration_seconds",
-            "Time of one write to the log, before its sync.",
+            "Duration of a log write, excluding the sync.",
             &counters.wal_write,
         ),
         (
             "etcd_debugging_snap_save_total_duration_seconds",
-            "Time from the begin of a snapshot until it was durable.",
+            "Duration of writing and syncing a snapshot.",
             &counters.snapshot,
         ),
     ] {
@@ -280,13 +283,13 @@ fn disk(page: &mut Exposition, counters: &Counters) {
     page.single(
         "muster_wal_entries_total",
         Counter,
-        "Entries written to the log; by syncs, the size of its batches.",
+        "Entries written to the log; divide by syncs for the batch size.",
         counters.wal_entries.get(),
     );
     page.single(
         "muster_quota_warning_percent",
         Gauge,
-        "Share of the quota that has been warned of: 0, 80, 90 or 100.",
+        "Quota warning level in percent: 0, 80, 90 or 100.",
         counters.space_warned.get(),
     );
     page.single(
@@ -298,12 +301,12 @@ fn disk(page: &mut Exposition, counters: &Counters) {
     page.single(
         "muster_disk_full",
         Gauge,
-        "1 while the disk has no room for more log.",
+        "1 while the log's disk is full.",
         counters.disk_full.get(),
     );
 }
 
-/// The links to the other members; ids as etcd writes them.
+/// Per-peer metrics. Ids are formatted as in etcd.
 fn peers(page: &mut Exposition, counters: &Counters, member: u64) {
     use Kind::{Counter, Gauge};
     let local = format!("{member:x}");
@@ -319,7 +322,7 @@ fn peers(page: &mut Exposition, counters: &Counters, member: u64) {
         return;
     }
     let name = "etcd_network_active_peers";
-    page.metric(name, Gauge, "1 while there is a stream to the member.");
+    page.metric(name, Gauge, "1 while connected to the member.");
     for (remote, counters) in &peers {
         let labels = [("Local", local.as_str()), ("Remote", remote)];
         page.sample(name, &labels, counters.connected.get());
@@ -344,16 +347,12 @@ fn peers(page: &mut Exposition, counters: &Counters, member: u64) {
     );
     of_each(
         "etcd_network_peer_sent_failures_total",
-        "Streams to the member that broke or did not come to be.",
+        "Failed or broken connections to the member.",
         "To",
         |counters| &counters.sent_failures,
     );
     let name = "etcd_network_peer_round_trip_time_seconds";
-    page.metric(
-        name,
-        Kind::Histogram,
-        "Time of a message to the member and one back.",
-    );
+    page.metric(name, Kind::Histogram, "Round-trip time to the member.");
     for (remote, counters) in &peers {
         let times = &counters.round_trip;
         page.times(
@@ -377,23 +376,23 @@ fn store(page: &mut Exposition, report: &StatusReport) {
     for (name, help, value) in [
         (
             "etcd_mvcc_db_total_size_in_bytes",
-            "Bytes the state accounts for.",
+            "Size of the store in bytes, including history.",
             report.size_bytes,
         ),
         (
             "etcd_mvcc_db_total_size_in_use_in_bytes",
-            "Bytes of the state in use.",
+            "Size of the store in bytes, excluding history.",
             report.size_in_use_bytes,
         ),
         (
             "etcd_server_quota_backend_bytes",
-            "Bytes the state may take.",
+            "Storage quota in bytes.",
             report.quota_bytes,
         ),
         ("etcd_debugging_mvcc_keys_total", "Keys.", report.keys),
         (
             "etcd_server_is_learner",
-            "1 if this member has no vote.",
+            "1 if this member is a learner.",
             report.learner.into(),
         ),
     ] {
@@ -437,7 +436,7 @@ fn keyspace(page: &mut Exposition, counters: &Counters) {
         (
             "etcd_debugging_server_lease_expired_total",
             Counter,
-            "Leases that ended by time.",
+            "Expired leases.",
             counters.leases_expired.get(),
         ),
     ] {
@@ -445,13 +444,9 @@ fn keyspace(page: &mut Exposition, counters: &Counters) {
     }
     let work = &counters.work;
     for (name, help, value) in [
-        ("etcd_mvcc_put_total", "Pairs that were put.", &work.puts),
+        ("etcd_mvcc_put_total", "Put operations.", &work.puts),
         ("etcd_mvcc_delete_total", "Deletes.", &work.deletes),
-        (
-            "etcd_mvcc_range_total",
-            "Ranges that were read.",
-            &work.ranges,
-        ),
+        ("etcd_mvcc_range_total", "Range reads.", &work.ranges),
         ("etcd_mvcc_txn_total", "Transactions.", &work.txns),
         (
             "etcd_debugging_mvcc_events_total",
@@ -470,17 +465,17 @@ fn keyspace(page: &mut Exposition, counters: &Counters) {
         ),
         (
             "etcd_debugging_lease_revoked_total",
-            "Leases that ended.",
+            "Leases that were revoked or expired.",
             &work.leases_revoked,
         ),
         (
             "etcd_debugging_lease_renewed_total",
-            "Renewals of leases on this member as leader.",
+            "Lease renewals that this member handled as leader.",
             &work.leases_renewed,
         ),
         (
             "etcd_server_slow_apply_total",
-            "Turns of the store that took longer than --warning-apply-duration.",
+            "Event loop iterations that took longer than --warning-apply-duration.",
             &counters.slow_turns,
         ),
     ] {

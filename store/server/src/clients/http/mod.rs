@@ -1,4 +1,5 @@
-//! The plain HTTP side of the client port: health, version, metrics, the JSON gateway and the web page (`store-ui`).
+//! The plain HTTP side of the client port: health, version, metrics,
+//! the JSON gateway, the v2 API and the web page (`store-ui`).
 
 pub(crate) mod access;
 pub(crate) mod gateway;
@@ -27,15 +28,15 @@ use crate::config::Serves;
 use crate::process::version;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-/// What most answers fit into.
+/// Initial buffer size, enough for most responses.
 const JSON_BYTES_MIN: usize = 128;
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-/// What is answered beside the gateway, version 2, the page and the probes.
+/// Paths other than those of the gateway, the v2 API, the web page and the probes.
 const PATHS: [&str; 4] = ["/health", "/version", "/metrics", "/debug/vars"];
 
-/// Every method and path that is answered; `<…>` stands for a name.
+/// Lists all routes. `<…>` is a placeholder.
 pub(crate) fn routes() -> Vec<String> {
     let gets = PATHS.map(str::to_owned).into_iter().chain(health::paths());
     let page = [store_ui::PLACE, store_ui::SESSION].map(str::to_owned);
@@ -47,7 +48,11 @@ pub(crate) fn routes() -> Vec<String> {
 }
 
 /// Answers one plain HTTP request.
-pub(crate) async fn serve(api: Arc<Api>, info: ConnectionInfo, request: Request<Incoming>) -> Response<Body> {
+pub(crate) async fn serve(
+    api: Arc<Api>,
+    info: ConnectionInfo,
+    request: Request<Incoming>,
+) -> Response<Body> {
     let request = Upload::of(request);
     if let Some(refused) = api.access.foreign_host(info, &request) {
         return refused;
@@ -66,13 +71,13 @@ pub(crate) async fn serve(api: Arc<Api>, info: ConnectionInfo, request: Request<
     response
 }
 
-/// Whether anything is to be had at that path by that way.
+/// Whether this listener serves the path.
 fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
     let watches_over =
         path == "/metrics" || path == "/health" || health::Probe::of_path(path).is_some();
     match info.serves {
         Serves::Metrics => watches_over,
-        // Whoever looks after the store finds it at any port of it.
+        // Monitoring endpoints are available on every port.
         Serves::Grpc => watches_over || path == "/version",
         Serves::All | Serves::Http => {
             let of_gateway = path.starts_with("/v3/") || path.starts_with("/v3beta/");
@@ -85,7 +90,7 @@ fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
 
 async fn answer(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
     let path = request.uri().path();
-    // The gateway of 3.2 to 3.3 was a beta under its own path.
+    // etcd 3.2 and 3.3 served the gateway under a beta path.
     let prefixes = ["/v3/", "/v3beta/"];
     if let Some(rpc) = prefixes.iter().find_map(|prefix| path.strip_prefix(prefix)) {
         let rpc = rpc.to_owned();
@@ -98,7 +103,7 @@ async fn answer(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
         return v2::serve(api, request).await;
     }
     if store_ui::is_for(path) {
-        // It is told nothing: here the page asks whoever serves it, on behalf of whoever logs in there.
+        // The session is empty: the page queries this member, as the user who logs in.
         return store_ui::answer(&request, Bytes::from_static(b"{}")).map(Body::from);
     }
     let known = PATHS.contains(&path) || health::Probe::of_path(path).is_some();
@@ -124,7 +129,7 @@ async fn answer(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
     }
 }
 
-/// What `/version` tells.
+/// The response of `/version`.
 #[derive(Serialize)]
 struct Versions {
     etcdserver: &'static str,
@@ -142,10 +147,10 @@ impl Versions {
     }
 }
 
-/// An error as the gateway words it: a gRPC code, a text, and details, of which there are none.
+/// A gateway error body. `details` is always empty.
 ///
-/// etcd up to 3.5 had the text under `error` as well, and clients of that time (Patroni of Debian 12, etcd3-py) read it
-/// nowhere else.
+/// etcd 3.5 and earlier repeated the message in `error`, and some clients (Patroni in Debian 12, etcd3-py) read only
+/// that field.
 #[derive(Serialize)]
 struct Problem<'t> {
     code: i32,
@@ -177,7 +182,7 @@ fn json(status: StatusCode, body: &impl Serialize) -> Response<Body> {
     json_with_reservation(status, body, 0, None)
 }
 
-/// The same of so many bytes, about, which hold a part of the budget until they have been taken.
+/// Like [`json`], for about `bytes` of output. Holds the reservation until the body is sent.
 fn json_with_reservation(
     status: StatusCode,
     body: &impl Serialize,
@@ -188,8 +193,8 @@ fn json_with_reservation(
     match serde_json::to_writer(&mut out, body) {
         Ok(()) => response(status, JSON, with_reservation(out.into(), reservation)),
         Err(error) => {
-            // Only a map with keys that are no strings could do this; there is none.
-            tracing::error!(%error, "an answer could not be written as JSON");
+            // Only a map with non-string keys could fail, and no message has one.
+            tracing::error!(%error, "failed to encode a response as JSON");
             text(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error\n")
         }
     }

@@ -1,11 +1,12 @@
-//! The part of a URL behind the question mark.
+//! A lenient parser for URL query strings,
+//! used by the health endpoints.
 
-/// Its parameters in order, decoded.
+/// The decoded parameters, in order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Reads `a=1&b&a=2`. Nothing is an error: what cannot be decoded stays as it is.
+    /// Parses `a=1&b&a=2`. Invalid escapes are kept as written.
     pub(super) fn parse(query: &str) -> Self {
         let pairs = query.split('&').filter(|pair| !pair.is_empty());
         Self(
@@ -26,7 +27,6 @@ impl Query {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The parameter is there, with whatever value.
     pub(super) fn has(&self, name: &str) -> bool {
         self.all(name).next().is_some()
     }

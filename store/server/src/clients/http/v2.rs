@@ -1,6 +1,7 @@
-//! The HTTP API of etcd 2, on the same keys as version 3: what requests mean is `store-v2`'s affair, here they are
-//! performed. `keys.rs` reads and writes, `watch.rs` waits, `cluster.rs` is members and figures, `auth.rs` users and roles, `stats.rs` counts, `guest.rs` is
-//! who calls.
+//! The etcd v2 HTTP API, served from the v3 keyspace. `store-v2` interprets requests, and this module executes them.
+//!
+//! `keys.rs` and `watch.rs` serve keys, `cluster.rs` and `stats.rs` members and statistics, and `auth.rs` users and
+//! roles. `guest.rs` authenticates the caller.
 
 mod auth;
 mod cluster;
@@ -30,7 +31,7 @@ const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
-/// What [`serve`] answers; `<…>` stands for a name.
+/// The routes of [`serve`]. `<…>` is a placeholder.
 pub(super) const PATHS: [&str; 13] = [
     "/v2/keys",
     "/v2/keys/<key>",
@@ -67,9 +68,9 @@ pub(super) async fn serve(api: Arc<Api>, request: Request<Upload>) -> Response<B
     answer
 }
 
-/// A failure of the store, as version 2 tells it.
+/// Converts a store failure to a v2 error.
 fn failed(failure: Failure) -> Error {
-    // What was permitted when it was asked is not any more, or nobody asked then.
+    // Permissions changed, or auth was enabled, after the request was authorized.
     let judged_by_old = [Refusal::AuthOldRevision, Refusal::UserEmpty].map(Failure::Refused);
     if judged_by_old.contains(&failure) {
         return unauthorized();
@@ -85,7 +86,7 @@ fn refused(error: &Error) -> Response<Body> {
     answer
 }
 
-/// Index and raft's place, as every answer about keys shows them.
+/// Adds the etcd index, raft index and raft term headers of key responses.
 fn with_index(api: &Api, answer: &mut Response<Body>, index: i64) {
     let counters = api.handle.counters();
     let headers = answer.headers_mut();

@@ -1,6 +1,6 @@
-//! `/debug/vars`, in the shape of Go's expvar: how the process was started, and where raft is.
+//! `/debug/vars` in the format of Go's expvar: the command line and the raft status.
 //!
-//! What Go tells of its heap is left out, as there is none.
+//! Go's heap statistics do not apply and are omitted.
 
 use http::{Response, StatusCode};
 use serde::Serialize;
@@ -9,7 +9,7 @@ use super::json;
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 
-/// A flag with one of these in its name has a value that nobody is shown.
+/// Values of flags whose name contains this are redacted.
 const SECRET: &str = "password";
 
 #[derive(Serialize)]
@@ -20,7 +20,7 @@ struct Vars {
     raft_status: RaftStatus,
 }
 
-/// As etcd's raft writes it; ids in hexadecimal.
+/// etcd's raft status format, with hexadecimal ids.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct RaftStatus {
@@ -48,7 +48,7 @@ pub(super) fn vars(api: &Api) -> Response<Body> {
             lead: format!("{leader:x}"),
             raft_state: match leader {
                 _ if leader == id => "StateLeader",
-                // Without one, it may be about to ask to become one; that is not told apart here.
+                // Candidates are reported as followers.
                 _ => "StateFollower",
             },
             applied: counters.proposals_applied.get(),

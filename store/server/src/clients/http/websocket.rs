@@ -1,7 +1,7 @@
-//! The gateway's streams as a WebSocket, as etcd's: each text is an object of the request, each line of the answer a text.
-//! For scripts in pages, which can send nothing while they read an answer.
+//! Gateway streams over WebSocket, as in etcd, for browsers, which cannot send while they read an HTTP response. Each
+//! incoming message is one request object, and each response line is one outgoing message.
 //!
-//! What is asked goes through the gateway like any other request, over a connection that never leaves the process.
+//! Requests are forwarded to the gateway over an in-process HTTP/2 connection.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -38,23 +38,23 @@ use crate::clients::connection::ConnectionPermit;
 use crate::clients::grpc::method::Kind;
 use crate::clients::upload::Upload;
 
-/// What a server proves with that it speaks the protocol (RFC 6455, 1.3).
+/// The GUID for `Sec-WebSocket-Accept` (RFC 6455, 1.3).
 const PROOF: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// The word under which a page can send a token: it may set no header but that of protocols.
+/// The subprotocol that precedes a token. Browsers can set no other header on a WebSocket.
 const BEARER: &str = "Bearer";
-/// Texts that wait for the gateway: with more, no more are read.
+/// Maximum messages queued for the gateway before reading pauses.
 const WAITING_MAX: usize = 16;
-/// What the two ends inside the process may have under way.
+/// Buffer size of the in-process connection.
 const INNER_BYTES: usize = 64 << 10;
 
-/// Whether a request wants to go on as a WebSocket.
+/// Whether the request asks for a WebSocket upgrade.
 pub(crate) fn is_wanted<B>(request: &Request<B>) -> bool {
     let upgrade = || request.headers().get(UPGRADE);
     request.version() == Version::HTTP_11
         && upgrade().is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
-/// Agrees, and carries texts to `/v3/<rpc>` and lines back until either side ends.
+/// Accepts the upgrade and relays messages to and from `/v3/<rpc>` until either side closes.
 pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> Response<Body> {
     let headers = request.headers();
     let version = headers.get(SEC_WEBSOCKET_VERSION);
@@ -89,15 +89,15 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
     let caller = Caller::of_request(request.extensions()).cloned();
     let place = request.extensions().get::<ConnectionPermit>().cloned();
     let (closing, upgraded) = (api.closing.clone(), hyper::upgrade::on(&mut request));
-    // All others take one object, and wait for the end of the request, which a page cannot say.
+    // Other methods wait for the end of the request body, which a browser cannot signal.
     let many = gateway::method(rpc).is_some_and(|method| method.kind() == Kind::BidiStream);
     let (tasks, rpc) = (api.upgraded.clone(), rpc.to_owned());
     tasks.spawn(async move {
-        // Safe to cancel: a connection that did not get there is dropped.
+        // Safe to cancel: a connection that has not been upgraded is dropped.
         let Some(Ok(upgraded)) = closing.run_until_cancelled(upgraded).await else {
             return;
         };
-        // As JSON over HTTP: base64 makes bytes a third longer, and names come on top.
+        // Same limit as JSON over HTTP, allowing for base64 and field names.
         let text_bytes_max = Some(api.limits.receive_bytes_max.saturating_mul(2));
         let config = WebSocketConfig::default()
             .max_message_size(text_bytes_max)
@@ -106,14 +106,14 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
         let socket = WebSocketStream::from_raw_socket(socket, Role::Server, Some(config)).await;
         let _place = place;
         if let Err(error) = carry(socket, (api, rpc, caller), (inner, many)).await {
-            // Clients come and go; what they break is theirs.
+            // Client disconnects and protocol errors are routine.
             tracing::debug!(%error, "a WebSocket ended");
         }
     });
     response
 }
 
-/// The token of a request: in the header for it, or behind the word for it among the protocols.
+/// Extracts the token from `Authorization`, or from `Sec-WebSocket-Protocol: Bearer, <token>`.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let among_protocols = || {
         let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
@@ -126,7 +126,7 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
 
 type Broken = Box<dyn std::error::Error + Send + Sync>;
 
-/// Both ways at once, until either side ends.
+/// Relays in both directions until either side closes.
 async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
     socket: WebSocketStream<S>,
     (api, rpc, caller): (Arc<Api>, String, Option<Arc<Caller>>),
@@ -185,7 +185,7 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
         out.close().await?;
         Ok(())
     };
-    // Safe to cancel, all of them: when one ends, the others have nobody left to speak to.
+    // All are safe to cancel: the session is over when any of them ends.
     tokio::select! {
         ended = inward => ended,
         ended = outward => ended,
@@ -194,8 +194,8 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Sends lines on as texts, each in as many pieces as it comes in: a long one is never whole in memory. `begun`: the last
-/// text lacks its end.
+/// Sends each line as a text message, fragmented as it arrives, so that a long line is never buffered whole. `begun` is
+/// true while a message is unfinished.
 async fn lines(
     out: &mut (impl Sink<Message, Error = tungstenite::Error> + Unpin),
     mut bytes: Bytes,

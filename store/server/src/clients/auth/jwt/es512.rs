@@ -1,5 +1,5 @@
-//! ES512, the one method of etcd's that the library for the others lacks: ECDSA on the curve P-521, over SHA-512
-//! (RFC 7518, section 3.4). So its tokens are put together and taken apart here.
+//! ES512 tokens: ECDSA on P-521 with SHA-512 (RFC 7518, section 3.4).
+//! Implemented here because etcd supports this method and `jsonwebtoken` does not.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -16,17 +16,16 @@ use super::JwtError;
 use super::keys::{P521, curve_key, key};
 use crate::config::auth::JwtConfig;
 
-/// As the flag and the tokens have it.
+/// The name used in the flag and in the token header.
 pub(super) const METHOD: &str = "ES512";
 
-/// The keys.
 pub(super) struct Es512 {
-    /// `None` = only checks what others have signed.
+    /// `None` if the store only verifies tokens.
     signs: Option<SigningKey>,
     checks: VerifyingKey,
 }
 
-/// The first part of a token.
+/// The JWT header.
 #[derive(Serialize, Deserialize)]
 struct Head<'t> {
     alg: &'t str,

@@ -1,4 +1,5 @@
-//! The keys of tokens, as they stand in files, and what is signed and checked with them.
+//! Loads JWT keys from files.
+//! Signs and verifies tokens with them.
 
 use std::path::PathBuf;
 
@@ -13,21 +14,19 @@ use super::JwtError;
 use super::es512::{self, Es512};
 use crate::config::auth::JwtConfig;
 
-/// The keys of one method.
+/// The keys for one signing method.
 pub(super) enum Keys {
-    /// Of a method the library knows.
+    /// A method that `jsonwebtoken` supports.
     Common {
         method: Algorithm,
-        /// `None` = only checks what others have signed.
+        /// `None` if the store only verifies tokens.
         signs: Option<EncodingKey>,
         checks: DecodingKey,
     },
-    /// See [`Es512`].
     Es512(Box<Es512>),
 }
 
 impl Keys {
-    /// Reads them.
     pub(super) fn load(config: &JwtConfig) -> Result<Self, JwtError> {
         if config.method == es512::METHOD {
             return Ok(Self::Es512(Box::new(Es512::load(config)?)));
@@ -52,7 +51,7 @@ impl Keys {
             None => None,
         };
         let public = match &config.public_key {
-            // The HS methods have one secret for both.
+            // The HS methods sign and verify with the same secret.
             Some(path) if !is_shared(method) => {
                 Some(key(config, path, |bytes| public_key(method, bytes))?)
             }
@@ -90,7 +89,7 @@ impl Keys {
         }
     }
 
-    /// What a token says, if it is genuine; whether it is good now is for the caller to see.
+    /// Returns the claims if the signature is valid. The caller checks the validity period.
     pub(super) fn claims<C: DeserializeOwned>(&self, token: &str) -> Option<C> {
         match self {
             Self::Common { method, checks, .. } => {
@@ -167,7 +166,7 @@ pub(super) const P521: &[u8] = &[
     0x30, 0x10, 6, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1, 6, 5, 0x2b, 0x81, 4, 0, 0x23,
 ];
 
-/// A private key on a curve, in either form.
+/// Parses an EC private key in SEC 1 or PKCS#8 format.
 pub(super) fn curve_key(curve: &[u8], pem: &[u8]) -> jsonwebtoken::errors::Result<EncodingKey> {
     match pkcs8_of_sec1(curve, pem) {
         Some(der) => Ok(EncodingKey::from_ec_der(&der)),
@@ -175,8 +174,8 @@ pub(super) fn curve_key(curve: &[u8], pem: &[u8]) -> jsonwebtoken::errors::Resul
     }
 }
 
-/// OpenSSL writes EC keys in the form of SEC 1, the library reads PKCS#8, which is the same within an
-/// envelope that names the curve (RFC 5208, RFC 5915).
+/// Converts SEC 1, which OpenSSL writes, to PKCS#8, which `jsonwebtoken` reads. PKCS#8 adds an envelope that names the
+/// curve (RFC 5208, RFC 5915).
 fn pkcs8_of_sec1(curve: &[u8], pem: &[u8]) -> Option<Vec<u8>> {
     const BEGIN: &str = "-----BEGIN EC PRIVATE KEY-----";
     const END: &str = "-----END EC PRIVATE KEY-----";

@@ -132,7 +132,11 @@ fn a_new_password_and_the_end_of_the_user_end_it() {
     users.change(AuthChange::UserDelete { name: "u".into() });
     assert_eq!(check(&users), Err(TokenError::Unknown));
     users.add("u");
-    assert_eq!(check(&users), Err(TokenError::Invalid), "another of that name");
+    assert_eq!(
+        check(&users),
+        Err(TokenError::Invalid),
+        "another of that name"
+    );
 }
 
 #[test]

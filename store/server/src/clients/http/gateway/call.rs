@@ -1,4 +1,5 @@
-//! One call over the gateway: JSON in, JSON out, and in between the functions that serve gRPC.
+//! One gateway call.
+//! Decodes the JSON request, runs the gRPC handler and encodes the response as JSON.
 
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -21,21 +22,20 @@ use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
-use crate::clients::grpc::stats::{StreamStats, MessageCount};
-use crate::clients::grpc::large::{self, RangeResult, Budgeted};
+use crate::clients::grpc::large::{self, Budgeted, RangeResult};
 use crate::clients::grpc::metadata::{self, Precondition};
 use crate::clients::grpc::method::Method;
-use crate::clients::grpc::services::{StreamMessage, CallTransport};
+use crate::clients::grpc::services::{CallTransport, StreamMessage};
+use crate::clients::grpc::stats::{MessageCount, StreamStats};
 use crate::clients::grpc::stream::{Messages, require_leader};
 use crate::clients::grpc::txn::op_limit;
 use crate::clients::http::{JSON, json, json_with_reservation, response};
 use crate::clients::spans::End;
 use crate::clients::upload::Upload;
 
-/// Headers of the gRPC answer that the gateway passes on come under this name.
+/// The name under which the gateway forwards the gRPC content type.
 const OF_GRPC: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
-/// A call over the gateway.
 pub(super) struct GatewayCall {
     pub(super) api: Arc<Api>,
     pub(super) method: Method,
@@ -43,7 +43,7 @@ pub(super) struct GatewayCall {
     pub(super) request: Request<Upload>,
 }
 
-/// A line of a stream: a message, or why there are no more.
+/// One line of a streamed response: a message or the final error.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Line<'t, R> {
@@ -51,8 +51,7 @@ enum Line<'t, R> {
     Error(Broken<'t>),
 }
 
-/// Why a stream ends. etcd up to 3.5 said it in `grpc_code`, `http_code` and `http_status`, and clients of that time
-/// look there alone.
+/// The error that ends a stream. Clients of etcd 3.5 and earlier read only `grpc_code`, `http_code` and `http_status`.
 #[derive(Serialize)]
 struct Broken<'t> {
     code: i32,
@@ -78,7 +77,7 @@ impl<'t> Broken<'t> {
 }
 
 impl GatewayCall {
-    /// Who calls, and whether the method is for them.
+    /// Checks the metadata and authenticates the call.
     async fn admitted(&self) -> Result<(Precondition, Call), Status> {
         let headers = self.request.headers();
         let wanted = metadata::wanted(headers)?;
@@ -88,7 +87,7 @@ impl GatewayCall {
         Ok((wanted, call))
     }
 
-    /// The one message of a request.
+    /// Reads and decodes the single request message.
     async fn message<M: DeserializeOwned + Default>(self) -> Result<M, Status> {
         let bytes_max = json_bytes_max(self.api.limits.receive_bytes_max);
         let body = self
@@ -108,7 +107,7 @@ impl GatewayCall {
 }
 
 impl GatewayCall {
-    /// One message each way, and an answer that `write` makes of the message, with the length that has over gRPC.
+    /// Serves a unary call. `write` returns the response and its protobuf size.
     async fn unary_with_encoder<C, M, R, F>(
         self,
         serve: impl FnOnce(C, M) -> F + Send,
@@ -148,8 +147,8 @@ impl GatewayCall {
         }
     }
 
-    /// Who calls, or why not, and the one message of a request; what is no request is an error, and counts as none, as
-    /// in etcd.
+    /// Returns the admission result and the request message. A malformed request gives the outer error and is not
+    /// counted, as in etcd.
     async fn asked<M>(self) -> Result<(Result<(Precondition, Call), Status>, M), Status>
     where
         M: DeserializeOwned + Default,
@@ -185,9 +184,12 @@ impl CallTransport for GatewayCall {
         let written = |budgeted: Budgeted<R>| {
             let (answer, reservation) = budgeted.into_parts();
             let bytes = answer.encoded_len();
-            // Base64 makes bytes a third longer; a buffer that grows is there twice meanwhile.
+            // Base64 adds a third. Allocate enough up front, because growing briefly doubles the memory.
             let text = bytes + bytes / 2;
-            Ok((json_with_reservation(StatusCode::OK, &answer, text, reservation), bytes))
+            Ok((
+                json_with_reservation(StatusCode::OK, &answer, text, reservation),
+                bytes,
+            ))
         };
         self.unary_with_encoder(serve, written).await
     }
@@ -199,8 +201,9 @@ impl CallTransport for GatewayCall {
                 let (answer, _) = ranged.into_parts();
                 return Ok((json(StatusCode::OK, &answer), bytes));
             }
-            let body = pieces::body(ranged)
-                .map_err(|error| Status::internal(format!("write an answer as JSON: {error}")))?;
+            let body = pieces::body(ranged).map_err(|error| {
+                Status::internal(format!("failed to encode the response as JSON: {error}"))
+            })?;
             Ok((response(StatusCode::OK, JSON, body), bytes))
         };
         self.unary_with_encoder(large::range, written).await
@@ -222,11 +225,14 @@ impl CallTransport for GatewayCall {
             Err(status) => return refused(&status),
         };
         let mut stats = StreamStats::new(&api.call_stats, method);
-        stats.request_counter().received(MessageCount::one(message.encoded_len()));
+        stats
+            .request_counter()
+            .received(MessageCount::one(message.encoded_len()));
         let opened = match call {
             Ok((wanted, call)) => {
                 let opened = deadline.one(open(call.into(), message)).await;
-                opened.map(|answers| require_leader(wanted, api.leader_loss.clone(), answers).boxed())
+                opened
+                    .map(|answers| require_leader(wanted, api.leader_loss.clone(), answers).boxed())
             }
             Err(status) => Err(status),
         };
@@ -278,7 +284,7 @@ impl CallTransport for GatewayCall {
     }
 }
 
-/// Answers with a line for each message. An error before the first decides the status, one behind it is the last
+/// Streams one line per message. An error before the first message sets the HTTP status. A later one becomes the last
 /// line.
 async fn lines<A: StreamMessage>(
     answers: BoxStream<'static, Result<A, Status>>,
@@ -323,8 +329,8 @@ async fn lines<A: StreamMessage>(
 fn line(line: &impl Serialize) -> Option<Bytes> {
     let mut out = BytesMut::new().writer();
     if let Err(error) = serde_json::to_writer(&mut out, line) {
-        // Only a map with keys that are no strings could do this; there is none.
-        tracing::error!(%error, "an answer could not be written as JSON");
+        // Only a map with non-string keys could fail, and no message has one.
+        tracing::error!(%error, "failed to encode a response as JSON");
         return None;
     }
     let mut out = out.into_inner();
@@ -336,7 +342,7 @@ const fn grpc() -> HeaderValue {
     HeaderValue::from_static("application/grpc")
 }
 
-/// Base64 makes bytes a third longer, and names and quotes come on top.
+/// Allows for base64, which adds a third, and for field names and quotes.
 const fn json_bytes_max(message_bytes_max: usize) -> usize {
     message_bytes_max.saturating_mul(2)
 }

@@ -1,4 +1,5 @@
-//! What the head of a request says about the call, by the names the grpc-gateway project has for it.
+//! The request headers defined by grpc-gateway:
+//! call metadata and the timeout.
 
 use std::future::Future;
 use std::time::Duration;
@@ -11,13 +12,13 @@ use tonic::Status;
 use super::malformed;
 use crate::clients::grpc::errors::ApiError;
 
-/// Stands before the names of a call's metadata: `Grpc-Metadata-Token` is `token`.
+/// Prefix of metadata headers: `Grpc-Metadata-Token` carries `token`.
 const METADATA: &str = "grpc-metadata-";
 
-/// How long the client waits: a number and its unit.
+/// The client's timeout: a number followed by a letter, such as `5S`.
 const TIMEOUT: &str = "grpc-timeout";
 
-/// Adds metadata by its own names, which it has over gRPC.
+/// Copies each metadata header to its unprefixed gRPC name.
 pub(super) fn add_metadata(headers: &mut HeaderMap) {
     let own = |(name, value): (&HeaderName, &HeaderValue)| {
         let name = name.as_str().strip_prefix(METADATA)?;
@@ -27,12 +28,12 @@ pub(super) fn add_metadata(headers: &mut HeaderMap) {
     headers.extend(metadata);
 }
 
-/// Until when the client waits; `None` = as long as it takes.
+/// The client's deadline, if it set one.
 #[derive(Clone, Copy)]
 pub(super) struct Deadline(Option<Instant>);
 
 impl Deadline {
-    /// As the request says.
+    /// Parses the `grpc-timeout` header.
     pub(super) fn of(headers: &HeaderMap) -> Result<Self, Status> {
         let Some(given) = headers.get(TIMEOUT) else {
             return Ok(Self(None));
@@ -42,7 +43,7 @@ impl Deadline {
         Ok(Self(Instant::now().checked_add(time)))
     }
 
-    /// The answer, if it comes in time.
+    /// Applies the deadline to a single response.
     pub(super) async fn one<A>(
         self,
         answer: impl Future<Output = Result<A, Status>>,
@@ -55,7 +56,7 @@ impl Deadline {
         }
     }
 
-    /// The answers that come in time, and behind them why there are no more.
+    /// Applies the deadline to a stream, which then ends with `DeadlineExceeded`.
     pub(super) fn many<A: Send + 'static>(
         self,
         answers: BoxStream<'static, Result<A, Status>>,
@@ -81,7 +82,7 @@ fn late() -> Status {
 fn parse(text: &str) -> Option<Duration> {
     let unit = text.chars().last()?;
     let number: i64 = text.strip_suffix(unit)?.parse().ok()?;
-    // Below zero it is over at once.
+    // A negative timeout expires immediately.
     let number = u32::try_from(number.max(0)).unwrap_or(u32::MAX);
     let unit = match unit {
         'H' => Duration::from_secs(3600),

@@ -1,4 +1,5 @@
-//! JSON objects that come one after the other in a body: the requests of a stream.
+//! Splits a streamed request body into consecutive JSON objects.
+//! Each object is one request of a streaming call.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -11,17 +12,17 @@ use tonic::Status;
 
 use super::{malformed, text};
 use crate::clients::api::Api;
+use crate::clients::body_reader::{BodyError, BodyReader};
 use crate::clients::grpc::errors::ApiError;
-use crate::clients::body_reader::{BodyReader, BodyError};
 use crate::clients::upload::Upload;
 
-/// Room that is taken at least for an object that is half there: a piece of a body.
+/// Minimum memory reservation for a partial object: one body frame.
 const ROOM_BYTES_MIN: usize = 16 << 10;
 
-/// Finds where objects end, in bytes that come in pieces; looks at each byte once.
+/// Finds object boundaries incrementally, scanning each byte once.
 #[derive(Debug, Default)]
 struct Splitter {
-    /// Bytes of the object that have been looked at.
+    /// Bytes of the current object scanned so far.
     seen: usize,
     /// Open braces and brackets.
     depth: usize,
@@ -30,8 +31,8 @@ struct Splitter {
 }
 
 impl Splitter {
-    /// Length of the object that `bytes` begin with, once it is there whole. What is no object is as long as it
-    /// takes to see that.
+    /// Returns the length of the first object once it is complete. Other input is cut off early, for the parser to
+    /// reject.
     fn end(&mut self, bytes: &[u8]) -> Option<usize> {
         for (at, byte) in bytes.iter().enumerate().skip(self.seen) {
             if self.in_text {
@@ -59,26 +60,25 @@ impl Splitter {
     }
 }
 
-/// Requests on their way in. Between them they may stand still for ever; one that was begun goes on, and has room in
-/// memory, or they end.
+/// A request stream. It may idle indefinitely between objects, but a partial object must make progress and fit the
+/// memory budget.
 pub(super) struct Objects<M> {
     body: Upload,
     api: Arc<Api>,
-    /// Read and not yet given out.
+    /// Bytes received but not yet decoded.
     bytes: BytesMut,
     splitter: Splitter,
-    /// Longest object that is taken.
+    /// Maximum size of an object.
     bytes_max: usize,
-    /// For an object that is half there.
+    /// Memory reservation for a partial object.
     room: Option<OwnedSemaphorePermit>,
-    /// How much room that is.
+    /// Size of that reservation.
     room_bytes: usize,
     ended: bool,
     message: PhantomData<fn() -> M>,
 }
 
 impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
-    /// The objects in a body.
     pub(super) fn new(api: Arc<Api>, body: Upload, bytes_max: usize) -> Self {
         Self {
             body,
@@ -93,7 +93,7 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
         }
     }
 
-    /// The next one; `None` after the last. Safe to cancel: what was read stays here.
+    /// Returns the next request. Safe to cancel: received bytes stay buffered.
     async fn next(&mut self) -> Option<Result<M, Status>> {
         while !self.ended {
             match self.buffered() {
@@ -114,13 +114,13 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
         None
     }
 
-    /// Reads on; safe to cancel.
+    /// Reads one more chunk. Safe to cancel.
     async fn read(&mut self) -> Result<(), BodyError> {
         let piece = if self.bytes.is_empty() {
             (self.room, self.room_bytes) = (None, 0);
             BodyReader::next_chunk_untimed(&mut self.body).await?
         } else {
-            // Nobody says how long it will be: room for twice of what is there.
+            // The final size is unknown, so double the reservation.
             if self.bytes.len() > self.room_bytes {
                 let more = self.bytes.len().max(ROOM_BYTES_MIN);
                 let room = self.api.body_reader.reserve(more).await?;
@@ -144,7 +144,7 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
         Some(Err(refused))
     }
 
-    /// The next object among what has been read.
+    /// Decodes the next buffered object, if it is complete.
     fn buffered(&mut self) -> Result<Option<M>, Status> {
         if self.splitter.seen == 0 {
             let space = self.bytes.iter().take_while(|byte| is_space(**byte));
@@ -162,7 +162,6 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
         Ok(None)
     }
 
-    /// Them as a stream.
     pub(super) fn stream(self) -> impl Stream<Item = Result<M, Status>> + Send {
         futures::stream::unfold(self, async |mut objects| {
             let message = objects.next().await?;
@@ -171,7 +170,6 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
     }
 }
 
-/// What JSON has between values.
 const fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r')
 }
@@ -180,7 +178,7 @@ const fn is_space(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    /// What a parser that sees all at once makes of it.
+    /// Reference result from parsing the whole text at once.
     fn twin(text: &str) -> Vec<serde_json::Value> {
         let values = serde_json::Deserializer::from_str(text).into_iter();
         values.map(Result::unwrap).collect()

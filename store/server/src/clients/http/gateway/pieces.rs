@@ -1,4 +1,5 @@
-//! A large answer on its way out as JSON: written a piece at a time, so that its text is nowhere in memory as a whole.
+//! Encodes a large range response as JSON in chunks.
+//! The complete text is never in memory.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::{StreamExt as _, stream};
@@ -7,25 +8,20 @@ use store_proto::etcdserverpb as pb;
 use store_proto::mvccpb;
 
 use crate::clients::body::Body;
-use crate::clients::grpc::large::{FRAME_BYTES, Reservation, RangeResult};
+use crate::clients::grpc::large::{FRAME_BYTES, RangeResult, Reservation};
 
-/// The text of an answer, from front to back.
 struct Chunks {
-    /// What goes before the pairs: their message without its end, and the begin of their list.
+    /// The text before the pairs, up to the opening bracket of `kvs`.
     head: Bytes,
     kvs: std::vec::IntoIter<mvccpb::KeyValue>,
-    /// What comes behind them: whether there are more, and the count.
+    /// The text after the pairs, with `more` and `count`.
     tail: Bytes,
-    /// A pair has been written.
+    /// A pair has been written, so the next one needs a comma.
     begun: bool,
     /// Held until all has been written.
     _reservation: Option<Reservation>,
 }
 
-/// The body of an answer.
-///
-/// # Errors
-/// It could not be written as JSON.
 pub(super) fn body(ranged: RangeResult) -> serde_json::Result<Body> {
     Ok(Body::Lines(stream::iter(Chunks::new(ranged)?).boxed()))
 }
@@ -58,7 +54,7 @@ impl Chunks {
     }
 }
 
-/// The fields of a message, without what is around them.
+/// Encodes a message without its outer braces.
 fn fields(message: &impl Serialize) -> serde_json::Result<String> {
     let text = serde_json::to_string(message)?;
     let fields = text
@@ -81,8 +77,8 @@ impl Iterator for Chunks {
                 out.put_u8(b',');
             }
             if let Err(error) = serde_json::to_writer((&mut out).writer(), &kv) {
-                // Only a map with keys that are no strings could do this; there is none.
-                tracing::error!(%error, "a pair could not be written as JSON");
+                // Only a map with non-string keys could fail, and no message has one.
+                tracing::error!(%error, "failed to encode a key-value pair as JSON");
             }
         }
         (!out.is_empty()).then(|| out.freeze())
@@ -123,7 +119,7 @@ mod tests {
             let pieces: Vec<Bytes> = Chunks::new(RangeResult::free(response)).unwrap().collect();
             let joined = pieces.concat();
             if pairs == 0 {
-                // An empty list is as good as none.
+                // An empty list is equivalent to an omitted one.
                 assert_eq!(joined, br#"{"header":{"revision":"7"},"kvs":[]}"#);
                 continue;
             }

@@ -1,17 +1,15 @@
-//! A message from its JSON text, by protobuf's JSON mapping.
+//! Decodes a message by protobuf's JSON mapping.
+//! Adds the handling of `null` fields, which the generated code lacks.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Values a text may have that is read once more: as a tree each takes some thirty bytes, a few of the text's. Ten times
-/// what a transaction of as many operations as are allowed by default has.
+/// Maximum JSON values for the second parse, whose tree takes about 30 bytes per value. Ten times the count in a
+/// transaction of the default maximum size.
 const VALUES_MAX: usize = 10_000;
 
-/// The message. A field that is `null` is one that is not there, which the generated code has never heard of: such a
-/// text, which is rare, is read once more.
-///
-/// # Errors
-/// It is no such message.
+/// Decodes a message. A `null` field means "absent", but the generated code rejects it, so such rare input is parsed
+/// again without those fields.
 pub(super) fn message<M: DeserializeOwned + Default>(text: &[u8]) -> serde_json::Result<M> {
     let refused = match serde_json::from_slice(text) {
         Ok(message) => return Ok(message),
@@ -33,7 +31,7 @@ pub(super) fn message<M: DeserializeOwned + Default>(text: &[u8]) -> serde_json:
     serde_json::from_value(tree).map_err(|_| refused)
 }
 
-/// Takes the fields out that are `null`. Elements of lists stay: there it stands for nothing.
+/// Removes `null` fields. Keeps `null` list elements, which are invalid.
 fn drop_nulls(tree: &mut Value) {
     match tree {
         Value::Object(fields) => {
@@ -64,7 +62,7 @@ mod tests {
             message::<PutRequest>(b"null").unwrap(),
             PutRequest::default()
         );
-        // As text, it is text.
+        // The string "null" is an ordinary value.
         let put: PutRequest = message(br#"{"key":"null"}"#).unwrap();
         assert_eq!(put.key.len(), 3);
     }

@@ -1,14 +1,15 @@
-//! What has been served, by method.
+//! Metrics about served requests:
+//! gRPC calls by method, maintenance operations and health checks.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use diagnostics::metrics::{Exposition, Kind};
 
-use crate::clients::grpc::stats::{CallStats, code_name};
 use crate::clients::grpc::method::Method;
+use crate::clients::grpc::stats::{CallStats, code_name};
 use crate::process::counters::TIME_BUCKETS_US;
 
-/// Calls, their messages and how they ended.
+/// Counts of calls, messages and status codes.
 pub(super) fn calls(page: &mut Exposition, call_stats: &CallStats) {
     use Kind::Counter;
     for (name, help, value) in [
@@ -19,7 +20,7 @@ pub(super) fn calls(page: &mut Exposition, call_stats: &CallStats) {
         ),
         (
             "etcd_network_client_grpc_sent_bytes_total",
-            "Bytes of answers to gRPC clients.",
+            "Bytes of responses to gRPC clients.",
             &call_stats.sent_bytes,
         ),
         (
@@ -29,12 +30,12 @@ pub(super) fn calls(page: &mut Exposition, call_stats: &CallStats) {
         ),
         (
             "etcd_server_health_success",
-            "Health questions answered with yes.",
+            "Successful /health checks.",
             &call_stats.health_success,
         ),
         (
             "etcd_server_health_failures",
-            "Health questions answered with no.",
+            "Failed /health checks.",
             &call_stats.health_failures,
         ),
     ] {
@@ -49,7 +50,7 @@ pub(super) fn calls(page: &mut Exposition, call_stats: &CallStats) {
     };
     per_method(
         "grpc_server_started_total",
-        "Calls begun.",
+        "Started calls.",
         |call_stats, method| &call_stats.of(method).started,
     );
     per_method(
@@ -63,7 +64,7 @@ pub(super) fn calls(page: &mut Exposition, call_stats: &CallStats) {
         |call_stats, method| &call_stats.of(method).sent,
     );
     let name = "grpc_server_handled_total";
-    page.metric(name, Counter, "Calls ended, by code.");
+    page.metric(name, Counter, "Completed calls, by status code.");
     for method in Method::ALL {
         for (code, handled) in call_stats.of(*method).handled.iter().enumerate() {
             let handled = handled.load(Relaxed);
@@ -77,13 +78,13 @@ pub(super) fn calls(page: &mut Exposition, call_stats: &CallStats) {
     }
 }
 
-/// Times of calls by method, of those that have been called.
+/// Call durations for each method that has been called.
 pub(super) fn call_times(page: &mut Exposition, call_stats: &CallStats) {
     if !call_stats.timed {
         return;
     }
     let name = "grpc_server_handling_seconds";
-    let help = "Time from the begin of a call to its end.";
+    let help = "Duration of a call.";
     page.metric(name, Kind::Histogram, help);
     for method in Method::ALL {
         let times = &call_stats.of(*method).took;
@@ -95,22 +96,22 @@ pub(super) fn call_times(page: &mut Exposition, call_stats: &CallStats) {
     }
 }
 
-/// What operators have done.
+/// Hashes, snapshots and learner promotions.
 pub(super) fn chores(page: &mut Exposition, call_stats: &CallStats) {
     for (name, help, times) in [
         (
             "etcd_mvcc_hash_duration_seconds",
-            "Time of a checksum of all pairs.",
+            "Duration of a Hash call.",
             &call_stats.hash,
         ),
         (
             "etcd_mvcc_hash_rev_duration_seconds",
-            "Time of a checksum of all pairs at a revision.",
+            "Duration of a HashKV call.",
             &call_stats.hash_kv,
         ),
         (
             "etcd_disk_backend_snapshot_duration_seconds",
-            "Time of making and sending a snapshot to a client.",
+            "Duration of building a snapshot and sending it to a client.",
             &call_stats.snapshots,
         ),
     ] {
@@ -133,11 +134,15 @@ pub(super) fn chores(page: &mut Exposition, call_stats: &CallStats) {
     }
 }
 
-/// The checks of health that were asked for.
+/// Results of the health checks that have run.
 pub(super) fn checks(page: &mut Exposition, call_stats: &CallStats) {
     let checks = call_stats.checks.all();
     let name = "etcd_server_healthcheck";
-    page.metric(name, Kind::Gauge, "1 if the check went well the last time.");
+    page.metric(
+        name,
+        Kind::Gauge,
+        "1 if the latest run of the check passed.",
+    );
     for ((probe, check), counters) in &checks {
         let labels = [("type", *probe), ("name", *check)];
         page.sample(name, &labels, u8::from(counters.passed));

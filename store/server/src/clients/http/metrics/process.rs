@@ -1,8 +1,8 @@
-//! What the system says of the process; left out where it does not say.
+//! Process metrics from `/proc` and the resource limits.
+//! Unavailable values are omitted.
 
 use diagnostics::metrics::{Exposition, Kind};
 
-/// The process's own numbers.
 pub(super) fn process(page: &mut Exposition) {
     use Kind::Gauge;
     let page_bytes = rustix::param::page_size() as u64;
@@ -23,7 +23,7 @@ pub(super) fn process(page: &mut Exposition) {
         page.single("os_fd_used", Gauge, "Open file descriptors.", open);
     }
     if let Some(limit) = rustix::process::getrlimit(rustix::process::Resource::Nofile).current {
-        let help = "Most file descriptors that may be open.";
+        let help = "Maximum number of open file descriptors.";
         page.single("process_max_fds", Gauge, help, limit);
         page.single("os_fd_limit", Gauge, help, limit);
     }
@@ -53,7 +53,7 @@ const USER: usize = 14;
 const SYSTEM: usize = 15;
 const START: usize = 22;
 
-/// One of these numbers. The second field, which ends with the last bracket, may hold spaces.
+/// Parses a numeric field. Counts from the last `)`, because field 2 (the command name) may contain spaces.
 fn field(stat: &str, number: usize) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     fields

@@ -1,4 +1,5 @@
-//! `/v2/auth`: users and roles. What requests mean is `store-v2`'s affair; here passwords are hashed and changes made.
+//! `/v2/auth`: users and roles.
+//! `store-v2` interprets the requests. This module hashes passwords and proposes the changes.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::clients::http::{JSON, response};
 use crate::clients::upload::Upload;
 use crate::replica::handle::{Consistency, Failure, Handle};
 
-/// What a path is about.
+/// The resource that a path names.
 #[derive(Clone, Copy)]
 enum About<'p> {
     Enabled,
@@ -56,7 +57,7 @@ fn denied(status: u16, text: impl Into<String>) -> Denied {
     Denied { status, text }
 }
 
-/// Answers what stands behind `/v2/auth`.
+/// Serves a request. `rest` is the path after `/v2/auth`.
 pub(super) async fn serve(api: &Arc<Api>, rest: &str, request: Request<Upload>) -> Response<Body> {
     let about = match About::of(rest) {
         Ok(about) => about,
@@ -81,7 +82,7 @@ fn told(denied: &Denied) -> Response<Body> {
     message(status, &denied.text)
 }
 
-/// Whoever may look at and change users and roles.
+/// Requires the root role and returns a handle that acts as the caller.
 async fn root(api: &Api, request: &Request<Upload>) -> Result<Handle, Denied> {
     let stranger = |_| denied(401, "Insufficient credentials");
     let guest = Guest::of(api, request).await.map_err(stranger)?;
@@ -92,7 +93,7 @@ async fn root(api: &Api, request: &Request<Upload>) -> Result<Handle, Denied> {
     })
 }
 
-/// Users and roles as they are now, wherever they were changed.
+/// Reads users and roles linearizably.
 async fn now(handle: &Handle) -> Result<Arc<Auth>, Denied> {
     let answer = handle.auth(Consistency::Linearizable).await;
     answer.map(|answer| answer.body).map_err(failed)
@@ -161,7 +162,7 @@ async fn change(
     })
 }
 
-/// One after the other: version 3 has a word for each only.
+/// Proposes the changes one by one, because v3 has no batch of auth changes.
 async fn make(handle: &Handle, changes: Vec<AuthChange>) -> Result<(), Denied> {
     for change in changes {
         handle
@@ -183,7 +184,7 @@ async fn read(api: &Api, request: Request<Upload>) -> Result<Bytes, Denied> {
     body.map_err(|_| denied(400, "Invalid JSON in request body."))
 }
 
-/// A failure of the store; what somebody else was quicker with is a conflict.
+/// Converts a store failure. Losing a race with another change is a conflict.
 fn failed(failure: Failure) -> Denied {
     let code = match failure {
         Failure::Refused(Refusal::PermissionDenied | Refusal::UserEmpty) => 401,

@@ -1,4 +1,5 @@
 //! `/v2/members`, `/v2/machines` and `/v2/stats`.
+//! Membership changes use the gRPC handlers.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -21,14 +22,14 @@ use crate::clients::http::{JSON, response, text};
 use crate::clients::upload::Upload;
 use crate::replica::handle::{Consistency, MemberInfo};
 
-/// What adds or changes a member.
+/// The request body for adding or updating a member.
 #[derive(Deserialize)]
 struct PeerUrls {
     #[serde(rename = "peerURLs", default)]
     urls: Vec<String>,
 }
 
-/// Answers what stands behind `/v2`, apart from keys and `/v2/auth`.
+/// Serves all v2 paths except keys and auth. `rest` is the path after `/v2`.
 pub(super) async fn serve(api: &Arc<Api>, rest: &str, request: Request<Upload>) -> Response<Body> {
     let guest = match Guest::of(api, &request).await {
         Ok(guest) => guest,
@@ -83,7 +84,7 @@ async fn members(
     request: Request<Upload>,
 ) -> Response<Body> {
     let method = request.method().clone();
-    // Told alike whether or not a member is named, as etcd does.
+    // etcd sends the same `Allow` header with and without a member id.
     let allowed = "GET,POST,DELETE,PUT";
     let fits = match id {
         "" => method != Method::PUT && method != Method::DELETE,
@@ -229,7 +230,7 @@ async fn about_self(api: &Api) -> Response<Body> {
     )
 }
 
-/// How fast the others answer. The last, the longest, the shortest and the spread are not kept, so they are not shown.
+/// Follower latencies. Only the average is tracked, so current, minimum, maximum and deviation are omitted.
 fn about_followers(api: &Api) -> Response<Body> {
     let (own, counters) = (api.handle.member_id(), api.handle.counters());
     if counters.leader.get() != own {

@@ -1,8 +1,7 @@
-//! Who calls, in version 2: by name and password with each request, as its clients do, by what clients of version 3
-//! show, or without either as far as the role `guest` goes.
+//! Authenticates v2 requests by basic auth, by v3 credentials, or anonymously with the `guest` role.
 //!
-//! A request of version 2 reads and writes more than it shows, such as whether there are directories above. So its right
-//! is judged here, and what is asked of the store says by which state of users and roles: there it stands or falls.
+//! A v2 request touches more keys than it names, such as its parent directories, so its permissions are checked here.
+//! The store receives the auth revision used for that check, and rejects the request if the revision is outdated.
 
 use std::sync::Arc;
 
@@ -20,28 +19,25 @@ use crate::clients::auth::Credentials;
 use crate::clients::upload::Upload;
 use crate::replica::handle::{Consistency, Handle};
 
-/// See the module.
 pub(super) struct Guest {
     who: Who,
-    /// [`Auth::revision`] by which it is judged.
+    /// The [`Auth::revision`] at which the caller was authorized.
     revision: u64,
 }
 
-/// As far as it was proven.
 enum Who {
-    /// Nobody asks.
+    /// Auth is disabled.
     Anybody,
-    /// It does not say.
+    /// The request has no credentials.
     Guest,
-    /// By a password of that generation.
+    /// Authenticated by a password of this generation.
     User { name: Arc<str>, generation: u64 },
-    /// By a token or a certificate.
+    /// Authenticated by a token or certificate.
     Holder(Actor),
 }
 
 impl Guest {
-    /// # Errors
-    /// It is not who it says.
+    /// Authenticates the request.
     pub(super) async fn of(api: &Api, request: &Request<Upload>) -> Result<Self, Error> {
         if !api.handle.auth_view().enabled() {
             return Ok(Self {
@@ -70,8 +66,7 @@ impl Guest {
         Ok(Self { who, revision })
     }
 
-    /// # Errors
-    /// It may not.
+    /// Checks that the caller has the permission.
     pub(super) fn require(&self, api: &Api, need: &Need<'_>) -> Result<(), Error> {
         let auth = api.handle.auth_view().current();
         let checked = match &self.who {
@@ -82,7 +77,7 @@ impl Guest {
         checked.map_err(|_| unauthorized())
     }
 
-    /// In whose name users and roles are changed.
+    /// The actor for changes to users and roles.
     pub(super) fn actor(&self) -> Option<Actor> {
         match &self.who {
             Who::Anybody | Who::Guest => None,
@@ -94,7 +89,7 @@ impl Guest {
         }
     }
 
-    /// The way to the driver for what was found to be permitted.
+    /// Returns a handle for operations that `require` has already authorized.
     pub(super) fn handle(&self, api: &Api) -> Handle {
         let revision = self.revision;
         match &self.who {
@@ -103,11 +98,8 @@ impl Guest {
         }
     }
 
-    /// Catches up with the cluster. Whether users or roles are others than those it was judged by, so that another
-    /// attempt is worth while.
-    ///
-    /// # Errors
-    /// It is nobody any more.
+    /// Rereads the auth state linearizably. Returns true if it changed, so that a retry may succeed. Fails if the
+    /// credentials are no longer valid.
     pub(super) async fn renew(&mut self, api: &Api) -> Result<bool, Error> {
         let answer = api.handle.auth(Consistency::Linearizable).await;
         let auth = answer.map_err(failed)?.body;
@@ -117,7 +109,7 @@ impl Guest {
             Who::User { name, generation } => auth
                 .user(name)
                 .is_some_and(|user| user.generation == *generation),
-            // A token says itself for how long it stands.
+            // A token carries its own validity and cannot be renewed here.
             Who::Holder(_) => return Ok(false),
         };
         if !stands {

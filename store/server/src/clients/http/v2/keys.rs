@@ -1,4 +1,5 @@
-//! `/v2/keys`: a read, or a decision by a read and a transaction that fails if it no longer holds.
+//! `/v2/keys`. Writes are optimistic: read the current state, plan the change,
+//! then run a transaction that fails if the state has changed.
 
 use std::sync::Arc;
 
@@ -17,31 +18,33 @@ use store_v2::{
 use super::{Guest, failed, is_read, not_allowed, now_ms, refused, watch, with_index};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
-use crate::clients::grpc::large::{Budget, LARGE_BYTES, RESERVE_TIMEOUT, Reservation, with_reservation};
+use crate::clients::grpc::large::{
+    Budget, LARGE_BYTES, RESERVE_TIMEOUT, Reservation, with_reservation,
+};
 use crate::clients::http::{JSON, response};
 use crate::clients::upload::Upload;
 use crate::replica::handle::{Consistency, Failure, Handle};
 
-/// Times a write is decided anew because somebody else was quicker: those that come between are done themselves, so
-/// that as many writers of one key at once all succeed.
+/// Maximum attempts of a conflicting write. Each conflict means that another writer finished, so this many concurrent
+/// writers of one key all succeed.
 const ATTEMPTS_MAX: usize = 64;
 
-/// Times a request is judged anew because users or roles have changed since: those who change them do so by hand.
+/// Maximum attempts when users or roles change during a request. Such changes are manual and rare.
 const JUDGEMENTS_MAX: usize = 8;
 
-/// Times a listing is begun anew because a compaction has overtaken it.
+/// Maximum attempts of a listing that compactions interrupt.
 const LISTINGS_MAX: usize = 8;
 
-/// How often the bytes of a pair are in memory while it is listed: as they are stored, and as text.
+/// A listed pair is in memory twice: as stored and as JSON.
 const COPIES: u64 = 2;
 
-/// What a pair takes beside them: its place in the tree, its path as a node, and its fields in the text.
+/// Overhead per pair: its tree node, its path and its JSON fields.
 const NODE_BYTES: u64 = 1_024;
 
-/// Leases of others whose time to live one answer asks the leader for.
+/// Maximum TTL lookups per response, for leases not created through v2. Each goes to the leader.
 const LIVES_MAX: usize = 256;
 
-/// Answers a request for the node at `raw`, a path as the URL has it.
+/// Serves a request for the node at `raw`, the undecoded URL path.
 pub(super) async fn serve(api: &Arc<Api>, raw: &str, request: Request<Upload>) -> Response<Body> {
     let verb = match request.method() {
         method if is_read(method) => Verb::Get,
@@ -95,7 +98,7 @@ async fn attempt(api: &Arc<Api>, guest: &Guest, params: &Params) -> Result<Respo
     answer.map(|answer| told(api, &answer, None))
 }
 
-/// The fields of the body, if it is a form.
+/// Reads the body if it is a form. Otherwise returns an empty string.
 async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
     let kind = request.headers().get(CONTENT_TYPE);
     let is_form = kind.is_some_and(|kind| {
@@ -115,7 +118,7 @@ async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
 fn permitted(api: &Api, guest: &Guest, params: &Params) -> Result<(), Error> {
     let (key, below) = (params.path.key(), params.path.below());
     if Nameless::holds(&params.path) {
-        // They are anywhere, and nowhere to be written.
+        // Keys without a v2 path can be anywhere in the keyspace, and are read-only.
         return match params.verb {
             Verb::Get => guest.require(api, &Need::Read(b"\0", &RangeEnd::Open)),
             _ => Err(Error::early(Code::RootReadOnly, params.path.as_str())),
@@ -147,15 +150,15 @@ async fn look(handle: &Handle, path: Path, consistency: Consistency) -> Result<L
     Look::of(path, answer.body, revision).ok_or_else(|| failed(Failure::Stopped))
 }
 
-/// An answer, and its part of the budget for large ranges.
+/// A response and its memory reservation.
 type Listed = (Answer, Option<Reservation>);
 
-/// What a listing has of that budget while it grows.
+/// The memory reservation of a growing listing.
 struct Room<'b> {
     budget: &'b Budget,
     reservation: Option<Reservation>,
     bytes: u64,
-    /// All that its pages count will be kept, so that room for it can be made at once.
+    /// The listing keeps every pair in the range, so the full amount can be reserved up front.
     keeps_all: bool,
 }
 
@@ -169,7 +172,7 @@ impl<'b> Room<'b> {
         }
     }
 
-    /// Makes room for one page more.
+    /// Reserves memory for another page.
     async fn add(&mut self, page: &RangeReply) -> Result<(), Error> {
         let taken = |kv: &KeyValue| COPIES * (kv.key.len() + kv.value.len()) as u64 + NODE_BYTES;
         let bytes: u64 = page.kvs.iter().map(taken).sum();
@@ -179,12 +182,19 @@ impl<'b> Room<'b> {
         }
         let full = |_| failed(Failure::TooManyRequests);
         match &mut self.reservation {
-            Some(reservation) => self.budget.grow(reservation, self.bytes, RESERVE_TIMEOUT).await,
+            Some(reservation) => {
+                self.budget
+                    .grow(reservation, self.bytes, RESERVE_TIMEOUT)
+                    .await
+            }
             None => {
                 let pairs = (page.kvs.len() as u64).max(1);
                 let all = (bytes / pairs).saturating_mul(page.count);
                 let wanted = if self.keeps_all { all } else { 0 };
-                let reservation = self.budget.take(wanted.max(self.bytes), RESERVE_TIMEOUT).await;
+                let reservation = self
+                    .budget
+                    .take(wanted.max(self.bytes), RESERVE_TIMEOUT)
+                    .await;
                 reservation.map(|reservation| self.reservation = Some(reservation))
             }
         }
@@ -206,7 +216,7 @@ async fn get(api: &Api, guest: &Guest, params: &Params) -> Result<Listed, Error>
         let look = look(&handle, params.path.clone(), consistency).await?;
         look.found()?;
         if look.is_dir() {
-            // What is in it is shown with its values.
+            // A directory listing includes the values of its children.
             let below = params.path.below();
             guest.require(api, &Need::Read(&below.start, &below.end))?;
         }
@@ -219,7 +229,7 @@ async fn get(api: &Api, guest: &Guest, params: &Params) -> Result<Listed, Error>
                     room.add(&page.body).await?;
                     listing.take(page.body);
                 }
-                // Compacted while it was read: what there is now is read instead.
+                // The revision was compacted during the read. Restart at the latest one.
                 Err(Failure::Refused(Refusal::Compacted)) => {
                     whole = false;
                     break;
@@ -246,7 +256,7 @@ async fn get_nameless(
         let page = handle.range(page, consistency).await.map_err(failed)?;
         room.add(&page.body).await?;
         nameless.take(page.body, page.header.revision.0);
-        // What follows is read at the same revision.
+        // Later pages use the same revision, so local reads are enough.
         consistency = Consistency::Serializable;
     }
     let answer = nameless.done(&Lives::new(), now_ms())?;
@@ -302,7 +312,7 @@ async fn decide_now(handle: &Handle, params: &Params) -> Result<(Plan, i64), Err
     Ok((plan, there.revision()))
 }
 
-/// A lease whose id says when it ends; ids that are taken are passed over.
+/// Grants a lease whose id encodes its expiry. Retries on an id collision.
 async fn grant(handle: &Handle, term: Term, seconds: i64) -> Result<LeaseId, Error> {
     loop {
         let id = term.lease(rand::random());
@@ -314,7 +324,7 @@ async fn grant(handle: &Handle, term: Term, seconds: i64) -> Result<LeaseId, Err
     }
 }
 
-/// Ends a lease that came to nothing; one that is not ended now ends by itself.
+/// Revokes an unused lease. If that fails, the lease still expires.
 async fn give_back(api: &Api, lease: Option<LeaseId>) {
     if let Some(id) = lease {
         let _ = api
@@ -342,12 +352,16 @@ fn told(api: &Api, answer: &Answer, reservation: Option<Reservation>) -> Respons
     } else {
         StatusCode::OK
     };
-    let mut told = response(status, JSON, with_reservation(answer.json().into(), reservation));
+    let mut told = response(
+        status,
+        JSON,
+        with_reservation(answer.json().into(), reservation),
+    );
     with_index(api, &mut told, answer.index);
     told
 }
 
-/// What a refused request would have been.
+/// The action under which a failed request is counted.
 fn failed_action(params: &Params) -> &'static str {
     let conditional = params.prev_index > 0 || params.prev_value.is_some();
     match (params.verb, params.prev_exist) {

@@ -1,10 +1,11 @@
-//! What `/v2/stats/store` tells.
+//! Request counters for `/v2/stats/store`.
+//! They are per process and reset on restart.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use serde_json::{Map, Value};
 
-/// Kinds of requests, by the names etcd counts them under.
+/// etcd's names for the request kinds.
 const KINDS: [&str; 7] = [
     "gets",
     "sets",
@@ -15,10 +16,9 @@ const KINDS: [&str; 7] = [
     "compareAndDelete",
 ];
 
-/// Requests this process has answered since it started.
 #[derive(Debug, Default)]
 pub(crate) struct V2Stats {
-    /// Done and refused, for each kind.
+    /// Successes and failures per kind.
     kinds: [[AtomicU64; 2]; KINDS.len()],
     pub(super) watchers: AtomicU64,
 }
@@ -34,7 +34,7 @@ impl V2Stats {
         }
     }
 
-    /// As etcd prints it.
+    /// Renders the counters in etcd's format.
     pub(super) fn json(&self, expired: u64) -> Value {
         let mut map = Map::new();
         for (name, [done, failed]) in KINDS.iter().zip(&self.kinds) {

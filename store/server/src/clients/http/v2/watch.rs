@@ -1,4 +1,5 @@
-//! `wait=true`: answers when something changes, or goes on answering.
+//! v2 watches (`wait=true`).
+//! Responds with the next change, or with every change if `stream=true`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,19 +21,18 @@ use crate::clients::body::Body;
 use crate::clients::http::{JSON, response};
 use crate::replica::handle::WatchStream;
 
-/// One client that waits.
 struct Waiting {
     scope: Scope,
     hub: WatchStream,
     closing: CancellationToken,
     api: Arc<Api>,
-    /// It wants no more than one.
+    /// End after the first event.
     once: bool,
     lines: VecDeque<Bytes>,
     ended: bool,
 }
 
-/// Answers at once with the head; what happens comes when it does.
+/// Sends the headers immediately and the events as they occur.
 pub(super) async fn serve(
     api: &Arc<Api>,
     guest: &Guest,
@@ -105,7 +105,7 @@ impl Waiting {
         }
     }
 
-    /// Nothing when there is nothing more to come.
+    /// Queues a batch's events. Returns `None` if the watch has ended.
     fn take(&mut self, batch: Batch) -> Option<()> {
         match batch {
             Batch::Events { events, .. } => {
