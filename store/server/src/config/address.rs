@@ -1,4 +1,5 @@
-//! An address as flags write it: a scheme, a host and a port, or a scheme and a socket file.
+//! Parses the URLs in flags.
+//! An address is a scheme with either a host and port or a Unix socket path.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -8,16 +9,12 @@ use store_transport::dial::Place;
 
 use super::error::ConfigError;
 
-/// How to talk there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scheme {
-    /// In the clear.
     Http,
-    /// Over TLS.
     Https,
-    /// Over a socket file, in the clear.
     Unix,
-    /// Over a socket file with TLS.
+    /// TLS over a Unix socket.
     Unixs,
 }
 
@@ -29,33 +26,31 @@ impl Scheme {
         ("unixs", Self::Unixs),
     ];
 
-    /// Over TLS.
+    /// Whether the scheme uses TLS.
     #[must_use]
     pub const fn is_secure(self) -> bool {
         matches!(self, Self::Https | Self::Unixs)
     }
 
-    /// Over a socket file.
+    /// Whether the scheme uses a Unix socket.
     #[must_use]
     pub const fn is_file(self) -> bool {
         matches!(self, Self::Unix | Self::Unixs)
     }
 }
 
-/// A checked URL of host and port, or of a socket file.
+/// A validated TCP or Unix socket URL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
-    /// How to talk there.
     pub scheme: Scheme,
-    /// A name or an IP address; IPv6 without brackets. With a scheme of socket files, the path: all that
-    /// follows the scheme, so that etcd's `unix://localhost:2379` is a file of that name.
+    /// A host name or IP address, IPv6 without brackets. For a Unix socket, everything after the scheme, so etcd's
+    /// `unix://localhost:2379` names a file.
     pub host: String,
-    /// The port; 0 lets the system pick when listened on. Always 0 with socket files.
+    /// When listening, 0 picks a free port. Always 0 for a Unix socket.
     pub port: u16,
 }
 
 impl Address {
-    /// Plain HTTP at that socket address.
     #[must_use]
     pub fn http(address: SocketAddr) -> Self {
         Self {
@@ -65,10 +60,7 @@ impl Address {
         }
     }
 
-    /// Reads one URL; `flag` is named in the error.
-    ///
-    /// # Errors
-    /// [`ConfigError::BadUrl`] with the part that is wrong.
+    /// Parses one URL. `flag` is used in the error.
     pub fn parse(flag: &'static str, url: &str) -> Result<Self, ConfigError> {
         let bad = |why| ConfigError::BadUrl {
             flag,
@@ -95,7 +87,7 @@ impl Address {
         }
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         if authority.contains(['/', '?', '#', '@']) {
-            return Err(bad("there must be nothing but a host and a port"));
+            return Err(bad("only a host and a port are allowed"));
         }
         let (host, port) = authority
             .rsplit_once(':')
@@ -107,7 +99,7 @@ impl Address {
             Some(v6) => {
                 let v6 = v6.strip_suffix(']').ok_or_else(|| bad("a ] is missing"))?;
                 v6.parse::<Ipv6Addr>()
-                    .map_err(|_| bad("what is in brackets is not an IPv6 address"))?
+                    .map_err(|_| bad("the text in brackets is not an IPv6 address"))?
                     .to_string()
             }
             None if host.contains(':') => return Err(bad("an IPv6 address must be in brackets")),
@@ -117,19 +109,18 @@ impl Address {
         Ok(Self { scheme, host, port })
     }
 
-    /// Whether it leads nowhere but to the machine that uses it.
     #[must_use]
     pub fn is_loopback(&self) -> bool {
         self.bind_ip().is_some_and(|ip| ip.is_loopback())
     }
 
-    /// The socket file, if it is one.
+    /// The socket path, for a Unix socket.
     #[must_use]
     pub fn file(&self) -> Option<&Path> {
         self.scheme.is_file().then(|| Path::new(&self.host))
     }
 
-    /// Where it leads. `localhost` is 127.0.0.1, as it is for those who listen.
+    /// The address to dial. `localhost` means 127.0.0.1, as it does for listeners.
     pub(crate) fn place(&self) -> Place {
         match self.file() {
             Some(path) => Place::File(path.to_owned()),
@@ -140,13 +131,13 @@ impl Address {
         }
     }
 
-    /// Whether the system picks a port: another one each time.
+    /// Whether the OS picks a free port.
     #[must_use]
     pub fn takes_free_port(&self) -> bool {
         self.port == 0 && self.file().is_none()
     }
 
-    /// Whether both are the same port or socket file, whatever is spoken there.
+    /// Whether both name the same port or socket file, ignoring TLS.
     #[must_use]
     pub fn shares_port(&self, other: &Self) -> bool {
         !self.takes_free_port() && self.place() == other.place()
@@ -182,7 +173,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// Reads a comma-separated list of URLs; never empty.
+/// Parses a non-empty, comma-separated list of URLs.
 pub(crate) fn list(flag: &'static str, urls: &str) -> Result<Vec<Address>, ConfigError> {
     urls.split(',')
         .map(|url| Address::parse(flag, url.trim()))
@@ -222,8 +213,8 @@ mod tests {
             ("http://::1:2379", "brackets"),
             ("http://[::1:2379", "] is missing"),
             ("http://[x]:2379", "not an IPv6"),
-            ("http://localhost:2379/path", "nothing but"),
-            ("http://user@localhost:2379", "nothing but"),
+            ("http://localhost:2379/path", "only a host and a port"),
+            ("http://user@localhost:2379", "only a host and a port"),
         ] {
             let error = Address::parse("flag", url).unwrap_err();
             assert!(error.to_string().contains(part), "{url}: {error}");

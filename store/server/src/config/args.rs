@@ -1,4 +1,5 @@
-//! The flags, with etcd's names and defaults.
+//! The command-line flags, with etcd's names and defaults.
+//! The doc comments of the fields are the help text.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use super::logging::JournalArgs;
 use super::security::SecurityArgs;
 use super::traces::TracesArgs;
 
-/// Every flag the store takes, those included that it only accepts: for pages and completions.
+/// All flags, including ignored ones, for man pages and shell completions.
 #[must_use]
 pub fn declared() -> clap::Command {
     let accepted = LATER.iter().map(|later| {
@@ -29,7 +30,7 @@ pub fn declared() -> clap::Command {
     Args::command().args(accepted)
 }
 
-/// Flags of the store. What they mean together is checked in [`super::Config::checked`].
+/// Flags of the store. [`super::Config::checked`] validates them.
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "muster store",
@@ -46,15 +47,16 @@ pub fn declared() -> clap::Command {
     max_term_width = 100
 )]
 pub struct Args {
-    /// Name of this member, for people.
+    /// Human-readable name of this member.
     #[arg(long, default_value = "default", help_heading = "Member")]
     pub name: String,
 
-    /// Folder for everything the store keeps [default: <name>.etcd]
+    /// Path to the data folder [default: <name>.etcd]
     #[arg(long, value_parser = path(), help_heading = "Member")]
     pub data_dir: Option<PathBuf>,
 
-    /// Folder for the log alone, best on a disk of its own; it stays with the data folder. Empty: in the data folder
+    /// Separate folder for the write-ahead log, ideally on a dedicated disk. It belongs to one data folder. Empty =
+    /// inside the data folder
     #[arg(
         long,
         value_name = "FOLDER",
@@ -63,7 +65,7 @@ pub struct Args {
     )]
     pub wal_dir: String,
 
-    /// Where to listen for clients, comma-separated: http, https, unix and unixs URLs. Port 0 picks a free port.
+    /// Comma-separated URLs to listen on for clients (http, https, unix, unixs). Port 0 picks a free port.
     #[arg(
         long,
         value_name = "URLS",
@@ -72,16 +74,16 @@ pub struct Args {
     )]
     pub listen_client_urls: String,
 
-    /// Where clients are told to go, comma-separated [default: the listen URLs]
+    /// Comma-separated client URLs to advertise [default: the listen URLs]
     #[arg(long, value_name = "URLS", help_heading = "Member")]
     pub advertise_client_urls: Option<String>,
 
-    /// Where to listen for other members; empty = nowhere, so that none can be added [default:
-    /// http://localhost:2380; a store of one member does without where that port is taken]
+    /// Comma-separated URLs to listen on for peers. If empty, no members can be added [default: http://localhost:2380;
+    /// a single member starts without it if the port is in use]
     #[arg(long, value_name = "URLS", help_heading = "Cluster")]
     pub listen_peer_urls: Option<String>,
 
-    /// Where other members are told to go; part of this member's identity.
+    /// Peer URLs to advertise to the other members. The member id is derived from them.
     #[arg(
         long,
         value_name = "URLS",
@@ -94,16 +96,16 @@ pub struct Args {
     #[arg(long, value_name = "NAME=URL,…", help_heading = "Cluster")]
     pub initial_cluster: Option<String>,
 
-    /// new: the members listed start together; existing: they run already. Without effect on a member that has
-    /// its data.
+    /// new: bootstrap a cluster of the listed members; existing: join a running cluster. No effect once the member has
+    /// data.
     #[arg(long, default_value = "new", help_heading = "Cluster")]
     pub initial_cluster_state: String,
 
-    /// Tells clusters apart; part of the cluster's identity.
+    /// Token that distinguishes this cluster from others. The cluster id is derived from it.
     #[arg(long, default_value = "etcd-cluster", help_heading = "Cluster")]
     pub initial_cluster_token: String,
 
-    /// Milliseconds between two signs of life of a leader.
+    /// Interval between leader heartbeats, in milliseconds.
     #[arg(
         long,
         value_name = "MS",
@@ -112,7 +114,7 @@ pub struct Args {
     )]
     pub heartbeat_interval: u64,
 
-    /// Milliseconds without a leader until an election begins.
+    /// Time without a heartbeat before an election starts, in milliseconds.
     #[arg(
         long,
         value_name = "MS",
@@ -121,22 +123,22 @@ pub struct Args {
     )]
     pub election_timeout: u64,
 
-    /// Do not wait a whole election timeout after the start. Accepted; a store of one member never waits.
+    /// Shorten the first election timeout. Accepted for compatibility; a single member never waits.
     #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Cluster")]
     pub initial_election_tick_advance: bool,
 
-    /// Go on as the only member, with the data and the ids there are: for the last one when the others are lost.
+    /// Remove all other members and continue alone, keeping the data and ids. For recovery when the others are lost.
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Cluster")]
     pub force_new_cluster: bool,
 
-    /// Refuse changes of the cluster that would cost it its quorum.
+    /// Reject membership changes that would cause quorum loss.
     #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Cluster")]
     pub strict_reconfig_check: bool,
 
-    /// Members that may learn at a time.
+    /// Maximum number of learners in the cluster.
     #[arg(
         long,
         value_name = "MEMBERS",
@@ -145,17 +147,17 @@ pub struct Args {
     )]
     pub max_learners: usize,
 
-    /// Ask before an election whether it could be won.
+    /// Check that an election can be won before starting it.
     #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Cluster")]
     pub pre_vote: bool,
 
-    /// Reach other members from the first address of --initial-advertise-peer-urls that is no loopback one.
+    /// Use the first non-loopback address of --initial-advertise-peer-urls as the source of peer connections.
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Cluster")]
     pub set_member_localaddr: bool,
 
-    /// Entries applied between two snapshots of the state.
+    /// Number of applied entries between snapshots.
     #[arg(
         long,
         value_name = "ENTRIES",
@@ -164,7 +166,7 @@ pub struct Args {
     )]
     pub snapshot_count: u64,
 
-    /// Entries kept behind a snapshot for members that lag a little.
+    /// Number of entries kept after a snapshot so that slow followers can catch up.
     #[arg(
         long,
         value_name = "ENTRIES",
@@ -173,7 +175,7 @@ pub struct Args {
     )]
     pub snapshot_catchup_entries: u64,
 
-    /// Log files to keep. Accepted; the log is cut behind each snapshot and keeps no more than it needs.
+    /// Number of log files to keep. Accepted for compatibility; unneeded files are removed after each snapshot.
     #[arg(
         long,
         value_name = "FILES",
@@ -182,7 +184,7 @@ pub struct Args {
     )]
     pub max_wals: u32,
 
-    /// Snapshots to keep; 0 = all. Each holds the whole state, unlike etcd's, whose default is 5.
+    /// Number of snapshots to keep; 0 = all. Lower than etcd's default of 5, because each holds the whole state.
     #[arg(
         long,
         value_name = "FILES",
@@ -191,7 +193,7 @@ pub struct Args {
     )]
     pub max_snapshots: u32,
 
-    /// Bytes the store may take; 0 = 2 GiB, negative = no bound.
+    /// Storage quota in bytes; 0 = 2 GiB, negative = unlimited.
     #[arg(
         long,
         value_name = "BYTES",
@@ -201,7 +203,7 @@ pub struct Args {
     )]
     pub quota_backend_bytes: i64,
 
-    /// periodic (forget versions older than the retention) or revision (keep that many revisions).
+    /// periodic (compact history older than the retention) or revision (keep that many revisions).
     #[arg(
         long,
         value_name = "MODE",
@@ -210,8 +212,8 @@ pub struct Args {
     )]
     pub auto_compaction_mode: String,
 
-    /// A duration, a bare number of hours, or with mode revision a number of revisions; 0 = off [default: all history is
-    /// kept until it uses a quarter of the quota that the present keys leave]
+    /// History to keep: a duration, a number of hours or, in revision mode, a number of revisions; 0 = never compact
+    /// [default: compact once history uses a quarter of the quota not used by current keys]
     #[arg(long, value_name = "RETENTION", help_heading = "Storage")]
     pub auto_compaction_retention: Option<String>,
 
@@ -220,32 +222,32 @@ pub struct Args {
           default_missing_value = "true", value_parser = go_bool, help_heading = "Storage")]
     pub unsafe_no_fsync: bool,
 
-    /// Between two comparisons of what members hold in memory, and with it all their history; 0s = never.
+    /// Interval between full corruption checks, which compare the members' data and history; 0s = never.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration::parse, help_heading = "Integrity")]
     pub corrupt_check_time: Duration,
 
-    /// Between two comparisons of the members' running checksums, which cost next to nothing; 0s = never.
+    /// Interval between cheap corruption checks, which compare the members' running checksums; 0s = never.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse, help_heading = "Integrity")]
     pub compact_hash_check_time: Duration,
 
-    /// Compare running checksums.
+    /// Periodically compare the members' running checksums.
     #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Integrity")]
     pub compact_hash_check_enabled: bool,
 
-    /// After a start on existing data, serve nobody before the contents have been compared with the other
-    /// members', or none could be reached for a minute.
+    /// After a restart, compare data with the peers before serving clients. Gives up if no peer is reachable for a
+    /// minute.
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Integrity")]
     pub initial_corrupt_check: bool,
 
-    /// A leader whose disk keeps a write waiting this long hands the lead over, if a majority without it was
-    /// faster; 0s = never.
+    /// Transfer leadership if the leader's disk delays a write this long and a majority of other members was faster; 0s
+    /// = never.
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration::parse, help_heading = "Integrity")]
     pub slow_disk_handover: Duration,
 
-    /// etcd's gates as name=true,…: InitialCorruptCheck, CompactHashCheck and SetMemberLocalAddr are the flags of
-    /// that name.
+    /// etcd feature gates as name=true,… InitialCorruptCheck, CompactHashCheck and SetMemberLocalAddr override the
+    /// corresponding flags.
     #[arg(
         long,
         value_name = "GATES",
@@ -254,7 +256,7 @@ pub struct Args {
     )]
     pub feature_gates: String,
 
-    /// Largest request, in bytes.
+    /// Maximum request size, in bytes.
     #[arg(
         long,
         value_name = "BYTES",
@@ -263,8 +265,8 @@ pub struct Args {
     )]
     pub max_request_bytes: usize,
 
-    /// Memory that answers to large ranges may take together, in bytes; more wait a little, then are refused. 0 = half
-    /// the quota.
+    /// Total memory for large range responses, in bytes. Further requests wait briefly and are then rejected. 0 = half
+    /// the quota, at most 2 GiB.
     #[arg(
         long,
         value_name = "BYTES",
@@ -273,7 +275,7 @@ pub struct Args {
     )]
     pub max_range_bytes: u64,
 
-    /// Operations per transaction.
+    /// Maximum number of operations per transaction.
     #[arg(
         long,
         value_name = "OPS",
@@ -282,7 +284,7 @@ pub struct Args {
     )]
     pub max_txn_ops: usize,
 
-    /// Connections of clients there may be at once; more wait. 0 = as many as the limit on open files allows.
+    /// Maximum number of client connections; further ones wait. 0 = derive it from the limit on open files.
     #[arg(
         long,
         value_name = "CONNECTIONS",
@@ -291,29 +293,28 @@ pub struct Args {
     )]
     pub max_client_connections: u32,
 
-    /// Calls one connection may have open.
+    /// Maximum number of concurrent calls per connection.
     #[arg(long, value_name = "CALLS", default_value_t = u32::MAX, hide_default_value = true, help_heading = "Limits")]
     pub max_concurrent_streams: u32,
 
-    /// Shortest time between two pings of a client that etcd tolerates. Accepted; pings here cost too little to cut
-    /// anybody off.
+    /// Minimum interval between client pings. Accepted for compatibility; pings are cheap and not limited.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration::parse, help_heading = "Limits")]
     pub grpc_keepalive_min_time: Duration,
 
-    /// Silence after which a client is asked whether it is there; 0 = never.
+    /// Idle time after which the server pings a client; 0 = never.
     #[arg(long, value_name = "DURATION", default_value = "2h", value_parser = duration::parse, help_heading = "Limits")]
     pub grpc_keepalive_interval: Duration,
 
-    /// How long its answer may take.
+    /// Time to wait for a ping response before closing the connection.
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = duration::parse, help_heading = "Limits")]
     pub grpc_keepalive_timeout: Duration,
 
-    /// Between two progress messages to a watcher that asked for them; a shorter one than 100ms counts as 100ms.
+    /// Interval between watch progress notifications. Values below 100ms are raised to 100ms.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration::parse, help_heading = "Limits")]
     pub watch_progress_notify_interval: Duration,
 
-    /// Tokens given to users: simple, or jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION. Simple ones
-    /// are signed with a key of the cluster's and good on every member.
+    /// Token type: simple, or jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION. Simple tokens are signed
+    /// with a cluster-wide key and valid on every member.
     #[arg(
         long,
         value_name = "KIND",
@@ -322,7 +323,7 @@ pub struct Args {
     )]
     pub auth_token: String,
 
-    /// Seconds a simple token lives after its last use.
+    /// Seconds after its last use until a simple token expires.
     #[arg(
         long,
         value_name = "SECONDS",
@@ -331,7 +332,7 @@ pub struct Args {
     )]
     pub auth_token_ttl: u64,
 
-    /// Work of hashing a password, as a power of two: 4 to 31.
+    /// bcrypt cost for hashing passwords, from 4 to 31. Each step doubles the work.
     #[arg(
         long,
         value_name = "COST",
@@ -340,7 +341,7 @@ pub struct Args {
     )]
     pub bcrypt_cost: u32,
 
-    /// Where to serve plain HTTP, comma-separated; the other ports serve gRPC alone then.
+    /// Comma-separated URLs for non-gRPC requests. If set, --listen-client-urls serves only gRPC and monitoring.
     #[arg(
         long,
         value_name = "URLS",
@@ -350,7 +351,7 @@ pub struct Args {
     )]
     pub listen_client_http_urls: String,
 
-    /// Where to serve /metrics and the health checks as well, comma-separated.
+    /// Additional comma-separated URLs that serve /metrics and the health checks.
     #[arg(
         long,
         value_name = "URLS",
@@ -360,7 +361,7 @@ pub struct Args {
     )]
     pub listen_metrics_urls: String,
 
-    /// Hosts plain HTTP requests may name, comma-separated; * = any.
+    /// Comma-separated Host values allowed in HTTP requests without TLS; * = any.
     #[arg(
         long,
         value_name = "HOSTS",
@@ -369,7 +370,7 @@ pub struct Args {
     )]
     pub host_whitelist: String,
 
-    /// Web pages whose scripts may read answers, comma-separated origins; * = any.
+    /// Comma-separated origins allowed to make cross-origin requests; * = any.
     #[arg(
         long,
         value_name = "ORIGINS",
@@ -383,37 +384,37 @@ pub struct Args {
           default_missing_value = "true", value_parser = go_bool, help_heading = "Operation")]
     pub enable_grpc_gateway: bool,
 
-    /// Serve the API of etcd 2, a view on the same keys, at /v2/.
+    /// Serve the etcd v2 API at /v2/, on the same keys as v3.
     #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Operation")]
     pub enable_v2: bool,
 
-    /// Serve a web page at /ui/ that shows services, agents, members and keys; it reads them over the JSON API.
+    /// Serve a web page at /ui/ that shows services, agents, members and keys. Requires the JSON gateway.
     #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Operation")]
     pub enable_ui: bool,
 
-    /// Tell whoever asks over gRPC which services and messages there are (reflection).
+    /// Enable gRPC server reflection.
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Operation")]
     pub enable_grpc_reflection: bool,
 
-    /// Accepted; there is no Go program to profile.
+    /// Accepted for compatibility; Go profiling does not apply.
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Operation")]
     pub enable_pprof: bool,
 
-    /// Calls that take longer are logged, with where the time went; 0 = none.
+    /// Log unary calls that take longer than this, with a time breakdown; 0 = off.
     #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = duration::parse,
           help_heading = "Operation")]
     pub warning_unary_request_duration: Duration,
 
-    /// Turns of the store that take longer are logged; 0 = none.
+    /// Log event loop iterations that take longer than this; 0 = off.
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = duration::parse,
           help_heading = "Operation")]
     pub warning_apply_duration: Duration,
 
-    /// basic, or extensive: with times of calls by method.
+    /// Level of detail: basic, or extensive to add call durations by method.
     #[arg(
         long,
         value_name = "LEVEL",
@@ -422,25 +423,25 @@ pub struct Args {
     )]
     pub metrics: String,
 
-    /// Several processes may listen on the same port.
+    /// Set SO_REUSEPORT, so that several processes can listen on the same port.
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Operation")]
     pub socket_reuse_port: bool,
 
-    /// Accepted; a port whose last connections linger can be listened on anyway.
+    /// Accepted for compatibility; SO_REUSEADDR is always set.
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Operation")]
     pub socket_reuse_address: bool,
 
-    /// File with settings (YAML), named as the flags. Flags and variables win over it.
+    /// YAML file whose keys are flag names. Flags and environment variables override it.
     #[arg(long, value_name = "FILE", help_heading = "Operation")]
     pub config_file: Option<String>,
 
-    /// Print every setting with its value and who said so, and do nothing else.
+    /// Print every setting with its value and source, then exit.
     #[arg(long, help_heading = "Operation")]
     pub print_config: bool,
 
-    /// Print the version of etcd whose behaviour this is, as etcd does, and do nothing else.
+    /// Print the compatible etcd version in etcd's format, then exit.
     #[arg(long, help_heading = "Operation")]
     pub version: bool,
 
@@ -462,24 +463,23 @@ pub struct Args {
 }
 
 impl Args {
-    /// What holds when nothing is said.
     #[must_use]
     pub fn defaults() -> Self {
-        // No flag is mandatory and every default parses; the tests hold both.
+        // Cannot fail: no flag is required, and tests check that every default parses.
         Self::parse_from(["muster store"])
     }
 }
 
-/// A path, which may be empty: as good as none.
+/// Parses a path. Accepts an empty value, which means unset.
 pub(super) fn path() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }
 
-/// Booleans as Go reads them, so that scripts written for etcd work.
+/// Parses booleans as Go does, so that scripts written for etcd work.
 pub(super) fn go_bool(text: &str) -> Result<bool, &'static str> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("not true or false"),
+        _ => Err("expected true or false"),
     }
 }

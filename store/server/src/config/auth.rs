@@ -1,4 +1,5 @@
-//! What `--auth-token`, `--auth-token-ttl` and `--bcrypt-cost` say.
+//! Parses the authentication flags:
+//! `--auth-token`, `--auth-token-ttl` and `--bcrypt-cost`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,41 +9,36 @@ use super::error::ConfigError;
 
 const FLAG: &str = "auth-token";
 
-/// etcd's for both kinds of tokens: five minutes.
+/// etcd's default for both token types.
 const TTL_DEFAULT: Duration = Duration::from_mins(5);
 
-/// bcrypt's own bounds, and its default where a cost lies outside of them: as in etcd.
+/// bcrypt's valid costs. Other values fall back to the default, as in etcd.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 const COST_DEFAULT: u32 = 10;
 
-/// How clients prove who they are.
 #[derive(Clone, Debug)]
 pub struct AuthConfig {
-    /// Which tokens are given out.
     pub tokens: TokenConfig,
-    /// Work per password, as a power of two: 4 to 31.
+    /// From 4 to 31. Each step doubles the work.
     pub bcrypt_cost: u32,
 }
 
-/// See [`AuthConfig`].
 #[derive(Clone, Debug)]
 pub enum TokenConfig {
-    /// The store's own, which live so long after their last use.
+    /// Simple tokens, which expire this long after their last use.
     Simple(Duration),
-    /// JSON web tokens.
     Jwt(JwtConfig),
 }
 
-/// What `--auth-token=jwt,…` says.
+/// The options of `--auth-token=jwt,…`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwtConfig {
-    /// The signing method, in the spelling of the standard.
+    /// The standard name of the signing method, such as `RS256`.
     pub method: String,
     /// PEM file of the public key.
     pub public_key: Option<PathBuf>,
-    /// PEM file of the private key; the secret itself, as bytes, for the HS methods.
+    /// PEM file of the private key. For the HS methods, a file with the raw secret.
     pub private_key: Option<PathBuf>,
-    /// How long a token lives.
     pub ttl: Duration,
 }
 

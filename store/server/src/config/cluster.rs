@@ -1,4 +1,5 @@
-//! Who is in the cluster at first: `--initial-cluster` and what must agree with it.
+//! The initial membership.
+//! Parses `--initial-cluster` and checks it against this member's name and peer URLs.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,36 +8,32 @@ use super::address::{self, Address, Scheme};
 use super::args::Args;
 use super::error::ConfigError;
 
-/// One member of a new cluster, as all of them are told.
+/// One member of `--initial-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMember {
-    /// Its name.
     pub name: String,
-    /// Where the others reach it; never empty. Its id is made of these.
+    /// Never empty. The member id is derived from these.
     pub peer_urls: Vec<Address>,
 }
 
 impl InitialMember {
-    /// Its URLs as text, normalised.
+    /// The normalized peer URLs.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
         self.peer_urls.iter().map(Address::to_string).collect()
     }
 }
 
-/// Whether the members start a cluster together or one of them joins it later.
+/// The value of `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterState {
-    /// All begin together.
+    /// Bootstrap a new cluster.
     New,
-    /// The cluster runs already. A member that has its data merely goes on.
+    /// Join a running cluster. A member that has data simply restarts.
     Existing,
 }
 
-/// The members at first, as the flags of the member `name` list them, ordered by name; it is among them.
-///
-/// # Errors
-/// What does not fit.
+/// Returns the initial members, sorted by name. Fails unless they include `name` with its advertised URLs.
 pub fn listed(
     name: &str,
     advertised: &str,
@@ -63,14 +60,14 @@ pub fn listed(
     Ok(members)
 }
 
-/// The same of all the flags.
+/// Calls [`listed`] with the values of the flags.
 pub(super) fn members(args: &Args) -> Result<Vec<InitialMember>, ConfigError> {
     let advertised = &args.initial_advertise_peer_urls;
     listed(&args.name, advertised, args.initial_cluster.as_deref())
 }
 
-/// The address to reach others from, for `--set-member-localaddr`: the first this member tells them that is none of
-/// the machine's inner ones. As in etcd, none is no error.
+/// The source address for `--set-member-localaddr`: the first advertised IP that is neither loopback nor unspecified.
+/// As in etcd, a missing one is not an error.
 pub(super) fn own_address(
     advertised: &str,
     warnings: &mut Vec<String>,
@@ -84,8 +81,8 @@ pub(super) fn own_address(
     let own = own.next();
     if own.is_none() {
         warnings.push(format!(
-            "--set-member-localaddr finds no address of this machine in --initial-advertise-peer-urls={advertised}: \
-             members are reached as the system's routes say"
+            "--set-member-localaddr has no effect: --initial-advertise-peer-urls={advertised} contains no \
+             non-loopback IP address"
         ));
     }
     Ok(own)
@@ -103,8 +100,7 @@ pub(super) fn state(args: &Args) -> Result<ClusterState, ConfigError> {
     }
 }
 
-/// Reads `name=url,…`. A name given twice is one member with two URLs, as in etcd; a URL belongs to
-/// one member, once.
+/// Parses `name=url,…`. A repeated name is one member with several URLs, as in etcd. URLs must be unique.
 fn parse(cluster: &str) -> Result<Vec<InitialMember>, ConfigError> {
     let mut urls_by_name: BTreeMap<&str, Vec<Address>> = BTreeMap::new();
     let mut owners: Vec<(Place, &str)> = Vec::new();
@@ -122,7 +118,7 @@ fn parse(cluster: &str) -> Result<Vec<InitialMember>, ConfigError> {
             return Err(ConfigError::BadUrl {
                 flag: "initial-cluster",
                 url: url.to_string(),
-                why: "other members need the port itself, not 0",
+                why: "peers need a fixed port, not 0",
             });
         }
         if let Some((_, owner)) = owners.iter().find(|(place, _)| *place == Place::of(&url)) {
@@ -143,7 +139,7 @@ fn parse(cluster: &str) -> Result<Vec<InitialMember>, ConfigError> {
         .collect())
 }
 
-/// What a URL leads to: `localhost` and the address it stands for are one place.
+/// A URL normalized for comparison, so that `localhost` equals 127.0.0.1.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     scheme: Scheme,
@@ -163,7 +159,7 @@ impl Place {
     }
 }
 
-/// Whether both lists lead to the same places.
+/// Whether both lists contain the same normalized URLs, in any order.
 pub(crate) fn same(listed: &[Address], ours: &[Address]) -> bool {
     let places = |urls: &[Address]| {
         let mut places: Vec<Place> = urls.iter().map(Place::of).collect();
@@ -244,7 +240,7 @@ mod tests {
                 "http://10.0.0.4:2380",
                 THREE,
                 "does not list a member d",
-                "the names there must be those of --name",
+                "set --name to this member's name",
             ),
             (
                 "a",
@@ -265,18 +261,18 @@ mod tests {
                 "http://h1:1",
                 "a=http://h1:1,b=http://h1:1",
                 "http://h1:1 is given to a and to b",
-                "a URL of its own",
+                "a different URL",
             ),
             (
                 "a",
                 "http://h1:1",
                 "a=http://h1:1,a=http://h1:1",
                 "http://h1:1 is given twice",
-                "leave one of them out",
+                "remove the duplicate",
             ),
             ("a", "http://h1:1", "http://h1:1", "form name=url", "="),
             ("a", "http://h1:1", "=http://h1:1", "form name=url", "="),
-            ("a", "http://h1:1", "a=h1", "not a URL", "http://"),
+            ("a", "http://h1:1", "a=h1", "invalid URL", "http://"),
             ("a", "http://h1:0", "a=http://h1:0", "not 0", "http://"),
         ] {
             let error = members(&args(name, ours, cluster)).unwrap_err();

@@ -1,4 +1,5 @@
-//! The flags about finding the other first members without a list: by a domain's records or over another cluster.
+//! The flags for discovering the initial members through DNS or another cluster.
+//! `lifecycle/discovery.rs` performs the discovery.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,77 +9,77 @@ use clap::Args;
 use super::args::go_bool;
 use super::duration;
 
-/// Flags about finding the others.
+/// Discovery flags.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Discovery")]
 pub struct DiscoveryArgs {
-    /// Domain whose records name the first members
+    /// DNS domain whose SRV records list the initial members
     #[arg(long, value_name = "DOMAIN", default_value = "")]
     pub discovery_srv: String,
 
-    /// Name of the service in these records
+    /// Suffix of the SRV service name to query
     #[arg(long, value_name = "NAME", default_value = "")]
     pub discovery_srv_name: String,
 
-    /// Name server to ask for them, as address:port [default: the system's]
+    /// DNS server to query, as address:port [default: the system resolver]
     #[arg(long, value_name = "ADDRESS")]
     pub discovery_dns_server: Option<SocketAddr>,
 
-    /// URL below which the first members find each other in keys of version 2
+    /// URL of a v2 discovery service used to bootstrap the cluster
     #[arg(long, value_name = "URL", default_value = "")]
     pub discovery: String,
 
-    /// Name under which the first members find each other in another cluster
+    /// Token under which the initial members register in the discovery cluster
     #[arg(long, value_name = "TOKEN", default_value = "")]
     pub discovery_token: String,
 
-    /// Members of that cluster, comma-separated
+    /// Comma-separated endpoints of the discovery cluster
     #[arg(long, value_name = "URLS", default_value = "")]
     pub discovery_endpoints: String,
 
-    /// How long connecting to it may take.
+    /// Timeout for connecting to the discovery cluster.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = store_duration::limit)]
     pub discovery_dial_timeout: Duration,
 
-    /// How long an answer of it may take.
+    /// Timeout for each discovery request.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration::parse)]
     pub discovery_request_timeout: Duration,
 
-    /// Silence after which it is asked for a sign of life.
+    /// Idle time after which the discovery cluster is pinged.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = store_duration::limit)]
     pub discovery_keepalive_time: Duration,
 
-    /// How long that sign may take.
+    /// Timeout for the response to such a ping.
     #[arg(long, value_name = "TIME", default_value = "6s", value_parser = store_duration::limit)]
     pub discovery_keepalive_timeout: Duration,
 
-    /// Speak to endpoints without a scheme in the clear.
+    /// Use plaintext for discovery endpoints without a scheme.
     #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool)]
     pub discovery_insecure_transport: bool,
 
-    /// Believe whoever answers (only for tests).
+    /// Skip verification of the discovery server's certificate (for tests only).
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool)]
     pub discovery_insecure_skip_tls_verify: bool,
 
-    /// Certificate to show to it
+    /// Client certificate for the discovery service
     #[arg(long, value_name = "FILE", default_value = "")]
     pub discovery_cert: String,
 
-    /// Its key
+    /// Private key for --discovery-cert
     #[arg(long, value_name = "FILE", default_value = "")]
     pub discovery_key: String,
 
-    /// Authorities its certificate must be signed by
+    /// CA certificates for verifying the discovery service
     #[arg(long, value_name = "FILE", default_value = "")]
     pub discovery_cacert: String,
 
-    /// User there, with `:password` if it is not given apart
+    /// User for the discovery cluster, as name or name:password
     #[arg(long, value_name = "USER", default_value = "")]
     pub discovery_user: String,
 
-    /// Password there
+    /// Password for --discovery-user
     #[arg(long, value_name = "PASSWORD", default_value = "")]
     pub discovery_password: String,
 }

@@ -1,16 +1,13 @@
-//! Durations in flags and files, as Go writes them: `10m`, `1h30m`, `100ms`, `1.5s`; with what to say about others.
+//! Durations in Go's syntax: `10m`, `1h30m`, `100ms`, `1.5s`.
+//! Wraps `store_duration` with an error that shows examples.
 
 use std::time::Duration;
 
-/// Not a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a duration; write for example 300ms, 5s or 1h30m")]
 pub struct NotADuration;
 
-/// Reads a duration. A bare `0` is one; other numbers need a unit. Negative ones are refused.
-///
-/// # Errors
-/// [`NotADuration`].
+/// Parses a non-negative duration. Every number except a bare `0` needs a suffix.
 pub fn parse(text: &str) -> Result<Duration, NotADuration> {
     store_duration::parse(text).map_err(|_| NotADuration)
 }

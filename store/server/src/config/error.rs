@@ -1,96 +1,58 @@
-//! What can be wrong with what a person wrote, and what to do about it.
+//! Configuration errors.
+//! Each one names the setting and has a hint on how to fix it.
 
 use store_transport::tls::PolicyError;
 use thiserror::Error;
 
-/// A setting that cannot be.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ConfigError {
-    /// Not a URL with a host and a port.
-    #[error("--{flag}: {url:?} is not a URL of a host and a port: {why}")]
+    #[error("--{flag}: invalid URL {url:?}: {why}")]
     BadUrl {
-        /// The flag.
         flag: &'static str,
-        /// What was written.
         url: String,
-        /// What is wrong with it.
         why: &'static str,
     },
-    /// TLS on a port, and no certificate to show.
     #[error("--{flag}: cannot listen on TLS for {url}: no certificate is given")]
     CertificateMissing {
-        /// The flag.
         flag: &'static str,
-        /// What was written.
         url: String,
         /// `""` for clients, `"peer-"` for peers.
         ports: &'static str,
     },
-    /// A setting of TLS that needs another.
+    /// A flag that requires another flag.
     #[error("--{flag} is given without --{needs}")]
-    Without {
-        /// The flag.
-        flag: String,
-        /// The one it needs.
-        needs: String,
-    },
+    Without { flag: String, needs: String },
     /// Two settings that exclude each other.
-    #[error("--{one} and --{other} are given, only one of them can be")]
-    Both {
-        /// The one.
-        one: String,
-        /// The other.
-        other: String,
-    },
-    /// Versions or ciphers of TLS that cannot be.
+    #[error("--{one} and --{other} cannot be used together")]
+    Both { one: String, other: String },
+    /// Invalid TLS versions or cipher suites.
     #[error("--{flag}")]
     Tls {
-        /// The flags.
         flag: &'static str,
-        /// What is wrong.
         #[source]
         source: PolicyError,
     },
-    /// A host name where an address of this machine must stand.
+    /// A listen URL with a host name instead of an IP address.
     #[error("--{flag}: cannot listen on {host:?}: not an IP address, nor localhost")]
-    HostNotBindable {
-        /// The flag.
-        flag: &'static str,
-        /// What was written.
-        host: String,
-    },
-    /// The same address in one list.
+    HostNotBindable { flag: &'static str, host: String },
     #[error("--{flag}: {url} is given twice")]
-    AddressTwice {
-        /// The flag.
-        flag: &'static str,
-        /// What was written.
-        url: String,
-    },
-    /// Listening everywhere says nothing about where clients should go.
-    #[error("--advertise-client-urls is missing, and {listen} is no address a client could use")]
-    AdvertiseMissing {
-        /// The address listened on.
-        listen: String,
-    },
-    /// A member not written as `name=url`.
+    AddressTwice { flag: &'static str, url: String },
+    /// The advertised URL cannot be derived from a wildcard listen address.
+    #[error(
+        "--advertise-client-urls is missing, and clients cannot connect to the wildcard address {listen}"
+    )]
+    AdvertiseMissing { listen: String },
     #[error("--initial-cluster: {member:?} is not of the form name=url")]
-    MemberForm {
-        /// What was written.
-        member: String,
-    },
-    /// A URL that stands twice in the list of members.
+    MemberForm { member: String },
     #[error("--initial-cluster: {url} is given {}", twice(.names))]
     MemberUrlTwice {
-        /// The URL.
         url: String,
-        /// The members it was given to; possibly the same one.
+        /// The members that list the URL. Both names may be the same.
         names: (String, String),
     },
-    /// The list of members does not have this member as it describes itself.
+    /// `--initial-cluster` omits this member or lists it with other URLs.
     #[error("--initial-cluster={cluster} {}", without(.name, .urls, .listed.as_deref()))]
     ClusterWithoutUs {
-        /// What was written.
         cluster: String,
         /// `--name`.
         name: String,
@@ -99,54 +61,31 @@ pub enum ConfigError {
         /// The URLs listed for that name, if it is listed.
         listed: Option<String>,
     },
-    /// Not one of the words there are.
-    #[error("--{flag}: {value:?} is not known")]
+    /// A value outside the accepted set.
+    #[error("--{flag}: invalid value {value:?}")]
     NotOneOf {
-        /// The flag.
         flag: &'static str,
-        /// What was written.
         value: String,
-        /// What could have been.
+        /// Describes the accepted values.
         known: &'static str,
     },
-    /// A bound that would let nothing through.
     #[error("--{flag} must be at least 1")]
-    Zero {
-        /// The flag.
-        flag: &'static str,
-    },
-    /// The system lets the process have too few files.
+    Zero { flag: &'static str },
     #[error("the limit on open files is {files}, too few to serve clients")]
-    TooFewFiles {
-        /// The limit.
-        files: usize,
-    },
-    /// Heartbeat and election timeout do not go together.
+    TooFewFiles { files: usize },
     #[error(
-        "--election-timeout={election_ms} does not go with --heartbeat-interval={heartbeat_ms}"
+        "--election-timeout={election_ms} is out of range for --heartbeat-interval={heartbeat_ms}"
     )]
-    ElectionTimeout {
-        /// Milliseconds.
-        election_ms: u64,
-        /// Milliseconds.
-        heartbeat_ms: u64,
-    },
-    /// The configuration file cannot be used.
+    ElectionTimeout { election_ms: u64, heartbeat_ms: u64 },
     #[error("read configuration file {path}: {why}")]
-    File {
-        /// The file.
-        path: String,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// A setting whose feature this version lacks. Ignoring it could mean less safety than asked for.
-    #[error("{setting}: {what} is not served by this version")]
+    File { path: String, why: String },
+    /// An unsupported setting. Ignoring it could make the store less safe than requested.
+    #[error("{setting}: {what} is not supported by this version")]
     NotYet {
-        /// What was written.
         setting: String,
-        /// What it asks for.
+        /// The unsupported feature.
         what: &'static str,
-        /// What to do instead.
+        /// The suggested alternative.
         instead: &'static str,
     },
 }
@@ -169,21 +108,20 @@ fn without(name: &str, urls: &str, listed: Option<&str>) -> String {
 }
 
 impl ConfigError {
-    /// What to do about it.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::BadUrl { .. } => "write for example http://127.0.0.1:2379".into(),
             Self::CertificateMissing { ports, .. } => format!(
-                "give --{ports}cert-file and --{ports}key-file, or --{ports}auto-tls for a certificate made here"
+                "set --{ports}cert-file and --{ports}key-file, or --{ports}auto-tls for a self-signed certificate"
             ),
-            Self::Without { flag, needs } => format!("add --{needs}, or leave --{flag} out"),
-            Self::Both { one, other } => format!("leave --{one} or --{other} out"),
+            Self::Without { flag, needs } => format!("add --{needs}, or remove --{flag}"),
+            Self::Both { one, other } => format!("remove --{one} or --{other}"),
             Self::Tls { source, .. } => source.hint(),
             Self::HostNotBindable { .. } => {
                 "use 127.0.0.1, an address of this machine, or 0.0.0.0 for all of them".into()
             }
-            Self::AddressTwice { .. } => "leave one of them out".into(),
+            Self::AddressTwice { .. } => "remove the duplicate".into(),
             Self::AdvertiseMissing { .. } => {
                 "add --advertise-client-urls with the address clients reach this machine by, for \
                  example http://10.0.0.5:2379"
@@ -191,16 +129,16 @@ impl ConfigError {
             }
             Self::MemberForm { .. } => "write for example default=http://localhost:2380".into(),
             Self::MemberUrlTwice { names, .. } if names.0 == names.1 => {
-                "leave one of them out".into()
+                "remove the duplicate".into()
             }
-            Self::MemberUrlTwice { .. } => "give each member a URL of its own".into(),
+            Self::MemberUrlTwice { .. } => "give each member a different URL".into(),
             Self::ClusterWithoutUs {
                 listed: Some(listed),
                 ..
             } => {
                 let mut hint = format!(
-                    "both must be where the others reach this member: correct the list on all \
-                     members, or start this one with --initial-advertise-peer-urls={listed}"
+                    "the two must match: correct --initial-cluster on all members, or start this one with \
+                     --initial-advertise-peer-urls={listed}"
                 );
                 if listed.contains(',') {
                     hint.push_str("; a name given twice is one member with two URLs");
@@ -211,23 +149,22 @@ impl ConfigError {
                 let ours: Vec<String> =
                     urls.split(',').map(|url| format!("{name}={url}")).collect();
                 format!(
-                    "the names there must be those of --name: start this member under the name it has \
-                     there, or add {} to the list of all members",
+                    "set --name to this member's name in the list, or add {} to --initial-cluster",
                     ours.join(",")
                 )
             }
-            Self::NotOneOf { known, .. } => format!("known: {known}"),
+            Self::NotOneOf { known, .. } => format!("expected: {known}"),
             Self::TooFewFiles { .. } => {
-                "raise it (ulimit -n, or LimitNOFILE= of systemd), or set --max-client-connections"
+                "raise the limit (ulimit -n, or systemd's LimitNOFILE=), or set --max-client-connections"
                     .into()
             }
-            Self::Zero { .. } => "leave the flag out for the default".into(),
+            Self::Zero { .. } => "omit the flag to use the default".into(),
             Self::ElectionTimeout { heartbeat_ms, .. } => format!(
-                "it must be between five heartbeats ({}) and 50000 milliseconds",
+                "the election timeout must be between five heartbeats ({}) and 50000 milliseconds",
                 heartbeat_ms.saturating_mul(5)
             ),
             Self::File { .. } => {
-                "it is YAML: a line `name: value` for each flag, without its dashes".into()
+                "the file must be YAML, with a line `name: value` for each flag, without the leading dashes".into()
             }
             Self::NotYet { instead, .. } => (*instead).into(),
         })

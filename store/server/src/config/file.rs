@@ -1,24 +1,22 @@
-//! The configuration file: etcd's YAML (or JSON), made into flags and their values.
+//! Converts etcd's YAML (or JSON) configuration file to flags.
 //!
-//! Its keys are the names of flags, but for TLS, which stands in two groups. Lists are written as lists or
-//! as flags have them. Durations are numbers of nanoseconds there, as Go writes them; texts such as `5s`
-//! are taken too.
+//! Keys are flag names, except that TLS settings are nested in two groups. A list may be a sequence or a
+//! comma-separated string. A duration may be a number of nanoseconds, as Go writes it, or a string such as `5s`.
 
 use serde_yaml::{Mapping, Value};
 
 use super::error::ConfigError;
 
-/// Largest file that is read: far above any configuration.
+/// Far larger than any real configuration.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The groups about TLS, and what the names of their flags begin with.
+/// The TLS groups and the prefixes of their flags.
 const GROUPS: [(&str, &str); 2] = [
     ("client-transport-security", ""),
     ("peer-transport-security", "peer-"),
 ];
 
-/// Names within a group, and the flags for clients and for peers they stand for, where they are not
-/// formed as the others.
+/// Group keys with irregular flag names: (key, client flag, peer flag).
 const IN_GROUP: [(&str, &str, &str); 7] = [
     (
         "allowed-cn",
@@ -49,7 +47,7 @@ const IN_GROUP: [(&str, &str, &str); 7] = [
     ),
 ];
 
-/// The groups with each name that may stand in them, in JSON, which is YAML too.
+/// Lists every group key as a minimal JSON document, which is also valid YAML.
 pub(crate) fn groups() -> Vec<String> {
     let irregular = IN_GROUP.iter().map(|(name, ..)| *name);
     let regular = [
@@ -65,7 +63,7 @@ pub(crate) fn groups() -> Vec<String> {
     all.collect()
 }
 
-/// Settings that are durations; a whole number is one in nanoseconds.
+/// Duration settings, where a bare number means nanoseconds.
 const DURATIONS: [&str; 13] = [
     "compact-hash-check-time",
     "corrupt-check-time",
@@ -82,7 +80,7 @@ const DURATIONS: [&str; 13] = [
     "watch-progress-notify-interval",
 ];
 
-/// Flags and values, in the order of the file.
+/// Returns flag names and values in file order.
 pub(super) fn settings(
     path: &str,
     warnings: &mut Vec<String>,
@@ -93,7 +91,7 @@ pub(super) fn settings(
     };
     let size = std::fs::metadata(path).map_err(|error| failed(error.to_string()))?;
     if size.len() > FILE_BYTES_MAX {
-        return Err(failed("it is larger than 1 MiB".to_owned()));
+        return Err(failed("the file is larger than 1 MiB".to_owned()));
     }
     let text = std::fs::read(path).and_then(|bytes| Ok(textfile::decode(bytes)?));
     let text = text.map_err(|error| failed(error.to_string()))?;
@@ -106,7 +104,7 @@ fn read(text: &str, warnings: &mut Vec<String>) -> Result<Vec<(String, String)>,
     let document = match document {
         Value::Null => return Ok(settings),
         Value::Mapping(document) => document,
-        _ => return Err("it must be a list of names and values".to_owned()),
+        _ => return Err("expected a mapping of names to values".to_owned()),
     };
     for (name, value) in &document {
         let name = text_of_name(name)?;
@@ -114,14 +112,14 @@ fn read(text: &str, warnings: &mut Vec<String>) -> Result<Vec<(String, String)>,
             match value {
                 Value::Mapping(group) => group_settings(prefix, group, &mut settings)?,
                 Value::Null => {}
-                _ => return Err(format!("{name} must hold names and values")),
+                _ => return Err(format!("{name} must be a mapping of names to values")),
             }
         } else if let Some(value) = plain(name, value)? {
             settings.push((name.to_owned(), value));
         }
     }
     if settings.is_empty() {
-        warnings.push("the configuration file says nothing".to_owned());
+        warnings.push("the configuration file contains no settings".to_owned());
     }
     Ok(settings)
 }
@@ -148,7 +146,7 @@ fn group_settings(
 
 fn text_of_name(name: &Value) -> Result<&str, String> {
     name.as_str()
-        .ok_or_else(|| format!("{name:?} is no name of a setting"))
+        .ok_or_else(|| format!("{name:?} is not a valid setting name"))
 }
 
 fn is_duration(name: &str) -> bool {
@@ -156,7 +154,7 @@ fn is_duration(name: &str) -> bool {
     DURATIONS.contains(&stable)
 }
 
-/// A value as a flag has it; `None` for one left empty.
+/// Converts a YAML value to flag syntax. Returns `None` for null.
 fn plain(name: &str, value: &Value) -> Result<Option<String>, String> {
     Ok(Some(match value {
         Value::Null => return Ok(None),
@@ -172,7 +170,7 @@ fn plain(name: &str, value: &Value) -> Result<Option<String>, String> {
             words.into_iter().flatten().collect::<Vec<_>>().join(",")
         }
         Value::Mapping(_) | Value::Tagged(_) => {
-            return Err(format!("{name} must be a value, or a list of them"));
+            return Err(format!("{name} must be a scalar or a list of scalars"));
         }
     }))
 }

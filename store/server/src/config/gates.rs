@@ -1,8 +1,8 @@
-//! `--feature-gates`: etcd's switches for what it does not do, or no longer does, by default.
+//! Parses etcd's `--feature-gates`.
+//! Three gates override flags. The other known ones are accepted and ignored.
 
 use super::error::ConfigError;
 
-/// What the gates ask for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Gates {
     /// See `--initial-corrupt-check`.
@@ -13,8 +13,7 @@ pub(super) struct Gates {
     pub(super) member_local_address: Option<bool>,
 }
 
-/// Gates whose feature is there whatever they say, or that change nothing a user of this store could
-/// notice.
+/// Gates whose feature is always on or has no visible effect in this store.
 const MOOT: [&str; 6] = [
     "LeaseCheckpoint",
     "LeaseCheckpointPersist",
@@ -24,13 +23,13 @@ const MOOT: [&str; 6] = [
     "PriorityRequest",
 ];
 
-/// All of them, for a person who mistyped one.
+/// All gate names, for the error hint.
 const KNOWN: &str = "InitialCorruptCheck, CompactHashCheck, LeaseCheckpoint, LeaseCheckpointPersist, \
                      StopGRPCServiceOnDefrag, TxnModeWriteWithSharedBuffer, FastLeaseKeepAlive, \
                      PriorityRequest, SetMemberLocalAddr, each as name=true or name=false";
 
 impl Gates {
-    /// Reads `name=true,name=false,…`.
+    /// Parses `name=true,name=false,…`.
     pub(super) fn parse(gates: &str) -> Result<Self, ConfigError> {
         let mut parsed = Self::default();
         for gate in gates.split(',').map(str::trim).filter(|it| !it.is_empty()) {

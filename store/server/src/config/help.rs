@@ -1,5 +1,5 @@
-//! The help in etcd's shape, for whoever starts the store as `etcd`: each flag with its default in quotes, and below
-//! it what it does. Scripts read the flags and defaults out of it.
+//! The help text in etcd's format, used when the program runs as `etcd`. Each flag has its default in quotes and its
+//! description below. Scripts parse flags and defaults from this text.
 
 use std::fmt::Write as _;
 
@@ -8,31 +8,30 @@ use clap::{Arg, CommandFactory as _};
 use super::args::Args;
 use super::ignored_flags::{LATER, Later};
 
-/// Ways to start, before the flags.
 const USAGE: &str = "Usage:
 
   etcd [flags]
     Start a store that speaks the etcd protocol.
 
   etcd --version
-    Show the version of etcd whose behaviour this is.
+    Show the compatible etcd version.
 
   etcd -h | --help
     Show this help.
 
   etcd --config-file
-    Path to a file with settings. Flags and variables win over it.
+    Path to a configuration file. Flags and environment variables override it.
 
   etcd --print-config
-    Show every setting with its value and who said so.
+    Show every setting with its value and source.
 
 Every flag can also be set in the environment: ETCD_ and the name in capitals.
 ";
 
-/// Flags that stand in the usage instead.
+/// Flags that are described in `USAGE` instead of the list.
 const IN_USAGE: [&str; 4] = ["config-file", "help", "print-config", "version"];
 
-/// What holds when nothing is said, where that is not a value of its own.
+/// Displayed defaults of flags whose default is computed.
 const UNSAID: [(&str, &str); 4] = [
     ("data-dir", "${name}.etcd"),
     ("listen-peer-urls", "http://localhost:2380"),
@@ -40,7 +39,6 @@ const UNSAID: [(&str, &str); 4] = [
     ("advertise-client-urls", "http://localhost:2379"),
 ];
 
-/// The whole text.
 pub(crate) fn as_etcd() -> String {
     let command = Args::command();
     let mut text = USAGE.to_owned();
@@ -66,12 +64,12 @@ pub(crate) fn as_etcd() -> String {
         (
             "Accepted",
             true,
-            "Changes nothing here that could be noticed.",
+            "Accepted for compatibility; has no effect.",
         ),
         (
             "Refused with any other value",
             false,
-            "Not served by this version.",
+            "Not supported by this version.",
         ),
     ] {
         let _ = writeln!(text, "\n{heading}:");
@@ -112,6 +110,6 @@ mod tests {
             let entries = text.matches(&format!("\n  --{name} '")).count();
             assert_eq!(entries, 1, "{name}");
         }
-        assert!(text.contains("\n  --name 'default'\n    Name of this member"));
+        assert!(text.contains("\n  --name 'default'\n    Human-readable name of this member"));
     }
 }

@@ -1,30 +1,28 @@
-//! Flags of etcd that this version does not act on.
+//! etcd flags that this version does not implement.
 //!
-//! They are taken when they ask for what happens anyway (the default, or nothing at all) and refused
-//! otherwise: a store that ignored `--cert-file` would be less safe than it was told to be.
+//! Flags without a visible effect accept any value. The others accept only their default or an empty value, because
+//! silently ignoring them could make the store less safe than requested.
 
-/// A flag of etcd.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Later {
-    /// Its name.
     pub(super) name: &'static str,
-    /// It is on or off and may stand without a value.
+    /// A boolean flag, which may appear without a value.
     pub(super) switch: bool,
-    /// The value that asks for nothing; empty is always one.
+    /// The accepted value, besides the empty one.
     pub(super) default: &'static str,
-    /// It changes nothing a user of this store could notice, so any value is taken.
+    /// The flag has no visible effect, so any value is accepted.
     pub(super) moot: bool,
-    /// What to do instead, for whoever asked for it.
+    /// The hint shown when a value is rejected.
     pub(super) instead: &'static str,
 }
 
 impl Later {
-    /// What it comes to, for people.
+    /// The flag's help text.
     pub(super) const fn said(&self) -> &'static str {
         if self.moot {
-            "Taken for etcd's sake; changes nothing here that could be noticed"
+            "Accepted for compatibility with etcd; has no effect"
         } else {
-            "Taken with etcd's default only: not served by this version"
+            "Not supported by this version; only etcd's default is accepted"
         }
     }
 }
@@ -39,7 +37,7 @@ const fn value(name: &'static str, default: &'static str, instead: &'static str)
     }
 }
 
-/// What tunes bbolt, Go or etcd's own logger.
+/// A flag that tunes bbolt, Go or etcd's logger.
 const fn moot(name: &'static str) -> Later {
     Later {
         name,
@@ -74,18 +72,19 @@ pub(super) const LATER: &[Later] = &[
     value(
         "enable-v2v3",
         "",
-        "leave it out: the keys of version 2 are a view on those of version 3 here (--enable-v2)",
+        "remove the flag: the v2 API already uses the v3 keys (--enable-v2)",
     ),
     // Peers and discovery
     moot("raft-read-timeout"),
     moot("raft-write-timeout"),
     moot("downgrade-check-time"),
     moot("wait-cluster-ready-timeout"),
-    // etcd's proxies of version 2, gone with 3.6
+    // etcd's v2 proxy, removed in 3.6
     value(
         "proxy",
         "off",
-        "leave it out, and start the proxy by itself: muster gateway forwards connections, muster grpc-proxy requests",
+        "remove the flag and run a separate proxy: muster gateway forwards connections, muster grpc-proxy \
+         forwards requests",
     ),
     moot("proxy-failure-wait"),
     moot("proxy-refresh-interval"),
@@ -96,12 +95,12 @@ pub(super) const LATER: &[Later] = &[
     value(
         "discovery-proxy",
         "",
-        "leave it out: the discovery service is asked directly, so --discovery must lead there",
+        "remove the flag: the --discovery URL must be reachable without a proxy",
     ),
-    // There is no store of version 2 to do away with.
+    // There is no separate v2 store to deprecate.
     moot("v2-deprecation"),
     // Security
-    // What etcd's gateway shows to its own port; here it is no client.
+    // etcd's gateway presents these to its own port. This gateway runs in-process.
     moot("client-cert-file"),
     moot("client-key-file"),
     // Operations
@@ -110,36 +109,35 @@ pub(super) const LATER: &[Later] = &[
     moot_switch("enable-lease-checkpoint-persist"),
 ];
 
-/// Flags of etcd 3.4 that [`LATER`] has not: what they ask for is asked for otherwise today.
+/// etcd 3.4 flags that newer flags have replaced.
 pub(crate) const FORMER: &[&str] = &[DEBUG, "log-package-levels"];
 
-/// The one of them that is a switch.
+/// The only boolean in [`FORMER`].
 pub(super) const DEBUG: &str = "debug";
 
-/// What such a flag comes to: another one and its value, if it asks for anything; and what a person should hear.
+/// Warns about an etcd 3.4 flag and returns the equivalent current flag and value, if any.
 pub(super) fn former(
     name: &str,
     value: &str,
     warnings: &mut Vec<String>,
 ) -> Option<(&'static str, &'static str)> {
     if name == DEBUG {
-        warnings.push("--debug is of etcd 3.4: write --log-level=debug".into());
+        warnings.push("--debug is a deprecated etcd 3.4 flag: use --log-level=debug".into());
         return matches!(value, "" | "1" | "t" | "T" | "true" | "TRUE" | "True")
             .then_some(("log-level", "debug"));
     }
     warnings.push(format!(
-        "--{name} is of etcd 3.4 and not used: --log-level says it for all of the store"
+        "--{name} is a deprecated etcd 3.4 flag and is ignored: use --log-level"
     ));
     None
 }
 
-/// The flag of that name.
 pub(super) fn find(name: &str) -> Option<&'static Later> {
     LATER.iter().find(|later| later.name == name)
 }
 
 impl Later {
-    /// Asks for nothing that is not so anyway.
+    /// Whether ignoring this value is harmless.
     pub(super) fn accepts(&self, value: &str) -> bool {
         self.moot || value.is_empty() || value == self.default
     }

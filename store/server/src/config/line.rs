@@ -1,7 +1,8 @@
-//! From a command line and an environment, as written for etcd, to [`Args`].
+//! Merges the command line, the `ETCD_…` variables and the configuration file into [`Args`], in that order of
+//! precedence.
 //!
-//! Takes what Go's flag package takes (one dash or two, `-flag=value`), adds the `ETCD_…` variables
-//! below the flags and the configuration file (`file.rs`) below those, and settles the flags of etcd that this version does not act on (`ignored_flags.rs`).
+//! Accepts the syntax of Go's flag package: one dash or two, and `-flag=value`. Unimplemented etcd flags are checked
+//! against `ignored_flags.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -19,50 +20,44 @@ const PREFIX: &str = "ETCD_";
 /// Old spelling of flags that have since become stable.
 const EXPERIMENTAL: &str = "experimental-";
 
-/// Flags that ask for something else than a store.
+/// Flags that select an action instead of configuring the store.
 const NOT_SETTINGS: [&str; 3] = ["help", "version", "print-config"];
 
-/// `ETCD_…` variables that are no settings: images and scripts say which etcd they are for.
+/// `ETCD_…` variables that container images and scripts set for other purposes.
 const NOT_FLAGS: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERSION"];
 
-/// What was said, and what a person should hear about how it was taken.
+/// The merged settings of all sources.
 #[derive(Clone, Debug)]
 pub struct Said {
-    /// The flags.
     pub args: Args,
-    /// Lines to log as warnings once there is a log.
+    /// Warnings to emit once logging is set up.
     pub warnings: Vec<String>,
-    /// Each setting with its value and who said so, in the order of the help.
+    /// Every setting with its value and source, in help order.
     pub effective: Vec<Effective>,
 }
 
-/// A setting as it is in effect.
+/// The effective value of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
-    /// The flag.
     pub name: String,
-    /// Its value; empty = nothing.
+    /// Empty if unset.
     pub value: String,
-    /// Who said so.
     pub source: Source,
 }
 
-/// Who said what a setting is. Later ones win.
+/// Where a value came from. Later variants take precedence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Source {
-    /// Nobody.
     #[default]
     Default,
-    /// The configuration file.
     File,
-    /// A variable, of this name.
+    /// The environment variable with this name.
     Environment(String),
-    /// A flag.
     Flag,
 }
 
 impl fmt::Display for Effective {
-    /// A line of YAML, which `--config-file` reads, with the source behind it.
+    /// Formats a YAML line for `--config-file`, with the source as a comment.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             name,
@@ -80,22 +75,18 @@ impl fmt::Display for Effective {
     }
 }
 
-/// Why a command line is not one.
 #[derive(Debug, thiserror::Error)]
 pub enum LineError {
-    /// Unknown flag, bad value, or a call for help: clap's to print, exit code included.
+    /// An unknown flag, an invalid value or a help request. clap supplies the text and exit code.
     #[error(transparent)]
     Clap(#[from] clap::Error),
-    /// A flag this version does not act on.
+    /// An unsupported flag or an invalid configuration file.
     #[error(transparent)]
     Config(#[from] ConfigError),
 }
 
 impl Said {
-    /// Reads the flags (without the program's name) and the environment.
-    ///
-    /// # Errors
-    /// See [`LineError`].
+    /// Parses the arguments (without the program name) and the environment.
     pub fn read(
         flags: impl IntoIterator<Item = OsString>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -108,7 +99,7 @@ impl Said {
         let mut line = vec![OsString::from("muster store")];
         if let Some(path) = config_file(&flags, &environment) {
             let settings = file::settings(&path, &mut warnings)?;
-            // An empty value is none, as in the environment.
+            // An empty value means unset, as in the environment.
             for (name, value) in settings.into_iter().filter(|(_, value)| !value.is_empty()) {
                 let setting = format!("{path}: {name}");
                 let Some((name, value)) = taken(&name, &value, &setting, &mut warnings)? else {
@@ -135,7 +126,7 @@ impl Said {
     }
 }
 
-/// All settings there are, with their values.
+/// Lists every setting with its value and source.
 fn effective(matches: &ArgMatches, sources: &mut BTreeMap<String, Source>) -> Vec<Effective> {
     let command = Args::command();
     let flags = command.get_arguments().filter_map(|arg| {
@@ -171,7 +162,7 @@ fn config_file(flags: &[OsString], environment: &[(String, String, String)]) -> 
     (!path.is_empty()).then_some(path)
 }
 
-/// The name and value with which a setting of a file is taken; `None` if it changes nothing.
+/// Resolves a file setting to a flag and value. Returns `None` if it is ignored.
 fn taken(
     name: &str,
     value: &str,
@@ -197,20 +188,20 @@ fn taken(
         like(a).total_cmp(&like(b))
     });
     warnings.push(format!(
-        "{setting} is not known and not used{}",
+        "{setting} is unknown and ignored{}",
         near.map_or_else(String::new, |near| format!("; did you mean {near}?"))
     ));
     Ok(None)
 }
 
-/// Flags in clap's spelling; notes in `given` which there are.
+/// Rewrites the arguments in clap's syntax and records their names in `given`.
 fn flags_of_line(
     flags: impl IntoIterator<Item = OsString>,
     given: &mut BTreeSet<String>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<OsString>, ConfigError> {
     let mut line = Vec::new();
-    // These win over the flag of today, whichever comes first, as in etcd 3.4.
+    // Deprecated flags override their replacements regardless of order, as in etcd 3.4.
     let mut of_former = Vec::new();
     let mut flags = flags.into_iter().peekable();
     while let Some(flag) = flags.next() {
@@ -250,7 +241,7 @@ fn flags_of_line(
     Ok(line)
 }
 
-/// The variables as variable, flag and value; those that a flag overrides are only warned about.
+/// Returns (variable, flag, value) triples. Skips variables that a flag overrides, with a warning.
 fn flags_of_environment(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
     given: &BTreeSet<String>,
@@ -287,7 +278,7 @@ fn flags_of_environment(
             let name = name.to_owned();
             line.push((variable, name, value));
         } else {
-            warnings.push(format!("{variable} is not known and not used"));
+            warnings.push(format!("{variable} is unknown and ignored"));
         }
     }
     Ok(line)
@@ -319,7 +310,7 @@ fn long_flag(flag: &str) -> Option<(&str, Option<&str>)> {
     long.then_some((name, value))
 }
 
-/// The name a flag has today.
+/// Strips the `experimental-` prefix, with a warning.
 fn stable_name<'n>(name: &'n str, warnings: &mut Vec<String>) -> &'n str {
     match name.strip_prefix(EXPERIMENTAL) {
         Some(stable) => {

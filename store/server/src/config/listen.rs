@@ -1,4 +1,5 @@
-//! Where the ports are: which addresses can be listened on, which may share a port, and what others are told of them.
+//! Validates the listen URLs: they must be bindable and must not conflict.
+//! Also derives the advertised URLs.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use super::address::{self, Address};
 use super::args::Args;
 use super::error::ConfigError;
 
-/// Addresses of several flags, each with the flag that names it.
+/// Pairs each address with the flag that configured it.
 pub(super) fn with_flags(lists: &[(&'static str, &[Address])]) -> Vec<(&'static str, Address)> {
     let mut all = Vec::new();
     for (flag, list) in lists {
@@ -15,12 +16,12 @@ pub(super) fn with_flags(lists: &[(&'static str, &[Address])]) -> Vec<(&'static 
     all
 }
 
-/// The addresses to listen on, each port once.
+/// Parses listen URLs. Each port may appear once.
 pub(super) fn listen(flag: &'static str, urls: &str) -> Result<Vec<Address>, ConfigError> {
     bindable(flag, urls, Address::place)
 }
 
-/// The addresses to listen on. A port may be given twice, in the clear and over TLS.
+/// Parses listen URLs. A port may appear twice, with and without TLS.
 pub(super) fn listen_both_ways(
     flag: &'static str,
     urls: &str,
@@ -29,7 +30,7 @@ pub(super) fn listen_both_ways(
     bindable(flag, urls, way)
 }
 
-/// Addresses of this machine that differ in `key`.
+/// Parses bindable addresses, which must be unique by `key`.
 fn bindable<K: Ord>(
     flag: &'static str,
     urls: &str,
@@ -54,8 +55,8 @@ fn bindable<K: Ord>(
     Ok(addresses)
 }
 
-/// Where to listen for peers, and whether it must be there. A store of one member listens at the
-/// default so that others can be added; two of them on one machine do not get into each other's way.
+/// Returns the peer addresses and whether binding them is mandatory. A single member tries the default so that members
+/// can be added, but may skip it so that two stores can share a machine.
 pub(super) fn listen_peer(
     args: &Args,
     clients: &[Address],
@@ -82,14 +83,13 @@ pub(super) fn listen_peer(
     }
 }
 
-/// URLs that others are told; normalised, so that they compare.
+/// Parses and normalizes advertised URLs.
 pub(super) fn advertised(flag: &'static str, urls: &str) -> Result<Vec<String>, ConfigError> {
     let addresses = address::list(flag, urls)?;
     Ok(addresses.iter().map(Address::to_string).collect())
 }
 
-/// What clients are told when nobody says otherwise: where we listen, unless that is "everywhere",
-/// which is no place to go to.
+/// Uses the listen URLs as the advertised URLs. Fails for a wildcard address, which clients cannot dial.
 pub(super) fn own_urls(listen: &[Address]) -> Result<Vec<String>, ConfigError> {
     if let Some(everywhere) = listen
         .iter()

@@ -1,4 +1,5 @@
-//! The flags about the log, and what they mean together.
+//! The logging flags and their validation.
+//! `process/logging.rs` sets up the outputs.
 
 use clap::Args;
 
@@ -7,32 +8,32 @@ use super::error::ConfigError;
 use super::log_level;
 use crate::process::logging::{Logging, Output, Rotation};
 
-/// Flags about the log.
+/// Logging flags.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Logging")]
 pub struct JournalArgs {
-    /// Accepted; there is one logger.
+    /// Accepted for compatibility; there is only one logger.
     #[arg(long, value_name = "NAME", default_value = "zap")]
     pub logger: String,
 
-    /// Where to, comma-separated: default, stderr, stdout, or paths of files
+    /// Comma-separated log targets: default, stderr, stdout, or file paths
     #[arg(long, value_name = "OUTPUTS", default_value = "default")]
     pub log_outputs: String,
 
-    /// debug, info, warn, error, panic or fatal; or pairs such as info,raft=debug
+    /// Log level: debug, info, warn, error, panic or fatal; or per module, such as info,raft=debug
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log_level: String,
 
-    /// console (or text), or json
+    /// Log format: console (or text), or json
     #[arg(long, value_name = "FORMAT", default_value = "console")]
     pub log_format: String,
 
-    /// Put log files aside when they have grown
+    /// Rotate log files when they reach their maximum size
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool)]
     pub enable_log_rotation: bool,
 
-    /// When: maxsize in MiB, maxage in days, maxbackups files
+    /// Rotation settings: maxsize in MiB, maxage in days, maxbackups in files
     #[arg(
         long,
         value_name = "JSON",
@@ -64,7 +65,7 @@ impl JournalArgs {
         let mut outputs: Vec<Output> = words
             .filter(|word| !word.is_empty())
             .map(|word| match word {
-                // What systemd runs, it reads there.
+                // systemd forwards stderr to the journal.
                 "default" | "stderr" | "systemd/journal" => Output::Stderr,
                 "stdout" => Output::Stdout,
                 path => Output::File(path.into()),
@@ -109,7 +110,7 @@ impl JournalArgs {
             return Err(ConfigError::NotYet {
                 setting: "--log-rotation-config-json".into(),
                 what: "compress or localtime",
-                instead: "leave them out: files are kept as they are, and times are UTC",
+                instead: "remove both options: rotated files are uncompressed and named in UTC",
             });
         }
         Ok(Some(rotation))

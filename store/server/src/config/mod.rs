@@ -1,5 +1,4 @@
-//! What a store is told before it starts: flags and environment (`args.rs`), made into checked
-//! values here. Whatever holds a [`Config`] may rely on its invariants.
+//! Validates the flags (`args.rs`) into a [`Config`]. Other code may rely on the invariants documented on its fields.
 //!
 //! Names and defaults are etcd's.
 
@@ -38,177 +37,163 @@ use self::security::Tls;
 use self::traces::Traces;
 use crate::process::logging::Logging;
 
-/// What a message may hold beyond `--max-request-bytes`: etcd's allowance for the call's own fields.
+/// etcd's allowance for gRPC overhead on top of `--max-request-bytes`.
 pub const RECEIVE_OVERHEAD_BYTES: usize = 512 * 1024;
 
 /// Longest election timeout etcd accepts, in milliseconds.
 const ELECTION_MS_MAX: u64 = 50_000;
 
-/// Fewest heartbeats per election timeout: fewer, and one lost message costs a leader.
+/// With fewer heartbeats per election timeout, a single lost message could trigger an election.
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
 
-/// Bytes the store may take when nothing else is said: etcd's 2 GiB.
+/// etcd's default quota.
 const QUOTA_BYTES_DEFAULT: u64 = 2 * 1024 * 1024 * 1024;
 
-/// Files the store needs for itself: log, snapshots, peers. etcd's number.
+/// File descriptors reserved for the log, snapshots and peers. Same number as in etcd.
 const FILES_RESERVED: usize = 150;
 
 /// Size of a log segment: see [`store_wal::WalConfig::new`] for why.
 const SEGMENT_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
 
-/// 30 s: a slow line sends something in that time, and who holds a place without a word is soon gone.
+/// Long enough for a slow link to send something, short enough to free the slots of silent clients.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What was written since the last look at the room that history takes is always kept, so that a watcher can come back
-/// after a short absence.
+/// Interval between checks of the history size. Writes since the last check are always kept, so a watcher can resume
+/// after a short disconnect.
 const HISTORY_LOOK: Duration = Duration::from_mins(1);
 
-/// As in etcd: with a shorter one progress would be most of the traffic.
+/// As in etcd. With a shorter interval, progress notifications would dominate the traffic.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Old versions that are forgotten by themselves.
+/// The policy for automatic compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// None.
     Off,
-    /// The older ones, once history uses a significant share of the quota.
+    /// Compact once history uses a significant share of the quota.
     Bounded,
-    /// Those older than this.
+    /// Compact history older than this.
     Periodic(Duration),
-    /// All but the newest revisions, this many.
+    /// Keep this many revisions.
     Revisions(u64),
 }
 
 /// Checked settings of one store process.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The member's name.
     pub name: String,
-    /// Where everything is kept.
     pub data_dir: PathBuf,
-    /// Where the log is kept, if not there.
+    /// A separate folder for the write-ahead log, if any.
     pub wal_dir: Option<PathBuf>,
-    /// Where clients are listened for; never empty. Two of them may share a port: one in the clear, one over TLS.
+    /// Never empty. Two entries may share a port, one with TLS and one without.
     pub listen_client: Vec<Address>,
-    /// Where clients are told to go.
     pub advertise_client_urls: Vec<String>,
-    /// Where peers are listened for; empty for a store of one member that is to have no others.
+    /// Empty for a single member that accepts no peers.
     pub listen_peer: Vec<Address>,
-    /// Somebody said where, or there are others at once: a store that cannot listen there does not
-    /// start.
+    /// Whether failing to bind `listen_peer` is fatal. True if it was set explicitly or there are other initial
+    /// members.
     pub listen_peer_given: bool,
-    /// The others are lost: go on as the only member.
+    /// Remove all other members and continue alone.
     pub force_new_cluster: bool,
-    /// Refuse changes of the members that would cost the cluster its quorum.
+    /// Reject membership changes that would lose the quorum.
     pub strict_reconfig: bool,
-    /// Members that may learn at a time.
     pub learners_max: usize,
-    /// The address others are reached from, if not what the system's routes say.
+    /// Source address for peer connections. `None` leaves the choice to the routing table.
     pub peer_from: Option<IpAddr>,
-    /// The members at first, ordered by name. One of them, and only one, has this member's name.
+    /// Sorted by name. Exactly one entry has this member's name.
     pub initial_cluster: Vec<InitialMember>,
-    /// Somebody said who is in the cluster, so a data folder that says otherwise is the wrong one.
+    /// Whether the members were listed explicitly. If so, a data folder that contradicts them is rejected.
     pub initial_cluster_given: bool,
-    /// Whether they begin together.
     pub initial_cluster_state: ClusterState,
     /// Part of the cluster's identity.
     pub initial_cluster_token: String,
-    /// Between two signs of life of a leader.
+    /// Interval between leader heartbeats.
     pub heartbeat: Duration,
-    /// Silence after which an election begins; at least five heartbeats.
+    /// Election timeout, at least five heartbeats.
     pub election: Duration,
     /// Entries applied between two snapshots; not 0.
     pub snapshot_count: u64,
-    /// Entries kept behind a snapshot for members that lag a little.
+    /// Entries kept after a snapshot so that slow followers can catch up.
     pub catch_up_entries: u64,
     /// Snapshots kept; 0 = all.
     pub snapshots_max: u32,
-    /// Size of a log segment in bytes. Not a flag: for stores that are many and small, as in tests.
+    /// Size of a log segment. Has no flag: tests lower it to run many small stores.
     pub segment_bytes: u64,
-    /// Bytes the store may take; `u64::MAX` = no bound.
+    /// `u64::MAX` means unlimited.
     pub quota_bytes: u64,
     /// Largest request that is proposed, in bytes; not 0.
     pub request_bytes_max: usize,
-    /// Memory that answers to large ranges may take together, in bytes; not 0.
+    /// Total memory for large range responses; not 0.
     pub range_bytes_max: u64,
     /// Operations per level of a transaction; not 0.
     pub txn_ops_max: usize,
-    /// Between two looks at the room that history takes. Not a flag: for tests in which an hour is short.
+    /// Interval between checks of the history size. Has no flag: only tests change it.
     pub history_look: Duration,
-    /// Connections of clients there may be; not 0.
+    /// Maximum client connections; not 0.
     pub connections_max: usize,
-    /// Longest that a client may stand still in the middle of something it began: a handshake, the head of a request, its
-    /// body. Not a flag: for servers that are to lose patience soon, as in tests.
+    /// How long a client may stall during a handshake, request head or body. Has no flag: only tests change it.
     pub client_timeout: Duration,
-    /// Calls one connection may have open; not 0.
+    /// Maximum concurrent calls per connection; not 0.
     pub concurrent_streams_max: u32,
-    /// Silence on a connection after which the server asks whether the client is there; 0 = never.
+    /// Idle time after which the server pings a client; 0 = never.
     pub keepalive_interval: Duration,
-    /// How long it waits for that answer.
+    /// Timeout for the ping response.
     pub keepalive_timeout: Duration,
-    /// Between two progress messages to a watcher that asked for them.
+    /// Interval between watch progress notifications.
     pub watch_progress_interval: Duration,
-    /// See [`AutoCompaction`].
     pub auto_compaction: AutoCompaction,
-    /// Between two comparisons of what members hold in memory; zero = never.
+    /// Interval between comparisons of the members' full data; zero = never.
     pub contents_check: Duration,
-    /// Between two comparisons of their running checksums; zero = never.
+    /// Interval between comparisons of the members' running checksums; zero = never.
     pub checksum_check: Duration,
-    /// Serve nobody after a start before the contents have been compared.
+    /// Compare data with the peers before serving clients.
     pub check_at_start: bool,
-    /// Longest wait for the disk that does not cost a leader the lead; zero = none does.
+    /// Disk delay after which a leader transfers leadership; zero = never.
     pub slow_disk: Duration,
-    /// Acknowledged means on disk. Off only with `--unsafe-no-fsync`.
+    /// Sync writes before acknowledging them. False only with `--unsafe-no-fsync`.
     pub sync: bool,
-    /// TLS on the ports for clients.
     pub client_tls: Option<Tls>,
-    /// TLS on the ports for peers, and to those of peers.
+    /// TLS for incoming and outgoing peer connections.
     pub peer_tls: Option<Tls>,
-    /// More doors, each with what is served there.
+    /// Additional HTTP and metrics listeners.
     pub listen_more: Vec<(Address, Serves)>,
-    /// What is served where clients are listened for.
+    /// The protocols served on `listen_client`.
     pub serves: Serves,
-    /// Hosts plain HTTP requests may name; `None` = any.
+    /// Allowed `Host` values; `None` = any.
     pub hosts: Option<Vec<String>>,
-    /// Pages whose scripts may read answers; `None` = any.
+    /// Allowed CORS origins; `None` = any.
     pub origins: Option<Vec<String>>,
-    /// JSON over HTTP is served for every gRPC method.
     pub gateway: bool,
-    /// The API of etcd 2 is served.
     pub v2: bool,
-    /// The web page is served; without the gateway there is none.
+    /// Serve the web page. Always false without the gateway.
     pub ui: bool,
-    /// The protos are told to whoever asks.
+    /// Enable gRPC server reflection.
     pub reflection: bool,
     /// Calls that take longer are logged.
     pub slow_call: Duration,
-    /// Turns of the store that take longer are logged; zero = none.
+    /// Driver turns longer than this are logged; zero = never.
     pub slow_apply: Duration,
-    /// Times of calls are kept by method.
+    /// Record call durations by method.
     pub extensive_metrics: bool,
-    /// A port may be shared by several processes.
+    /// Set `SO_REUSEPORT`.
     pub reuse_port: bool,
-    /// What is not as it was said, for people.
+    /// Warnings about settings that were adjusted or ignored.
     pub warnings: Vec<String>,
-    /// How clients prove who they are.
     pub auth: AuthConfig,
-    /// How the log is kept.
     pub logging: Logging,
-    /// Who is told of requests, if anybody.
+    /// `None` unless distributed tracing is enabled.
     pub traces: Option<Traces>,
 }
 
-/// What is served at a door.
+/// The protocols that a listener serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Serves {
-    /// Everything.
     #[default]
     All,
-    /// gRPC alone: plain HTTP has doors of its own.
+    /// gRPC and monitoring. Other HTTP requests use separate listeners.
     Grpc,
-    /// Plain HTTP alone.
+    /// Everything except gRPC.
     Http,
-    /// Metrics and health, for those who watch over the store.
+    /// Only metrics and health checks.
     Metrics,
 }
 
@@ -216,7 +201,7 @@ impl Config {
     /// A one-member store with defaults, for programs that embed one.
     ///
     /// # Errors
-    /// As [`Config::checked`]; with an address that can be listened on there is none.
+    /// `client` is not a valid listen address.
     pub fn embedded(data_dir: PathBuf, client: &Address) -> Result<Self, ConfigError> {
         let mut args = Args::defaults();
         args.data_dir = Some(data_dir);
@@ -226,10 +211,7 @@ impl Config {
         Self::checked(args)
     }
 
-    /// Checks what a person wrote.
-    ///
-    /// # Errors
-    /// The first setting that is wrong by itself or together with another.
+    /// Validates the flags. Returns the first invalid setting or combination.
     pub fn checked(args: Args) -> Result<Self, ConfigError> {
         let listen_client = listen_both_ways("listen-client-urls", &args.listen_client_urls)?;
         let advertise_client_urls = match &args.advertise_client_urls {
@@ -290,10 +272,7 @@ impl Config {
                 .push("--watch-progress-notify-interval is below 100ms: 100ms is used".to_owned());
         }
         if args.enable_pprof {
-            warnings.push(
-                "--enable-pprof shows the profile of a Go program, which this is not: it changes nothing"
-                    .to_owned(),
-            );
+            warnings.push("--enable-pprof has no effect: muster is not a Go program".to_owned());
         }
         Ok(Self {
             data_dir,
@@ -384,7 +363,7 @@ impl Config {
     }
 }
 
-/// The words of a list; `None` if one of them is `*`, for anything.
+/// Splits a comma-separated list. Returns `None`, meaning "any", if it is empty or contains `*`.
 fn words_but_all(list: &str) -> Option<Vec<String>> {
     let words = list.split(',').map(str::trim);
     let words: Vec<String> = words
@@ -418,7 +397,7 @@ fn at_least_one<N: Default + PartialEq>(flag: &'static str, number: N) -> Result
     Ok(number)
 }
 
-/// 0 is as many as there can be files, less some for the store itself; as etcd does it.
+/// For 0, uses the open file limit minus a reserve, as etcd does.
 fn connections_max(flag: u32) -> Result<usize, ConfigError> {
     let given = usize::try_from(flag).unwrap_or(usize::MAX);
     if given > 0 {
@@ -449,7 +428,7 @@ fn extensive(metrics: &str) -> Result<bool, ConfigError> {
 /// `periodic` with a bare number means hours; `revision` takes a count.
 fn auto_compaction(mode: &str, retention: Option<&str>) -> Result<AutoCompaction, ConfigError> {
     let Some(retention) = retention.filter(|retention| !retention.is_empty()) else {
-        // The mode must be one all the same.
+        // Validate the mode even without a retention.
         return auto_compaction(mode, Some("0")).map(|_| AutoCompaction::Bounded);
     };
     let wrong = |known| ConfigError::NotOneOf {
@@ -483,7 +462,7 @@ fn auto_compaction(mode: &str, retention: Option<&str>) -> Result<AutoCompaction
     }
 }
 
-/// etcd's names; its three ways to die count as errors.
+/// Parses etcd's level names. `dpanic`, `panic` and `fatal` map to `error`.
 fn log_level(level: &str) -> Result<tracing::Level, ConfigError> {
     match level.to_ascii_lowercase().as_str() {
         "debug" => Ok(tracing::Level::DEBUG),

@@ -1,7 +1,7 @@
-//! TLS: the flags, and what they mean together.
+//! The TLS flags and their validation.
 //!
-//! The ports for clients and those for peers have the same flags, but for the few that only one of them
-//! has. What is refused here is what would be less safe than it was asked to be.
+//! Client and peer listeners have nearly the same flags. A combination that would be less secure than requested is
+//! rejected.
 
 use std::path::{Path, PathBuf};
 
@@ -12,11 +12,11 @@ use super::address::Address;
 use super::args::go_bool;
 use super::error::ConfigError;
 
-/// Flags about TLS. An empty text is what etcd takes for "not given".
+/// TLS flags. As in etcd, an empty value means unset.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Security")]
 pub struct SecurityArgs {
-    /// Certificate shown to clients, with what it is signed by (PEM)
+    /// Server certificate and chain for client connections (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -25,7 +25,7 @@ pub struct SecurityArgs {
     )]
     pub cert_file: String,
 
-    /// Key of that certificate (PEM)
+    /// Private key for --cert-file (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -34,7 +34,7 @@ pub struct SecurityArgs {
     )]
     pub key_file: String,
 
-    /// Clients must show a certificate signed by one of these authorities (PEM)
+    /// Require client certificates signed by one of these CAs (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -43,12 +43,12 @@ pub struct SecurityArgs {
     )]
     pub trusted_ca_file: String,
 
-    /// Clients must show a certificate; its common name is their user when authentication is on
+    /// Require client certificates. With authentication enabled, the common name is the user
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool)]
     pub client_cert_auth: bool,
 
-    /// Certificates of clients that do not count any more (PEM or DER)
+    /// Revocation list for client certificates (PEM or DER)
     #[arg(
         long,
         value_name = "FILE",
@@ -57,7 +57,7 @@ pub struct SecurityArgs {
     )]
     pub client_crl_file: String,
 
-    /// Hosts, comma-separated: the certificate of a client must be for one of them
+    /// Comma-separated hosts; a client certificate must be valid for one of them
     #[arg(
         long,
         value_name = "HOSTS",
@@ -66,12 +66,12 @@ pub struct SecurityArgs {
     )]
     pub client_cert_allowed_hostname: String,
 
-    /// Make a certificate for clients if there is none; they cannot tell whose it is
+    /// Use a self-signed certificate for client connections if none is given. Clients cannot verify it
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool)]
     pub auto_tls: bool,
 
-    /// Certificate shown to other members, with what it is signed by (PEM)
+    /// Certificate and chain for peer connections (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -80,7 +80,7 @@ pub struct SecurityArgs {
     )]
     pub peer_cert_file: String,
 
-    /// Key of that certificate (PEM)
+    /// Private key for --peer-cert-file (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -89,7 +89,7 @@ pub struct SecurityArgs {
     )]
     pub peer_key_file: String,
 
-    /// Certificate shown when connecting to other members, if another one (PEM)
+    /// Separate certificate for outgoing peer connections (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -98,7 +98,7 @@ pub struct SecurityArgs {
     )]
     pub peer_client_cert_file: String,
 
-    /// Key of that certificate (PEM)
+    /// Private key for --peer-client-cert-file (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -107,7 +107,7 @@ pub struct SecurityArgs {
     )]
     pub peer_client_key_file: String,
 
-    /// Other members must show a certificate signed by one of these authorities (PEM)
+    /// Require peer certificates signed by one of these CAs (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -116,12 +116,12 @@ pub struct SecurityArgs {
     )]
     pub peer_trusted_ca_file: String,
 
-    /// Other members must show a certificate
+    /// Require a certificate from connecting peers
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool)]
     pub peer_client_cert_auth: bool,
 
-    /// Certificates of members that do not count any more (PEM or DER)
+    /// Revocation list for peer certificates (PEM or DER)
     #[arg(
         long,
         value_name = "FILE",
@@ -130,7 +130,7 @@ pub struct SecurityArgs {
     )]
     pub peer_crl_file: String,
 
-    /// Common names, comma-separated: the certificate of a member must have one of them
+    /// Comma-separated common names; a peer certificate must have one of them
     #[arg(
         long,
         value_name = "NAMES",
@@ -139,7 +139,7 @@ pub struct SecurityArgs {
     )]
     pub peer_cert_allowed_cn: String,
 
-    /// Hosts, comma-separated: the certificate of a member must be for one of them
+    /// Comma-separated hosts; a peer certificate must be valid for one of them
     #[arg(
         long,
         value_name = "HOSTS",
@@ -148,21 +148,21 @@ pub struct SecurityArgs {
     )]
     pub peer_cert_allowed_hostname: String,
 
-    /// Make a certificate for other members if there is none, and believe theirs
+    /// Use a self-signed certificate for peer connections if none is given, and do not verify peers
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool)]
     pub peer_auto_tls: bool,
 
-    /// A member may connect from another address than its certificate is for
+    /// Do not check that a peer's certificate matches the address it connects from
     #[arg(long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool)]
     pub peer_skip_client_san_verification: bool,
 
-    /// Years a certificate made here lasts; it is renewed before
+    /// Validity of self-signed certificates, in years. They are renewed before they expire
     #[arg(long, value_name = "YEARS", default_value_t = 1)]
     pub self_signed_cert_validity: u32,
 
-    /// Cipher suites of TLS 1.2, comma-separated, by Go's names [default: all that are safe]
+    /// Comma-separated TLS 1.2 cipher suites, by their Go names [default: all secure suites]
     #[arg(
         long,
         value_name = "NAMES",
@@ -171,11 +171,11 @@ pub struct SecurityArgs {
     )]
     pub cipher_suites: String,
 
-    /// Lowest version: TLS1.2 or TLS1.3
+    /// Minimum TLS version: TLS1.2 or TLS1.3
     #[arg(long, value_name = "VERSION", default_value = "TLS1.2")]
     pub tls_min_version: String,
 
-    /// Highest version: TLS1.2 or TLS1.3 [default: the highest]
+    /// Maximum TLS version: TLS1.2 or TLS1.3 [default: the highest]
     #[arg(
         long,
         value_name = "VERSION",
@@ -185,16 +185,14 @@ pub struct SecurityArgs {
     pub tls_max_version: String,
 }
 
-/// TLS on ports of one kind.
+/// TLS configuration of either the client or the peer listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
-    /// What the library needs to know.
     pub settings: Settings,
-    /// The certificate to be made, if nobody gave one.
+    /// The self-signed certificate to generate, if any.
     pub own: Option<OwnCertificate>,
 }
 
-/// Both kinds of ports.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Security {
     pub(super) client: Option<Tls>,
@@ -202,15 +200,14 @@ pub(super) struct Security {
     pub(super) warnings: Vec<String>,
 }
 
-/// The flags of one kind of port.
+/// The TLS flags of either the client or the peer listeners.
 struct Ports<'a> {
-    /// What the names of its flags begin with.
+    /// Prefix of the flag names.
     prefix: &'static str,
-    /// The flag that says where they are.
+    /// The main listen flag, for messages.
     listen_flag: &'static str,
-    /// All ports of the kind, each with the flag that names it.
+    /// The listen addresses, each with its flag.
     listen: &'a [(&'static str, Address)],
-    /// Where others are told to go.
     advertised: Vec<Address>,
     certificate: &'a str,
     key: &'a str,
@@ -218,21 +215,21 @@ struct Ports<'a> {
     client_key: &'a str,
     authorities: &'a str,
     demand: bool,
-    /// The flag about revoked certificates, whose name is not like the others.
+    /// Name of the CRL flag, which does not follow the prefix rule.
     crl_flag: &'static str,
     crl: &'a str,
     allowed_names: &'a str,
     allowed_hosts: &'a str,
     auto: bool,
     any_address: bool,
-    /// Others are connected to over TLS.
+    /// Whether the settings also apply to outgoing connections.
     dials: bool,
-    /// The folder for a certificate of our own.
+    /// Folder for the self-signed certificate.
     fixtures: PathBuf,
 }
 
 impl SecurityArgs {
-    /// What the flags mean, for ports that listen there.
+    /// Validates the flags against the listen and advertised addresses.
     pub(super) fn checked(
         &self,
         data_dir: &Path,
@@ -303,7 +300,7 @@ impl SecurityArgs {
 }
 
 impl Ports<'_> {
-    /// `None` when nothing is said of TLS. `needed`: there is something to connect to over TLS.
+    /// Returns `None` if TLS is unused. `needed` means that a peer URL requires TLS.
     fn tls(
         &self,
         args: &SecurityArgs,
@@ -333,12 +330,12 @@ impl Ports<'_> {
         if let Some((_, plain)) = self.listen.iter().find(|(_, url)| !url.scheme.is_secure()) {
             if given.is_some() {
                 warnings.push(format!(
-                    "{plain} is in the clear: --{cert_flag} and --{key_flag} are not used there"
+                    "{plain} does not use TLS: --{cert_flag} and --{key_flag} are ignored for it"
                 ));
             }
             if authorities.is_some() {
                 warnings.push(format!(
-                    "{plain} is in the clear: nobody has to show a certificate there"
+                    "{plain} does not use TLS: client certificates are not required on it"
                 ));
             }
         }
@@ -373,7 +370,7 @@ impl Ports<'_> {
         }
     }
 
-    /// What looks at certificates needs somebody to show one.
+    /// Rejects certificate checks without a trusted CA, since no certificate would be requested.
     fn check_authority(&self, allowed: &Allowed, given: bool) -> Result<(), ConfigError> {
         if given {
             return Ok(());
@@ -400,7 +397,7 @@ impl Ports<'_> {
         })
     }
 
-    /// The certificate to be made here, if one is asked for and needed.
+    /// Describes the self-signed certificate, if auto TLS is enabled and needed.
     fn own(
         &self,
         args: &SecurityArgs,
@@ -414,13 +411,13 @@ impl Ports<'_> {
         let prefix = self.prefix;
         if given {
             warnings.push(format!(
-                "--{prefix}auto-tls is not used: there is a certificate"
+                "--{prefix}auto-tls is ignored: a certificate is configured"
             ));
             return None;
         }
         if !secure {
             warnings.push(format!(
-                "--{prefix}auto-tls is not used: no URL of --{} begins with https:// or unixs://",
+                "--{prefix}auto-tls is ignored: no URL of --{} begins with https:// or unixs://",
                 self.listen_flag
             ));
             return None;
@@ -524,10 +521,13 @@ mod tests {
     #[test]
     fn what_is_not_used_is_said() {
         for (flags, said) in [
-            (&[CERT, KEY][..], "in the clear: --cert-file"),
+            (&[CERT, KEY][..], "does not use TLS: --cert-file"),
             (&["--auto-tls"], "no URL of --listen-client-urls"),
-            (&[HTTPS, CERT, KEY, "--auto-tls"], "there is a certificate"),
-            (&["--trusted-ca-file=c"], "nobody has to show"),
+            (
+                &[HTTPS, CERT, KEY, "--auto-tls"],
+                "a certificate is configured",
+            ),
+            (&["--trusted-ca-file=c"], "certificates are not required"),
         ] {
             let warnings = config(flags).unwrap().warnings;
             assert!(
@@ -573,8 +573,8 @@ mod tests {
             ),
             (
                 &["--peer-cert-allowed-cn=a", "--peer-cert-allowed-hostname=b"],
-                "only one of them can be",
-                "leave",
+                "cannot be used together",
+                "remove",
             ),
             (
                 &["--tls-min-version=TLS1.1"],

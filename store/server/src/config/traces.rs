@@ -1,4 +1,5 @@
-//! The flags about spans of requests, and what they mean together.
+//! The distributed tracing flags and their validation.
+//! `clients/spans.rs` creates and exports the spans.
 
 use clap::Args;
 use store_transport::dial::Target;
@@ -6,10 +7,10 @@ use store_transport::dial::Target;
 use super::args::go_bool;
 use super::error::ConfigError;
 
-/// A trace in so many is begun here, of those that nobody began before.
+/// The sampling rate is given per million requests.
 const MILLION: i64 = 1_000_000;
 
-/// Flags about spans.
+/// Tracing flags.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Tracing")]
 pub struct TracesArgs {
@@ -18,25 +19,25 @@ pub struct TracesArgs {
           default_missing_value = "true", value_parser = go_bool)]
     pub enable_distributed_tracing: bool,
 
-    /// Where the collector listens
+    /// Address of the collector
     #[arg(long, value_name = "HOST:PORT", default_value = "localhost:4317")]
     pub distributed_tracing_address: String,
 
-    /// What the service is called there, by all members alike
+    /// Service name in traces; use the same on all members
     #[arg(long, value_name = "NAME", default_value = "etcd")]
     pub distributed_tracing_service_name: String,
 
-    /// What this member is called there; empty = nothing
+    /// Instance id of this member in traces; omitted if empty
     #[arg(long, value_name = "ID", default_value = "")]
     pub distributed_tracing_instance_id: String,
 
-    /// Of a million requests, how many are traced that belong to no trace yet. Those that do are traced if it is
+    /// Samples per million requests without a parent trace. Other requests follow their parent's sampling decision
     #[arg(long, value_name = "REQUESTS", default_value_t = 0,
           value_parser = clap::value_parser!(u32).range(..=MILLION))]
     pub distributed_tracing_sampling_rate: u32,
 }
 
-/// Who is told of requests, and of which.
+/// Validated tracing settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Traces {
     /// URL of the collector.
@@ -66,7 +67,7 @@ impl TracesArgs {
             store_transport::dial::BadUrl::Port => bad("the port is not a number below 65536"),
         })?;
         if target.secure == Some(true) {
-            return Err(bad("as with etcd, spans are sent in the clear"));
+            return Err(bad("spans are exported without TLS, as in etcd"));
         }
         Ok(Some(Traces {
             collector: format!("http://{}", target.authority),
@@ -92,7 +93,7 @@ mod tests {
         for (address, said) in [
             ("collector", "it has no port"),
             ("collector:x", "the port is not a number"),
-            ("https://collector:4317", "in the clear"),
+            ("https://collector:4317", "without TLS"),
             ("grpc://collector:4317", "the scheme is not http"),
         ] {
             args.distributed_tracing_address = address.to_owned();
