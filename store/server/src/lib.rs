@@ -1,4 +1,4 @@
-//! The shell around the store: what listens, decodes, waits, writes and syncs.
+//! The store's I/O layer: listeners, request decoding, timers and disk access.
 //!
 //! Each module imports only from those before it: `process`, `config`, `replica`, `clients`, `lifecycle`.
 

@@ -1,4 +1,5 @@
-//! What all threads share: the log, counters, fatal errors, versions and ids.
+//! Process-wide facilities shared by all threads:
+//! logging, counters, fatal errors, versions and ids.
 
 pub mod counters;
 pub(crate) mod delays;

@@ -1,6 +1,7 @@
-//! Forgets old versions by itself: by age or by count (`--auto-compaction-mode`). Without these flags it keeps all history,
-//! as etcd does, until history uses a significant share of the quota. So a client that has seen no change for days can
-//! resume where it was, and history alone never fills the quota.
+//! Automatic compaction by age or revision count (`--auto-compaction-mode`).
+//!
+//! By default all history is kept, as in etcd, until it uses a significant share of the quota. A client that has seen
+//! no change for days can then still resume, and history alone never exhausts the quota.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,16 +17,16 @@ use crate::clients::api::Api;
 use crate::config::AutoCompaction;
 use crate::replica::handle::Failure;
 
-/// Between two compactions by count: etcd's five minutes.
+/// Interval between compactions in revision mode, as in etcd.
 const REVISIONS_PERIOD: Duration = Duration::from_mins(5);
 
-/// Samples of the revision per retention period: a version is kept at most a tenth longer than asked.
+/// Revision samples per retention period. History is kept at most 10 % longer than configured.
 const SAMPLES: u32 = 10;
 
-/// Shortest time between two samples, whatever the retention: a compaction is an entry in the log.
+/// Minimum sampling interval, because each compaction adds a log entry.
 const SAMPLE_MIN: Duration = Duration::from_millis(100);
 
-/// Room that is divided between present keys and history when the quota is off: the default quota.
+/// Space assumed for history if the quota is disabled: the default quota.
 const ROOM_WITHOUT_QUOTA: u64 = 2 << 30;
 
 /// Runs until the server closes.
@@ -51,7 +52,7 @@ pub(crate) async fn run(
             biased;
             // Safe to cancel: it stays cancelled.
             () = api.closing.cancelled() => return,
-            // Safe to cancel: a tick not returned is returned next time.
+            // Safe to cancel: no tick is lost.
             _ = ticks.tick() => {}
         }
         let counters = api.handle.counters();
@@ -63,7 +64,7 @@ pub(crate) async fn run(
             counters.size_in_use_bytes.get(),
         );
         let target = policy.target(compacted, revision, history);
-        // One member is enough; the others only note what there is.
+        // Only the leader compacts. Followers just record samples.
         let target = target.filter(|target| *target > compacted);
         if let Some(target) = target.filter(|_| counters.leader.get() == api.handle.member_id()) {
             compact(&api, target).await;
@@ -71,14 +72,14 @@ pub(crate) async fn run(
     }
 }
 
-/// How much of the room that present keys leave is taken by their history.
+/// The size of history, relative to the quota not used by current keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum History {
-    /// Less than a quarter: nothing is forgotten.
+    /// Less than a quarter: keep everything.
     Small,
-    /// A quarter or more: the older half of the revisions is forgotten.
+    /// A quarter or more: compact the older half of the revisions.
     Significant,
-    /// Half or more: all but the newest is forgotten.
+    /// Half or more: compact up to the previous check.
     Crowding,
 }
 
@@ -98,18 +99,18 @@ impl History {
     }
 }
 
-/// What to forget.
+/// Chooses the revision to compact at.
 enum Policy {
-    /// What was overwritten before the oldest of these samples of the revision.
+    /// Compact at the oldest of these revision samples.
     Age(VecDeque<Revision>),
-    /// What takes too much room; never what was written since the last look, at this revision.
+    /// Compact by size, but never beyond this revision, which was current at the previous check.
     Room(Option<Revision>),
-    /// All but so many revisions.
+    /// Keep this many revisions.
     Count(u64),
 }
 
 impl Policy {
-    /// The revision to compact at, now that the store is at `revision` and was compacted at `compacted`.
+    /// Returns the revision to compact at, given the last compacted and the current revision.
     fn target(
         &mut self,
         compacted: Revision,
@@ -135,7 +136,7 @@ impl Policy {
     }
 }
 
-/// Notes a sample, and gives out the youngest of those that are more than are kept.
+/// Adds a sample, evicts all but the newest `kept`, and returns the newest evicted one.
 fn oldest(samples: &mut VecDeque<Revision>, now: Revision, kept: usize) -> Option<Revision> {
     samples.push_back(now);
     let more = samples.len().saturating_sub(kept);
@@ -145,11 +146,11 @@ fn oldest(samples: &mut VecDeque<Revision>, now: Revision, kept: usize) -> Optio
 async fn compact(api: &Api, revision: Revision) {
     let command = Command::Compact { revision }.by(Some(Actor::Store));
     match api.handle.propose(command).await {
-        Ok(_) => tracing::info!(%revision, "forgot versions overwritten at or below this revision"),
-        // Nothing was written since the last time, or a person was faster.
+        Ok(_) => tracing::info!(%revision, "compacted history automatically"),
+        // Nothing was written since the last run, or a client compacted first.
         Err(Failure::Refused(Refusal::Compacted)) => {}
         Err(failure) => {
-            tracing::warn!(%revision, ?failure, "failed to forget old versions; tried again later");
+            tracing::warn!(%revision, ?failure, "automatic compaction failed; will retry");
         }
     }
 }
@@ -177,13 +178,13 @@ mod tests {
         use History::{Crowding, Significant, Small};
         let mut policy = Policy::Room(None);
         for (compacted, revision, history, wanted) in [
-            // Nothing is forgotten before the second look.
+            // The first check never compacts.
             (0, 100, Crowding, None),
             // Days may pass.
             (0, 100, Small, None),
             (0, 1_000, Small, None),
             (0, 2_000, Significant, Some(1_000)),
-            // What was written since the last look stays.
+            // Writes since the previous check are kept.
             (1_000, 9_000, Significant, Some(2_000)),
             (2_000, 10_000, Crowding, Some(9_000)),
             (9_000, 10_000, Small, None),

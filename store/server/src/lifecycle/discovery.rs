@@ -1,5 +1,5 @@
-//! Finds the other first members before a store is made: by a domain's records, or over another cluster. What it finds takes
-//! the place of `--initial-cluster`. A member that has its data needs none of it.
+//! Discovers the initial members through DNS SRV records or another cluster. The result replaces `--initial-cluster`. A
+//! member that already has data skips discovery.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,69 +19,56 @@ use crate::config::discovery::DiscoveryArgs;
 use crate::config::error::ConfigError;
 use crate::process::identity;
 
-/// Why they were not found.
 #[derive(Debug, Error)]
 pub(crate) enum DiscoveryError {
-    /// Several ways to find them.
-    #[error("--{first} and --{second} both say who is in the cluster")]
+    /// More than one source of the member list was given.
+    #[error("--{first} and --{second} cannot be used together: both define the initial members")]
     Both {
-        /// One flag.
         first: &'static str,
-        /// Another.
         second: &'static str,
     },
-    /// Half of what is needed.
+    /// Only one flag of a required pair was given.
     #[error("--{given} needs --{missing}")]
     Half {
-        /// What is there.
         given: &'static str,
-        /// What is not.
         missing: &'static str,
     },
-    /// An own URL is none.
+    /// An advertised peer URL is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The records do not say.
-    #[error("find the members by the records of {domain}")]
+    #[error("discover members from the SRV records of {domain}")]
     Srv {
-        /// The domain.
         domain: String,
-        /// Why.
         #[source]
         source: Box<SrvError>,
     },
-    /// This member is not among them.
-    #[error("the records of {domain} name no member at {urls}: they have {found}")]
+    /// No SRV record matches this member.
+    #[error("the SRV records of {domain} list no member at {urls}: found {found}")]
     NotListed {
-        /// The domain.
         domain: String,
-        /// Where this member is.
+        /// This member's advertised peer URLs.
         urls: String,
-        /// What the records have.
+        /// The URLs in the records.
         found: String,
     },
-    /// The certificates for the other cluster.
-    #[error("speak TLS to --discovery-endpoints")]
+    #[error("set up TLS for discovery")]
     Tls(#[from] TlsError),
-    /// The other cluster does not say.
-    #[error("find the members over another cluster")]
+    #[error("discover members through --discovery-endpoints")]
     Registry(#[from] RegistryError),
-    /// The store behind the URL does not say.
-    #[error("find the members by --discovery")]
+    #[error("discover members through --discovery")]
     Service(#[from] ServiceError),
 }
 
 impl DiscoveryError {
-    /// What to do.
     #[must_use]
     pub(crate) fn hint(&self) -> Option<String> {
         match self {
-            Self::Both { .. } => Some("leave all but one of them out".to_owned()),
-            Self::Half { missing, .. } => Some(format!("add --{missing}, or leave both out")),
+            Self::Both { .. } => Some("use only one of these flags".to_owned()),
+            Self::Half { missing, .. } => Some(format!("add --{missing}, or omit both flags")),
             Self::Config(error) => error.hint(),
             Self::Srv { source, .. } => Some(source.hint().to_owned()),
             Self::NotListed { .. } => Some(
-                "--initial-advertise-peer-urls must lead to the host and port of a record, or the record to it"
+                "--initial-advertise-peer-urls must resolve to the host and port of one of the records"
                     .to_owned(),
             ),
             Self::Tls(error) => Some(error.hint()),
@@ -91,10 +78,7 @@ impl DiscoveryError {
     }
 }
 
-/// Whether the flags ask for it; they must ask for one way.
-///
-/// # Errors
-/// Flags that do not go together.
+/// Whether the flags request discovery. Fails if they conflict.
 pub(crate) fn asked(args: &Args) -> Result<bool, DiscoveryError> {
     let flags = &args.discovery;
     let halves = [
@@ -126,19 +110,17 @@ pub(crate) fn asked(args: &Args) -> Result<bool, DiscoveryError> {
     }
 }
 
-/// Whether this member has its data, and so needs to find nobody. A folder that cannot be read is for the start to judge.
+/// Whether the data folder is initialized. An unreadable folder counts as initialized, so that startup reports the
+/// error.
 pub(crate) fn has_data(folder: &Path) -> bool {
     !matches!(Wal::identity(&RealDisk, folder), Ok(None))
 }
 
-/// Finds the members and writes them into the flags, as a person would have.
-///
-/// # Errors
-/// See [`DiscoveryError`].
+/// Runs discovery and returns the flags with `--initial-cluster` filled in.
 pub(crate) async fn found(mut args: Args) -> Result<Args, DiscoveryError> {
     let cluster = if !args.discovery.discovery.is_empty() {
         let cluster = below_url(&args).await?;
-        // As in etcd: ids are made of it.
+        // As in etcd, the discovery URL becomes the token from which ids are derived.
         args.initial_cluster_token = args.discovery.discovery.clone();
         cluster
     } else if args.discovery.discovery_srv.is_empty() {
@@ -160,9 +142,9 @@ fn own_urls(args: &Args) -> Result<Vec<Address>, DiscoveryError> {
     Ok(address::list("initial-advertise-peer-urls", urls)?)
 }
 
-/// As etcd does: a record that leads to an own URL is this member, the others are numbered. All are at the URLs of the
-/// records, whatever they call themselves: ids are made of these, and every member must come to the same. Gives the list
-/// and where it has this member.
+/// Returns the member list and this member's URLs in it. As in etcd, a record that resolves to an advertised URL is
+/// this member, and the others get numbers as names. All URLs come from the records, so that every member derives the
+/// same ids.
 async fn by_records(args: &Args) -> Result<(String, String), DiscoveryError> {
     let flags = &args.discovery;
     let domain = flags.discovery_srv.clone();
@@ -216,14 +198,14 @@ async fn same_host(url: &Address, one: &Found, places: Option<&Vec<IpAddr>>) -> 
     places.is_some_and(|places| places.iter().any(|place| theirs.contains(place)))
 }
 
-/// The addresses of a host; none of one nobody knows.
+/// Resolves a host. Returns no addresses if the lookup fails.
 async fn resolved(host: &str) -> Vec<IpAddr> {
     let found = lookup_host((host, 0)).await;
     let found = found.map(|all| all.map(|address| address.ip().to_canonical()).collect());
     found.unwrap_or_default()
 }
 
-/// How TLS is spoken to whoever helps.
+/// TLS settings for the discovery service.
 fn settings(flags: &DiscoveryArgs) -> Settings {
     let file = |path: &String| (!path.is_empty()).then(|| PathBuf::from(path));
     let own = file(&flags.discovery_cert).zip(file(&flags.discovery_key));
@@ -236,7 +218,7 @@ fn settings(flags: &DiscoveryArgs) -> Settings {
     }
 }
 
-/// This member, as the others are to find it; its id is made of the token.
+/// This member's registration. Its id is derived from `token`.
 fn newcomer(args: &Args, token: &str) -> Result<Newcomer, DiscoveryError> {
     let urls: Vec<String> = own_urls(args)?.iter().map(Address::to_string).collect();
     let entry: Vec<String> = urls

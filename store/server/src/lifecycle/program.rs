@@ -1,4 +1,5 @@
-//! `muster store` as a program: flags in, exit status out.
+//! The entry point of `muster store`.
+//! Parses the flags, runs the server until a signal arrives, and returns the exit status.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -16,23 +17,23 @@ use crate::lifecycle::server::Server;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::process::version;
 
-/// Exit status after a second Ctrl-C: what a shell shows for a program ended by one.
+/// Exit status after a second Ctrl-C: the shell's convention for SIGINT.
 const FORCED: u8 = 130;
 
-/// Exit status for settings that cannot be.
+/// Exit status for invalid settings.
 const USAGE: u8 = 2;
 
-/// As what a store is started.
+/// The name under which the store was invoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guise {
-    /// As a part of this program.
+    /// `muster store`.
     Own,
-    /// As `etcd`, whose help has a shape that scripts know.
+    /// `etcd`. The help then uses etcd's format, which scripts parse.
     Etcd,
 }
 
-/// Runs a store until it is told to stop. `flags` are those after the program's name; the
-/// environment is read as etcd reads it. Needs a runtime with network and time.
+/// Runs a store until a signal stops it. `flags` excludes the program name. Reads the environment as etcd does.
+/// Requires a runtime with I/O and timers.
 pub async fn run(flags: impl IntoIterator<Item = OsString>, guise: Guise) -> ExitCode {
     let said = match Said::read(flags, environment()) {
         Err(LineError::Clap(error))
@@ -43,7 +44,7 @@ pub async fn run(flags: impl IntoIterator<Item = OsString>, guise: Guise) -> Exi
         }
         Ok(said) => said,
         Err(LineError::Clap(error)) => {
-            // Help goes to standard output and is no failure; clap knows which is which.
+            // clap chooses the stream and the status: help goes to stdout and succeeds.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1));
         }
@@ -70,7 +71,7 @@ pub async fn run(flags: impl IntoIterator<Item = OsString>, guise: Guise) -> Exi
     if let Err(error) = config.logging.start() {
         return report(
             &format!("failed to open a log file: {error}"),
-            Some("check --log-outputs: a folder that exists, and the right to write there".into()),
+            Some("check --log-outputs: the folder must exist and be writable".into()),
         );
     }
     for warning in said.warnings.iter().chain(&config.warnings) {
@@ -85,12 +86,12 @@ pub async fn run(flags: impl IntoIterator<Item = OsString>, guise: Guise) -> Exi
     serve(config).await
 }
 
-/// The settings with the members that were found, unless a signal ends the search.
+/// Runs discovery and rebuilds the configuration. A signal aborts it.
 async fn discover(args: Args) -> Result<Config, ExitCode> {
     let mut signals = Signals::new()
         .map_err(|error| report(&format!("failed to listen for signals: {error}"), None))?;
     let found = tokio::select! {
-        // Safe to cancel: what was said of this member stays, and it says the same again.
+        // Safe to cancel: the registration persists, and repeating it is idempotent.
         () = signals.stop() => return Err(ExitCode::SUCCESS),
         found = discovery::found(args) => found,
     };
@@ -113,7 +114,7 @@ async fn serve(config: Config) -> ExitCode {
         "starting"
     );
     let server = tokio::select! {
-        // Safe to cancel: the process ends, and what was being recovered stays as it was.
+        // Safe to cancel: the process exits, and recovery can be repeated.
         () = signals.stop() => return ExitCode::SUCCESS,
         started = Server::start(config) => match started {
             Ok(server) => server,
@@ -132,7 +133,7 @@ async fn serve(config: Config) -> ExitCode {
             tokio::select! {
                 // Safe to cancel: a signal not returned stays pending.
                 () = signals.stop() => {}
-                // Safe to cancel: a sign of life more or less.
+                // Safe to cancel: at most one watchdog ping is lost.
                 () = supervisor.watch(server.handle()) => {}
             }
         },
@@ -140,7 +141,7 @@ async fn serve(config: Config) -> ExitCode {
         () = signals.stop() => {}
     }
     supervisor.stopping();
-    tracing::info!("stopping; once more to force");
+    tracing::info!("stopping; send the signal again to force");
     tokio::select! {
         () = server.stop() => {
             tracing::info!("stopped");
@@ -167,7 +168,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next of either. Safe to cancel.
+    /// Waits for either signal. Safe to cancel.
     async fn stop(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -176,7 +177,7 @@ impl Signals {
     }
 }
 
-/// The environment, with the product's own variables for the log under etcd's names, which win.
+/// The environment, with `MUSTER_LOG_*` mapped to `ETCD_LOG_*`. The `ETCD_` variables take precedence.
 fn environment() -> impl Iterator<Item = (OsString, OsString)> {
     let ours = [
         ("MUSTER_LOG_LEVEL", "ETCD_LOG_LEVEL"),
@@ -189,7 +190,7 @@ fn environment() -> impl Iterator<Item = (OsString, OsString)> {
     ours.chain(std::env::vars_os())
 }
 
-/// Settings that cannot be; the status is clap's for the same.
+/// Reports invalid settings, with the same exit status as clap's usage errors.
 fn misused(error: &dyn Error, hint: Option<String>) -> ExitCode {
     report(&chain(error), hint);
     ExitCode::from(USAGE)

@@ -1,11 +1,11 @@
-//! What the store takes beside the flags that clap declares, for `muster reference`: routes, methods, groups of its file,
-//! metrics. Made from the tables that answer requests.
+//! The store's entries in `muster reference`, besides clap's flags: routes, methods, configuration groups and metrics.
+//! They are generated from the tables that serve requests.
 
 use crate::clients::grpc::method::Method;
 use crate::clients::http;
 use crate::config::{file, ignored_flags};
 
-/// Every entry, as its kind and its text.
+/// Returns (kind, text) pairs.
 #[must_use]
 pub fn entries() -> Vec<(&'static str, String)> {
     let methods = Method::ALL.iter();

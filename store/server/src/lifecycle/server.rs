@@ -1,4 +1,5 @@
-//! A running server: store, listeners and what runs beside them, started and stopped in order.
+//! A running server: the store, its listeners and its background tasks.
+//! Starts and stops them in order.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,17 +13,17 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::clients::leader_loss::LeaderLoss;
 use crate::clients::api::{Api, Limits};
 use crate::clients::auth::{Authenticator, JwtError};
+use crate::clients::body_reader::BodyReader;
 use crate::clients::connection::{self, ClientListener, Settings};
-use crate::clients::grpc::stats::CallStats;
 use crate::clients::grpc::large::Budget;
 use crate::clients::grpc::reflection::Reflection;
 use crate::clients::grpc::snapshot;
+use crate::clients::grpc::stats::CallStats;
 use crate::clients::http::access::Access;
 use crate::clients::http::v2::V2Stats;
-use crate::clients::body_reader::BodyReader;
+use crate::clients::leader_loss::LeaderLoss;
 use crate::clients::port;
 use crate::clients::spans::Spans;
 use crate::config::Config;
@@ -33,68 +34,56 @@ use crate::replica::handle::{Failure, Handle};
 use crate::replica::peers::{Dialer, PeerListener};
 use crate::replica::store::{self, Store, StoreConfig};
 
-/// How long requests may take to finish once the server stops: as long as one may wait for its
-/// outcome, so that nobody is cut off who would have had an answer.
+/// Time for requests to finish at shutdown. Equals the request timeout, so no request that could succeed is cut off.
 const DRAIN: Duration = Duration::from_secs(7);
 
-/// Between two looks whether the members know of this one, which takes a write.
+/// Polling interval while this member's attributes are being published, which takes one write.
 const PUBLISHED_LOOK: Duration = Duration::from_millis(5);
 
-/// How long it may take them: a disk that is full keeps them from it.
+/// Timeout for publishing, which a full disk can block.
 const PUBLISHED_WAIT: Duration = Duration::from_secs(5);
 
-/// The flags that say where to listen.
 const LISTEN_CLIENT: &str = "listen-client-urls";
 const LISTEN_PEER: &str = "listen-peer-urls";
 
-/// Why a server does not start. Nothing is left running.
+/// Why a server failed to start. Nothing is left running.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// Another program listens there.
     #[error("listen on {address}: the port is in use{}", by(.occupant.as_deref()))]
     PortInUse {
-        /// Which flag says where.
+        /// The flag that configured the address.
         flag: &'static str,
-        /// Where.
         address: Address,
         /// The other program and its process id, if that can be known.
         occupant: Option<String>,
-        /// The system's reason.
         #[source]
         source: io::Error,
     },
-    /// The address cannot be listened on.
     #[error("listen on {address}")]
     Listen {
-        /// Which flag says where.
+        /// The flag that configured the address.
         flag: &'static str,
-        /// Where.
         address: Address,
-        /// The system's reason.
         #[source]
         source: io::Error,
     },
-    /// TLS cannot be set up.
     #[error("set up TLS for {ports} ports")]
     Tls {
         /// `client` or `peer`.
         ports: &'static str,
-        /// What is wrong.
         #[source]
         source: TlsError,
     },
-    /// The store does not start.
     #[error(transparent)]
     Store(#[from] store::StartError),
-    /// Tokens cannot be signed or checked.
+    /// The JWT keys cannot be loaded.
     #[error(transparent)]
     Tokens(#[from] JwtError),
-    /// Spans of requests cannot be sent.
-    #[error("set up spans of requests")]
+    #[error("set up distributed tracing")]
     Spans(#[from] opentelemetry_otlp::ExporterBuildError),
     /// Recovery was interrupted by a panic or the end of the runtime.
-    #[error("start the store: the runtime ended meanwhile")]
+    #[error("start the store: recovery was interrupted")]
     Interrupted,
 }
 
@@ -103,7 +92,6 @@ fn by(occupant: Option<&str>) -> String {
 }
 
 impl StartError {
-    /// What a person can do.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -116,12 +104,13 @@ impl StartError {
                 address,
                 source,
             } if address.file().is_some() => Some(match source.kind() {
-                io::ErrorKind::NotFound => "make the folder of the socket file".to_owned(),
+                io::ErrorKind::NotFound => "create the folder of the socket file".to_owned(),
                 io::ErrorKind::AddrInUse => format!(
-                    "another program listens there, or the file is no socket: remove it, or choose another with --{flag}"
+                    "the socket is in use, or the file is not a socket: remove it, or choose another path with \
+                     --{flag}"
                 ),
                 _ => format!(
-                    "let the user the program runs as write there, or choose another file with --{flag}"
+                    "give this process's user write access to the folder, or choose another path with --{flag}"
                 ),
             }),
             Self::Listen {
@@ -132,7 +121,7 @@ impl StartError {
                 io::ErrorKind::PermissionDenied => format!(
                     "choose a port above 1023 with --{flag}, or give the program the right to bind low ports"
                 ),
-                // Without addresses of its kind, or without the kind.
+                // The machine has no IPv6 address, or IPv6 is disabled.
                 _ if address.to_string().contains('[') => {
                     "this machine may have no IPv6: use 127.0.0.1, an address of this machine, or 0.0.0.0 for all"
                         .to_owned()
@@ -145,17 +134,17 @@ impl StartError {
             }),
             Self::Store(error) => error.hint(),
             Self::Tokens(error) => Some(error.hint()),
-            Self::Spans(_) => Some("check --distributed-tracing-address: a host and a port".to_owned()),
+            Self::Spans(_) => Some("set --distributed-tracing-address to HOST:PORT".to_owned()),
             Self::Interrupted => None,
         }
     }
 }
 
-/// A server that has been started. Dropped without [`Server::stop`], it cuts clients off.
+/// A running server. Dropping it without [`Server::stop`] aborts client connections.
 pub struct Server {
     api: Arc<Api>,
     addresses: Vec<SocketAddr>,
-    /// How long handing the lead over may take: no longer than doing without.
+    /// Timeout for the leadership transfer. Waiting longer than an election would gain nothing.
     election: Duration,
     /// Listeners with their connections, and the compactor.
     tasks: JoinSet<()>,
@@ -163,15 +152,11 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens, recovers the store and serves. Returns before a leader is known: see
-    /// [`Server::ready`].
-    ///
-    /// # Errors
-    /// See [`StartError`].
+    /// Binds the ports, recovers the store and starts serving. Returns before a leader is known: see [`Server::ready`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
         let guard = Authenticator::new(&config.auth)?;
         let spans = config.traces.as_ref().map(Spans::new).transpose()?;
-        // First the ports: a second process on the same settings finds out before it touches data.
+        // Bind first, so that a second process with the same settings fails before it touches the data.
         let reuse = Reuse {
             port: config.reuse_port,
         };
@@ -249,13 +234,13 @@ impl Server {
             let closing = api.closing.clone();
             let follow = Arc::clone(keeper).follow();
             tasks.spawn(async move {
-                // Safe to cancel: it only looks at files.
+                // Safe to cancel: it only watches files.
                 closing.run_until_cancelled(follow).await;
             });
         }
         let closing = api.closing.clone();
         tasks.spawn(async move {
-            // Safe to cancel: it only looks.
+            // Safe to cancel: it only reads a counter.
             closing.run_until_cancelled(looks).await;
         });
         tasks.spawn(compactor::run(
@@ -276,11 +261,11 @@ impl Server {
         })
     }
 
-    /// Waits until linearizable requests are served and the members know of this one: whoever is known
-    /// to have started cannot come back without its data unnoticed.
+    /// Waits until linearizable requests are served and this member's attributes are published. After that, the cluster
+    /// can detect a restart with lost data.
     ///
     /// # Errors
-    /// When the store stops meanwhile.
+    /// The store stopped during the wait.
     pub async fn ready(&self) -> Result<(), Failure> {
         loop {
             match self.api.handle.ready().await {
@@ -295,13 +280,12 @@ impl Server {
                 tokio::time::sleep(PUBLISHED_LOOK).await;
             }
         };
-        // What is served does not depend on it.
+        // Serving does not depend on publishing, so ignore a timeout.
         let _ = tokio::time::timeout(PUBLISHED_WAIT, published).await;
         Ok(())
     }
 
-    /// The ports clients are served on, in the order of the listen URLs, with the real numbers. Socket
-    /// files are not among them.
+    /// The bound client addresses, in the order of the listen URLs. Excludes Unix sockets.
     #[must_use]
     pub fn client_addrs(&self) -> &[SocketAddr] {
         &self.addresses
@@ -313,10 +297,10 @@ impl Server {
         self.api.handle.clone()
     }
 
-    /// Stops accepting, ends streams with `Unavailable`, lets requests finish for some seconds, then
-    /// stops the store. What was acknowledged is on disk all along.
+    /// Stops accepting, ends streams with `Unavailable`, gives requests a few seconds to finish, then stops the store.
+    /// Acknowledged writes are already on disk.
     ///
-    /// A leader hands the lead over first, so that nobody has to wait for an election.
+    /// A leader transfers leadership first, so that clients do not have to wait for an election.
     pub async fn stop(mut self) {
         self.hand_over().await;
         self.api.closing.cancel();
@@ -326,20 +310,20 @@ impl Server {
             self.api.upgraded.wait().await;
         };
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
-            tracing::warn!("clients did not finish in time and are cut off");
+            tracing::warn!("timed out waiting for requests to finish; closing client connections");
             self.tasks.shutdown().await;
         }
         if self.api.spans.is_some() {
             let api = Arc::clone(&self.api);
             let sent = move || api.spans.as_ref().map(Spans::stop);
-            // A panic there is the library's, and has been printed.
+            // A panic in the exporter has already been printed.
             let _ = tokio::task::spawn_blocking(sent).await;
         }
         if let Some(store) = self.store.take() {
-            // Blocks until the log is synced and the folder let go.
+            // Blocks until the log is synced and the data folder is unlocked.
             let stopped = tokio::task::spawn_blocking(move || store.stop()).await;
             if stopped.is_err() {
-                tracing::error!("the store was interrupted while it stopped");
+                tracing::error!("the store's shutdown was interrupted");
             }
         }
     }
@@ -356,17 +340,17 @@ impl Server {
             Ok(Ok(answer)) => {
                 tracing::info!(
                     leader = format!("{:016x}", answer.body),
-                    "handed the lead over"
+                    "transferred leadership"
                 );
             }
-            Ok(Err(failure)) => tracing::warn!(?failure, "the lead was not handed over"),
-            Err(_) => tracing::warn!("the lead was not handed over in time"),
+            Ok(Err(failure)) => tracing::warn!(?failure, "failed to transfer leadership"),
+            Err(_) => tracing::warn!("leadership transfer timed out"),
         }
     }
 }
 
-/// The ports for peers. One that nobody asked for may be taken: then the store does without, and no
-/// member can be added to it.
+/// Binds the peer ports. If the implicit default port is unavailable, the store runs without one and cannot add
+/// members.
 fn listen_peer(config: &Config) -> Result<Vec<PeerListener>, StartError> {
     let mut listeners = Vec::new();
     for address in &config.listen_peer {
@@ -383,8 +367,8 @@ fn listen_peer(config: &Config) -> Result<Vec<PeerListener>, StartError> {
             }),
             Err(error) if !config.listen_peer_given => {
                 tracing::warn!(
-                    hint = "to be able to add members, say where with --listen-peer-urls",
-                    "does not listen for other members: {error}"
+                    hint = "set --listen-peer-urls to be able to add members",
+                    "not listening for peers: failed to {error}"
                 );
                 return Ok(Vec::new());
             }
@@ -394,7 +378,7 @@ fn listen_peer(config: &Config) -> Result<Vec<PeerListener>, StartError> {
     Ok(listeners)
 }
 
-/// Reads the files of one kind of port.
+/// Loads the TLS files of the client or peer listeners.
 async fn keeper(ports: &'static str, tls: Option<Tls>) -> Result<Option<Arc<Keeper>>, StartError> {
     let Some(tls) = tls else {
         return Ok(None);
@@ -408,7 +392,7 @@ async fn keeper(ports: &'static str, tls: Option<Tls>) -> Result<Option<Arc<Keep
         .map_err(|source| StartError::Tls { ports, source })
 }
 
-/// Takes a port or socket file.
+/// Binds a TCP port or Unix socket.
 fn listen(flag: &'static str, address: &Address, reuse: Reuse) -> Result<Bound, StartError> {
     let bound = match (address.file(), address.bind_ip()) {
         (Some(path), _) => Bound::unix(path),
@@ -480,8 +464,7 @@ fn store_config(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) ->
     }
 }
 
-/// Where clients are told to go. A port that the system picked is filled in where the advertised
-/// URL is the listened one.
+/// Returns the advertised client URLs. Where one equals a listen URL with port 0, substitutes the bound port.
 fn told_urls(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) -> Vec<String> {
     let told = |url: &String| {
         let picked = addresses.iter().find_map(|(asked, bound)| {

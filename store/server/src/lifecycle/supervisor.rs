@@ -1,5 +1,5 @@
-//! Tells systemd how the store is doing (`Type=notify`, `WatchdogSec=`): the protocol of sd_notify(3),
-//! which is a line of text to a socket.
+//! Reports the store's state to systemd (`Type=notify`, `WatchdogSec=`).
+//! Implements sd_notify(3), which sends text datagrams to a socket.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use crate::replica::handle::Handle;
 
-/// Where to tell; nowhere without systemd.
+/// Does nothing if the process does not run under systemd.
 #[derive(Debug, Default)]
 pub(crate) struct Supervisor {
     socket: Option<(UnixDatagram, SocketAddr)>,
-    /// It wants a sign of life within this time.
+    /// The watchdog timeout, if enabled.
     patience: Option<Duration>,
 }
 
 impl Supervisor {
-    /// As the variables say that systemd sets.
+    /// Reads `NOTIFY_SOCKET`, `WATCHDOG_PID` and `WATCHDOG_USEC`.
     pub(crate) fn of_environment(variable: impl Fn(&str) -> Option<String>) -> Self {
         let Some(path) = variable("NOTIFY_SOCKET") else {
             return Self::default();
@@ -27,7 +27,7 @@ impl Supervisor {
         };
         let socket = address.and_then(|address| Ok((UnixDatagram::unbound()?, address)));
         let socket = socket
-            .inspect_err(|error| tracing::warn!(%error, path, "systemd cannot be told anything"))
+            .inspect_err(|error| tracing::warn!(%error, path, "failed to open systemd's notification socket"))
             .ok();
         let of_us =
             variable("WATCHDOG_PID").is_none_or(|pid| pid == std::process::id().to_string());
@@ -42,29 +42,27 @@ impl Supervisor {
         if let Some((socket, address)) = &self.socket
             && let Err(error) = socket.send_to_addr(line.as_bytes(), address)
         {
-            tracing::debug!(%error, line, "systemd was not told");
+            tracing::debug!(%error, line, "failed to notify systemd");
         }
     }
 
-    /// Clients are served.
     pub(crate) fn ready(&self) {
         self.tell("READY=1\nSTATUS=serving");
     }
 
-    /// The end has begun.
     pub(crate) fn stopping(&self) {
         self.tell("STOPPING=1\nSTATUS=stopping");
     }
 
-    /// Gives signs of life for as long as it is polled and the store answers.
+    /// Pings the watchdog while the store responds. Never returns.
     pub(crate) async fn watch(&self, handle: Handle) {
         let Some(patience) = self.patience.filter(|_| self.socket.is_some()) else {
             return std::future::pending().await;
         };
         loop {
-            // Twice within the time it waits, as its documentation asks for.
+            // Twice per timeout, as systemd's documentation recommends.
             tokio::time::sleep(patience / 2).await;
-            // Asks the driver: a store that hangs does not answer.
+            // This goes through the driver, so a hung store stops the pings.
             if handle.status().await.is_ok() {
                 self.tell("WATCHDOG=1");
             }
@@ -95,7 +93,7 @@ mod tests {
         assert!(said[..bytes].starts_with(b"READY=1\n"));
         let bytes = systemd.recv(&mut said).unwrap();
         assert!(said[..bytes].starts_with(b"STOPPING=1\n"));
-        // Nobody to tell.
+        // Without systemd, this is a no-op.
         Supervisor::of_environment(|_| None).ready();
     }
 }

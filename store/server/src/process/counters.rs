@@ -1,5 +1,5 @@
-//! Running numbers of the store, for `/metrics`: written by the driver and disk threads, read by
-//! anybody. Plain atomics, relaxed: each number is right by itself, not together with others.
+//! The store's counters and gauges for `/metrics`, written by the driver and disk threads.
+//! They are relaxed atomics, so two values read together may be inconsistent with each other.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,12 +9,11 @@ use store_member::counts::Work;
 
 use crate::process::delays::Delays;
 
-/// A number that only the owner writes.
+/// A counter or gauge that only this crate can write.
 #[derive(Debug, Default)]
 pub struct Number(AtomicU64);
 
 impl Number {
-    /// Its present value.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Relaxed)
@@ -36,10 +35,10 @@ pub const TIME_BUCKETS_US: [u64; 18] = [
     512_000, 1_024_000, 2_048_000, 4_096_000, 8_192_000,
 ];
 
-/// How long something took, counted by buckets.
+/// A histogram of durations.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// One per bound of [`TIME_BUCKETS_US`] (that bucket alone, not cumulative), and one above all.
+    /// Non-cumulative counts: one per bound of [`TIME_BUCKETS_US`], plus an overflow bucket.
     buckets: [Number; TIME_BUCKETS_US.len() + 1],
     sum_us: Number,
 }
@@ -52,38 +51,35 @@ impl Histogram {
         self.sum_us.add(us);
     }
 
-    /// Observations so far per bucket; the last is above all bounds.
+    /// Non-cumulative counts. The last is the overflow bucket.
     #[must_use]
     pub fn buckets(&self) -> [u64; TIME_BUCKETS_US.len() + 1] {
         std::array::from_fn(|i| self.buckets[i].get())
     }
 
-    /// All observations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(Number::get).sum()
     }
 
-    /// Sum of what was observed, in microseconds.
+    /// Sum of all observations, in microseconds.
     #[must_use]
     pub fn sum_us(&self) -> u64 {
         self.sum_us.get()
     }
 }
 
-/// All numbers of one store. Those named like a state (`leader`, `pending`) go up and down, the
-/// others only up.
+/// All metrics of one store. Fields that describe a state, such as `leader`, are gauges. The others only increase.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Id of the leader, 0 = none (`etcd_server_has_leader`, `etcd_server_is_leader`).
     pub leader: Number,
-    /// Since when it has led as far as this member knows, in milliseconds since 1970 by this member's clock.
+    /// When this member saw the last leader change, in Unix milliseconds.
     pub leader_since_ms: Number,
-    /// Raft term.
     pub term: Number,
     /// 1 while this member does not vote (`etcd_server_is_learner`).
     pub learner: Number,
-    /// 1 once the members know what this one is called and where its clients find it.
+    /// 1 once this member's name and client URLs are replicated.
     pub published: Number,
     /// Leader changes seen (`etcd_server_leader_changes_seen_total`).
     pub leader_changes: Number,
@@ -95,15 +91,15 @@ pub struct Counters {
     pub proposals_pending: Number,
     /// Proposals that failed or got no outcome in time (`etcd_server_proposals_failed_total`).
     pub proposals_failed: Number,
-    /// Leases that ended by time (`etcd_debugging_lease_ttl_total` counts their ends).
+    /// Expired leases (`etcd_debugging_server_lease_expired_total`).
     pub leases_expired: Number,
-    /// Share of the quota, in percent, that has been warned of: 0, 80, 90 or 100.
+    /// Quota warning level in percent: 0, 80, 90 or 100.
     pub space_warned: Number,
     /// Times the disk kept appends waiting for too long.
     pub slow_syncs: Number,
-    /// Comparisons of members, and those in which one differed.
+    /// Corruption checks that this member ran as leader.
     pub checks: Number,
-    /// See [`Counters::checks`].
+    /// Corruption checks that found a mismatch.
     pub checks_differing: Number,
     /// Store revision (`etcd_debugging_mvcc_current_revision`).
     pub revision: Number,
@@ -111,7 +107,7 @@ pub struct Counters {
     pub compacted_revision: Number,
     /// Accounted bytes (`etcd_mvcc_db_total_size_in_bytes`).
     pub size_bytes: Number,
-    /// Those that a compaction of the current revision would leave (`etcd_mvcc_db_total_size_in_use_in_bytes`).
+    /// Bytes that would remain after a full compaction (`etcd_mvcc_db_total_size_in_use_in_bytes`).
     pub size_in_use_bytes: Number,
     /// Requests refused because too many were waiting.
     pub refused_busy: Number,
@@ -119,15 +115,15 @@ pub struct Counters {
     pub watch_streams: Number,
     /// Watchers (`etcd_debugging_mvcc_watcher_total`).
     pub watchers: Number,
-    /// Those of them that are behind (`etcd_debugging_mvcc_slow_watcher_total`).
+    /// Lagging watchers (`etcd_debugging_mvcc_slow_watcher_total`).
     pub watchers_lagging: Number,
     /// Keys now (`etcd_debugging_mvcc_keys_total`).
     pub keys: Number,
     /// Turns of the driver.
     pub turns: Number,
-    /// Facts the driver was told; divided by `turns`, the batch size.
+    /// Messages processed by the driver. Divide by `turns` for the batch size.
     pub inputs: Number,
-    /// How long a turn took without waiting (`etcd_server_apply_duration_seconds` is part of it).
+    /// Turn durations, excluding idle time. Includes what etcd reports as `etcd_server_apply_duration_seconds`.
     pub turn: Histogram,
     /// Syncs of the log (`etcd_disk_wal_fsync_duration_seconds`).
     pub wal_sync: Histogram,
@@ -135,28 +131,26 @@ pub struct Counters {
     pub wal_write: Histogram,
     /// Bytes of entry bodies written to the log (`etcd_disk_wal_write_bytes_total`).
     pub wal_bytes: Number,
-    /// Entries written to the log; divided by the number of syncs, the batch size.
+    /// Entries written to the log. Divide by the number of syncs for the batch size.
     pub wal_entries: Number,
-    /// Snapshots made durable, and how long each took from begin to end
-    /// (`etcd_debugging_snap_save_total_duration_seconds`).
+    /// Durations of completed snapshots (`etcd_debugging_snap_save_total_duration_seconds`).
     pub snapshot: Histogram,
-    /// 1 while the disk has no room for more log.
+    /// 1 while the log's disk is full.
     pub disk_full: Number,
-    /// Turns of the driver that took longer than they should (`etcd_server_slow_apply_total`).
+    /// Turns that exceeded the warning threshold (`etcd_server_slow_apply_total`).
     pub slow_turns: Number,
-    /// What commands and reads did.
     pub work: WorkCounters,
-    /// What was slow lately.
+    /// Recent delays, used to explain slow requests.
     pub(crate) delays: Delays,
     peers: Mutex<Vec<(u64, Arc<PeerCounters>)>>,
 }
 
-/// What the store was made to do; see [`Work`].
+/// Operation counts; see [`Work`].
 #[derive(Debug, Default)]
 pub struct WorkCounters {
     /// Pairs that were put (`etcd_mvcc_put_total`).
     pub puts: Number,
-    /// Bytes of those (`etcd_debugging_mvcc_total_put_size_in_bytes`).
+    /// Bytes of the pairs that were put (`etcd_debugging_mvcc_total_put_size_in_bytes`).
     pub put_bytes: Number,
     /// Deletes (`etcd_mvcc_delete_total`).
     pub deletes: Number,
@@ -189,7 +183,7 @@ impl WorkCounters {
 }
 
 impl Counters {
-    /// The links to the other members, by their ids.
+    /// Returns each peer's id and counters.
     #[must_use]
     pub fn peers(&self) -> Vec<(u64, Arc<PeerCounters>)> {
         let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -201,18 +195,18 @@ impl Counters {
     }
 }
 
-/// Numbers of the links to one other member.
+/// Metrics of the connections to one peer.
 #[derive(Debug, Default)]
 pub struct PeerCounters {
-    /// 1 while there is a stream to it (`etcd_network_active_peers`).
+    /// 1 while the outgoing stream is connected (`etcd_network_active_peers`).
     pub connected: Number,
-    /// Bytes sent to it (`etcd_network_peer_sent_bytes_total`).
+    /// `etcd_network_peer_sent_bytes_total`.
     pub sent_bytes: Number,
-    /// Bytes it sent (`etcd_network_peer_received_bytes_total`).
+    /// `etcd_network_peer_received_bytes_total`.
     pub received_bytes: Number,
-    /// Streams to it that broke or did not come to be (`etcd_network_peer_sent_failures_total`).
+    /// Failed or broken outgoing connections (`etcd_network_peer_sent_failures_total`).
     pub sent_failures: Number,
-    /// Time of a message there and one back (`etcd_network_peer_round_trip_time_seconds`).
+    /// Ping round-trip times (`etcd_network_peer_round_trip_time_seconds`).
     pub round_trip: Histogram,
 }
 

@@ -1,23 +1,22 @@
-//! What was slow lately, so that a slow request can say what it waited for.
+//! Records recent delays, so that the log line of a slow request can show their causes.
 //!
-//! Only what takes [`NOTEWORTHY`] or longer is noted: while all is fast, nothing is paid for it.
+//! Only delays of at least [`NOTEWORTHY`] are recorded, so the fast path takes no lock.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Shorter waits do not make a request slow: etcd's own threshold for one is 300 ms.
+/// Shorter delays hardly matter against etcd's slow-request threshold of 300 ms.
 pub(crate) const NOTEWORTHY: Duration = Duration::from_millis(5);
 
-/// Delays that are kept: at the threshold, more than a second of nothing else, the longest a request normally lives.
+/// Covers more than a second of back-to-back minimal delays, which is longer than a normal request.
 const KEPT: usize = 256;
 
-/// What keeps requests waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// The driver was busy: with applying, reading, or a write of its own.
+    /// The driver was busy applying, reading or writing to the log.
     Driver,
-    /// The log was written and synced.
+    /// A log write and sync was in progress.
     Disk,
     /// There was no leader.
     Leaderless,
@@ -25,17 +24,17 @@ pub(crate) enum Cause {
 
 #[derive(Debug, Default)]
 struct State {
-    /// In the order of their ends.
+    /// Ordered by end time.
     past: VecDeque<(Cause, Instant, Instant)>,
-    /// Since when there is no leader, once there has been one.
+    /// When the leader was lost, if there is currently no leader.
     leaderless: Option<Instant>,
 }
 
-/// The delays of a store; noted by driver and disk, read by whoever was slow.
+/// Written by the driver and the disk thread, read by slow requests.
 #[derive(Debug, Default)]
 pub(crate) struct Delays(Mutex<State>);
 
-/// How much of a request's time went where. They may overlap.
+/// A request's waiting time by cause. The causes may overlap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Spent {
     pub(crate) driver: Duration,
@@ -44,7 +43,7 @@ pub(crate) struct Spent {
 }
 
 impl Delays {
-    /// Notes what began then and ends now, if that took long.
+    /// Records a delay if it reaches the threshold.
     pub(crate) fn note(&self, cause: Cause, began: Instant, took: Duration) {
         if took >= NOTEWORTHY {
             let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,7 +51,7 @@ impl Delays {
         }
     }
 
-    /// There is a leader from now on, or there is none.
+    /// Records that a leader was found or lost.
     pub(crate) fn note_leader(&self, led: bool, now: Instant) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !led {
@@ -62,7 +61,7 @@ impl Delays {
         }
     }
 
-    /// What happened between two moments.
+    /// Sums the delays that overlap the interval.
     pub(crate) fn between(&self, from: Instant, to: Instant) -> Spent {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut spent = Spent::default();

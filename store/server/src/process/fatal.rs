@@ -1,21 +1,21 @@
-//! Ends of the process that nothing can be done about, each with its own exit status.
+//! Exits the process on unrecoverable errors.
+//! Each cause has a distinct exit status.
 
 use std::error::Error;
 
 use diagnostics::chain;
 
-/// Why the process ends. The value is the exit status; the operator page lists them.
+/// The discriminant is the exit status. `docs/operations.md` lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// This member's data is lost or outdated: a person must replace it. The status of a failed start.
+    /// This member's data is lost or outdated, so an operator must replace the member. Same status as a failed start.
     DataLost = 1,
-    /// This member has been removed from its cluster (`EX_UNAVAILABLE`): starting it again is of no
-    /// use.
+    /// This member was removed from its cluster (`EX_UNAVAILABLE`). Restarting does not help.
     Removed = 69,
-    /// A promise of the design is broken (`EX_SOFTWARE`): please report it.
+    /// An invariant was violated (`EX_SOFTWARE`). This is a bug.
     Invariant = 70,
-    /// The log or a snapshot could not be written or synced (`EX_IOERR`). What is on disk is
-    /// unknown until the folder is opened anew, so the process must not go on.
+    /// The log or a snapshot could not be written or synced (`EX_IOERR`). The state on disk is unknown until the next
+    /// recovery, so the process must not continue.
     DiskFailed = 74,
 }
 
@@ -25,15 +25,15 @@ impl Exit {
         self.end_because(&format!("failed to {}", chain(error)), hint)
     }
 
-    /// As [`Exit::end`], where nothing has failed.
+    /// Like [`Exit::end`], for a reason that is not an error.
     pub(crate) fn end_because(self, reason: &str, hint: Option<&str>) -> ! {
-        tracing::error!(status = self as i32, hint, "the store ends: {reason}");
+        tracing::error!(status = self as i32, hint, "the store is exiting: {reason}");
         std::process::exit(self as i32)
     }
 }
 
-/// Ends the process when the thread that holds it panics: a store without its driver or disk
-/// thread would accept requests and answer none.
+/// Exits the process if the owning thread panics. Without its driver or disk thread, a store would accept requests and
+/// never respond.
 pub(crate) struct ExitOnPanic(pub(crate) &'static str);
 
 impl Drop for ExitOnPanic {
@@ -41,7 +41,7 @@ impl Drop for ExitOnPanic {
         if std::thread::panicking() {
             tracing::error!(
                 status = Exit::Invariant as i32,
-                "the store ends: its {} thread panicked",
+                "the store is exiting: its {} thread panicked",
                 self.0
             );
             std::process::exit(Exit::Invariant as i32);

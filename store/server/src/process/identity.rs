@@ -1,5 +1,5 @@
-//! Ids of members and clusters by etcd's rule, so that the same flags give the same
-//! ids as there.
+//! Derives member and cluster ids with etcd's algorithm,
+//! so that the same flags give the same ids.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ pub fn member_id(peer_urls: &[String], cluster_token: &str) -> u64 {
     first_eight(hash)
 }
 
-/// Id of a member added at that time, since 1970: the time takes the token's place, so that one that was
-/// removed and comes again is another. etcd takes whole seconds, and refuses who comes again within one.
+/// Id of a member added at Unix time `at`. The time replaces the token, so a re-added member gets a new id. Uses
+/// nanoseconds, whereas etcd uses seconds and rejects a re-add within the same second.
 #[must_use]
 pub fn added_member_id(peer_urls: &[String], at: Duration) -> u64 {
     member_id(peer_urls, &at.as_nanos().to_string())
 }
 
-/// Id of a new cluster: the same over the sorted ids of its first members.
+/// Id of a new cluster: the first eight bytes of the SHA-1 over its sorted initial member ids.
 #[must_use]
 pub fn cluster_id(members: &[u64]) -> u64 {
     let mut members = members.to_vec();
@@ -39,7 +39,7 @@ pub fn cluster_id(members: &[u64]) -> u64 {
     first_eight(hash)
 }
 
-/// Both, for the member at `own` of a new cluster whose members have these ids.
+/// The identity of member `own` in a new cluster with these member ids.
 #[must_use]
 pub fn of_member(members: &[u64], own: u64) -> Identity {
     Identity {
@@ -59,7 +59,7 @@ fn first_eight(hash: Sha1) -> u64 {
 mod tests {
     use super::*;
 
-    /// What etcd 3.5 says about itself when started without any flags.
+    /// The ids that etcd 3.5 reports when started without flags.
     #[test]
     fn ids_are_etcds() {
         let member = member_id(&["http://localhost:2380".to_owned()], "etcd-cluster");

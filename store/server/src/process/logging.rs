@@ -1,11 +1,11 @@
-//! What the store says while it runs: to where, in which form, and how much.
+//! Sets up the log: outputs, format and level.
 //!
-//! `json.rs` is the form machines read, `rotation.rs` a file that does not grow for ever, `throttle.rs` how often strangers
-//! are told of.
+//! `json.rs` implements the JSON format, `rotation.rs` file rotation, and `throttle.rs` the rate limit for lines that
+//! clients can trigger.
 
 mod json;
-pub(crate) mod throttle;
 mod rotation;
+pub(crate) mod throttle;
 
 use std::io::{self, IsTerminal as _, Write};
 use std::path::PathBuf;
@@ -16,39 +16,35 @@ use tracing_subscriber::EnvFilter;
 use self::rotation::RotatingFile;
 pub use self::rotation::Rotation;
 
-/// What libraries say below a warning helps nobody who did not ask for them by name.
+/// Libraries log only warnings and errors, unless the level lists modules explicitly.
 const LIBRARIES: &str =
     "h2=warn,hyper=warn,hyper_util=warn,tower=warn,tonic=warn,rustls=warn,tokio_rustls=warn";
 
-/// Where lines go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Standard error.
     Stderr,
-    /// Standard output.
     Stdout,
-    /// The end of a file.
+    /// Append to this file.
     File(PathBuf),
 }
 
-/// How the log is kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logging {
     /// Never empty.
     pub outputs: Vec<Output>,
-    /// Lines of JSON instead of lines for people.
+    /// Write JSON instead of human-readable lines.
     pub json: bool,
     /// A level, or pairs such as `info,raft=debug`.
     pub level: String,
-    /// When files are begun anew; `None` = never.
+    /// `None` disables rotation.
     pub rotation: Option<Rotation>,
 }
 
 impl Logging {
-    /// Sets the log up for the life of the process, unless the program that calls has its own.
+    /// Installs the global subscriber, unless the embedding program already has one.
     ///
     /// # Errors
-    /// When a file cannot be opened; its name stands in the error.
+    /// A log file cannot be opened. The error includes its path.
     pub fn start(&self) -> io::Result<()> {
         let directives = if self.level.contains('=') {
             self.level.clone()
@@ -62,7 +58,7 @@ impl Logging {
         let lines = tracing_subscriber::fmt()
             .with_env_filter(EnvFilter::new(directives))
             .with_writer(Mutex::new(sinks));
-        // An error means that there is a log already.
+        // This fails only if a subscriber is already installed.
         let _ = if self.json {
             lines.event_format(json::AsEtcd).try_init()
         } else {
@@ -85,13 +81,13 @@ impl Logging {
     }
 }
 
-/// All outputs at once.
+/// Writes to every output.
 struct Sinks(Vec<Box<dyn Write + Send>>);
 
 impl Write for Sinks {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         for sink in &mut self.0 {
-            // One that is full does not silence the others.
+            // A failing output must not affect the others.
             let _ = sink.write_all(line);
         }
         Ok(line.len())

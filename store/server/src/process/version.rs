@@ -1,24 +1,24 @@
-//! The versions the server tells others.
+//! The versions that the server reports.
+//! The etcd versions are defined in `store_proto::release`.
 
 use store_proto::release;
 
-/// The etcd version whose behaviour is matched.
+/// The etcd version that this server is compatible with.
 pub const ETCD_VERSION: &str = release::VERSION;
 
-/// The same for the whole cluster: no patch level.
+/// The cluster version, whose patch level is always 0.
 pub const CLUSTER_VERSION: &str = release::CLUSTER_VERSION;
 
-/// Of the messages: major and minor number.
+/// Major and minor version of the API.
 pub const API_VERSION: &str = release::API_VERSION;
 
-/// The layout of the store, in the same terms.
+/// The storage version reported to clients.
 pub const STORAGE_VERSION: &str = release::CLUSTER_VERSION;
 
-/// The product's own version.
+/// The version of muster.
 pub const PRODUCT_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What `etcd --version` prints, whose first line scripts read. Where etcd names its commit and its Go,
-/// this names itself.
+/// The output of `etcd --version`, whose first line scripts parse. The commit and Go lines identify muster instead.
 #[must_use]
 pub fn as_etcd() -> String {
     let os = std::env::consts::OS;

@@ -1,5 +1,5 @@
-//! A line of JSON for each event, with the names and levels of etcd's own log: `level`, `ts`, `logger`,
-//! `caller`, `msg`, and what belongs to the event.
+//! Formats each event as one JSON line with etcd's field names and levels: `level`, `ts`, `logger`, `caller` and `msg`,
+//! followed by the event's fields.
 
 use std::fmt;
 
@@ -11,7 +11,6 @@ use tracing_subscriber::fmt::format::{FormatEvent, FormatFields, Writer};
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::registry::LookupSpan;
 
-/// The form.
 pub(super) struct AsEtcd;
 
 impl<S, N> FormatEvent<S, N> for AsEtcd
@@ -36,7 +35,7 @@ where
         if let Some(caller) = caller(event.metadata()) {
             line.0.insert("caller".into(), caller.into());
         }
-        // In front, though it may come last.
+        // Reserve the position, because the message may be recorded last.
         line.0.insert("msg".into(), "".into());
         event.record(&mut line);
         writeln!(writer, "{}", Value::Object(line.0))
@@ -70,7 +69,7 @@ impl Line {
     fn put(&mut self, field: &Field, value: impl Into<Value>) {
         let name = match field.name() {
             "message" => "msg",
-            // A field of ours does not hide what every line has.
+            // Event fields must not overwrite the standard ones.
             "level" | "ts" | "logger" | "caller" | "msg" => return,
             name => name,
         };

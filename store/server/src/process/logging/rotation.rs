@@ -1,5 +1,5 @@
-//! A log file that is put aside when it has grown, as etcd's `--enable-log-rotation` does: the part put
-//! aside carries the time in its name, and only so many parts stay.
+//! Size-based log rotation, like etcd's `--enable-log-rotation`.
+//! Rotated files get a timestamp in their name and are deleted by age or count.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -10,19 +10,19 @@ use serde::Deserialize;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime as _;
 
-/// What `--log-rotation-config-json` says.
+/// The value of `--log-rotation-config-json`.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rotation {
-    /// Mebibytes after which a file is put aside; not 0.
+    /// Size in MiB at which the file is rotated; not 0.
     pub maxsize: u64,
-    /// Days parts stay; 0 = for ever.
+    /// Days to keep rotated files; 0 = forever.
     pub maxage: u64,
-    /// Parts that stay; 0 = all.
+    /// Number of rotated files to keep; 0 = all.
     pub maxbackups: usize,
-    /// Names have the local time. Not done here.
+    /// Use local time in file names. Not supported.
     pub localtime: bool,
-    /// Parts are compressed. Not done here.
+    /// Compress rotated files. Not supported.
     pub compress: bool,
 }
 
@@ -38,7 +38,6 @@ impl Default for Rotation {
     }
 }
 
-/// The file.
 pub(super) struct RotatingFile {
     path: PathBuf,
     file: File,
@@ -58,7 +57,7 @@ impl RotatingFile {
         })
     }
 
-    /// Puts the file aside and begins another.
+    /// Renames the current file and opens a new one.
     fn put_aside(&mut self, rotation: &Rotation) -> io::Result<()> {
         let mut time = String::new();
         // Writing to a string does not fail.
@@ -70,7 +69,7 @@ impl RotatingFile {
         self.forget(rotation)
     }
 
-    /// The name of a part: `etcd.log` put aside is `etcd-<time>.log`.
+    /// Path of a rotated file: `etcd.log` becomes `etcd-<time>.log`.
     fn part(&self, time: &str) -> PathBuf {
         let (stem, end) = self.name();
         self.path.with_file_name(format!("{stem}-{time}{end}"))
@@ -83,7 +82,7 @@ impl RotatingFile {
         (stem.to_string_lossy().into_owned(), end)
     }
 
-    /// Removes parts that are too old or too many.
+    /// Deletes rotated files beyond the age or count limit.
     fn forget(&self, rotation: &Rotation) -> io::Result<()> {
         let (stem, end) = self.name();
         let folder = self.path.parent().filter(|folder| *folder != Path::new(""));
@@ -96,7 +95,7 @@ impl RotatingFile {
                     .is_some_and(|time| time.starts_with("20") && time.ends_with('Z'))
             })
             .collect();
-        // By time: the newest first.
+        // Newest first, since the names sort by time.
         parts.sort_unstable_by(|a, b| b.cmp(a));
         let kept = match rotation.maxbackups {
             0 => usize::MAX,
@@ -123,7 +122,7 @@ impl Write for RotatingFile {
             && self.bytes > 0
             && self.bytes + line.len() as u64 > rotation.maxsize << 20
         {
-            // What cannot be put aside goes on being written to.
+            // If rotation fails, keep writing to the current file.
             let _ = self.put_aside(&rotation);
         }
         let bytes = self.file.write(line)?;
@@ -166,7 +165,7 @@ mod tests {
             .collect();
         assert_eq!(names.len(), 4, "{names:?}");
         assert!(names.contains(&"etcd-notes.log".to_owned()));
-        // Without a rule it grows.
+        // Without rotation the file keeps growing.
         let mut file = RotatingFile::open(&path, None).unwrap();
         file.write_all(&line).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().len(), 1400 << 10);

@@ -1,20 +1,21 @@
-//! Lines of log that whoever is outside can cause: one a second, so that nobody fills a disk by asking.
+//! Rate-limits log lines that clients can trigger.
+//! Allows one per second, so that requests cannot fill the disk.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Between two lines: often enough to follow what goes on, some megabytes a day at most.
+/// Frequent enough to follow an incident, and at most a few megabytes per day.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pace of one kind of line.
+/// The rate limit for one kind of line.
 #[derive(Debug, Default)]
 pub(crate) struct LogThrottle {
-    /// When a line was logged last, and how many were not since.
+    /// Time of the last line, and the number suppressed since.
     last: Mutex<Option<(Instant, u64)>>,
 }
 
 impl LogThrottle {
-    /// Whether a line may be logged now, and how many were not since the last.
+    /// If a line may be logged now, returns the number suppressed since the last one.
     pub(crate) fn admit(&self) -> Option<u64> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *last {
@@ -39,7 +40,7 @@ mod tests {
     fn a_line_a_second_and_the_rest_counted() {
         let throttle = LogThrottle::default();
         assert_eq!(throttle.admit(), Some(0));
-        // Only a machine that stands still for a second lets another through here.
+        // A timestamp in the future keeps the test stable on a slow machine.
         *throttle.last.lock().unwrap() = Some((Instant::now() + LOG_INTERVAL, 0));
         assert_eq!((throttle.admit(), throttle.admit()), (None, None));
         let before = Instant::now().checked_sub(LOG_INTERVAL).unwrap();
