@@ -1,4 +1,5 @@
-//! The way in over TLS: the handshake, and who it was that shook hands.
+//! The server side of a connection: protocol detection, the TLS handshake
+//! and the client's certificate.
 
 use std::io;
 use std::sync::Arc;
@@ -14,30 +15,25 @@ use crate::stream::{Socket, Stream};
 use crate::tls::certificate::Certificate;
 use crate::tls::{ForeignAddress, Keeper, check_address};
 
-/// How every stream over TLS begins: a record of a handshake (RFC 8446, 5.1).
+/// The first byte of every TLS connection: a handshake record (RFC 8446, 5.1).
 const HANDSHAKE_RECORD: u8 = 0x16;
 
-/// Longest wait for the other side to take a last word.
+/// Maximum wait for the remote side to close after a final response.
 const PARTING_MAX: Duration = Duration::from_secs(2);
 
-/// What the first bytes of a stream say.
+/// The protocol indicated by the first bytes of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opening {
-    /// It begins a TLS handshake.
     Tls,
-    /// It begins HTTP/2 in the clear.
+    /// The plaintext HTTP/2 preface.
     Http2,
-    /// It begins with anything else.
     Other,
-    /// It ended without a word.
+    /// The connection was closed without data.
     Nothing,
 }
 
 impl Opening {
-    /// Waits for the first bytes and looks at them. Safe to cancel.
-    ///
-    /// # Errors
-    /// The system's.
+    /// Peeks at the first bytes. Safe to cancel.
     pub async fn of(socket: &Socket) -> io::Result<Self> {
         let mut first = [0; 4];
         let bytes = socket.peek(&mut first).await?;
@@ -50,37 +46,27 @@ impl Opening {
     }
 }
 
-/// Why somebody is not let in.
+/// Why a connection was rejected.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Rejected {
-    /// Speaks in the clear. The stream is given back for an answer in kind.
-    #[error("it speaks in the clear, and this port speaks TLS")]
-    Plain {
-        /// How it began.
-        opening: Opening,
-        /// The stream.
-        socket: Socket,
-    },
-    /// The handshake failed.
-    #[error("shake hands over TLS")]
+    /// Plaintext on a TLS port. Returns the socket, so that the caller can respond in plaintext.
+    #[error("the client sent plaintext to a TLS port")]
+    Plain { opening: Opening, socket: Socket },
+    #[error("TLS handshake failed")]
     Handshake(#[source] io::Error),
-    /// Its certificate is for other addresses.
-    #[error("check where it comes from")]
+    /// The client's certificate does not match its address.
+    #[error("client address verification failed")]
     Address(#[from] ForeignAddress),
-    /// Went away without a word.
-    #[error("it went away")]
+    /// The client closed the connection without sending data.
+    #[error("the client disconnected")]
     Gone,
-    /// There is no certificate to show.
-    #[error("there is no certificate to show")]
+    #[error("no server certificate is configured")]
     NoCertificate,
 }
 
-/// Shakes hands, with the newest certificates. Tells who came, if they had to show a certificate. Safe to
-/// cancel: the stream is closed.
-///
-/// # Errors
-/// See [`Rejected`].
+/// Performs the TLS handshake with the current certificates. Also returns the client's certificate, if one was
+/// required. Safe to cancel: the socket is closed.
 pub async fn secure(
     socket: Socket,
     remote: Remote,
@@ -113,13 +99,13 @@ pub async fn secure(
     Ok((Stream::Tls(Box::new(TlsStream::Server(session))), who))
 }
 
-/// Closes a stream behind a last word, such as why somebody is not let in. Waits until the other side has taken it, for
-/// a while: where more of the other side is under way, closing at once would take the word back (RFC 1122, 4.2.2.13).
+/// Closes a socket after a final response, draining its input for a limited time. Closing with unread input would send
+/// a reset that can discard the response (RFC 1122, 4.2.2.13).
 pub async fn part(mut socket: Socket) {
     let read = async {
         socket.shutdown().await?;
         tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
     };
-    // Whoever does not read it has had its chance.
+    // Best effort: close anyway after the timeout.
     let _ = timeout(PARTING_MAX, read).await;
 }

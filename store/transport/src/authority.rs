@@ -1,19 +1,18 @@
-//! Lets clients in that name the server in a way HTTP/2 does not allow.
+//! Accepts HTTP/2 requests with an invalid `:authority`.
 //!
-//! Go clients of etcd 3.4 and 3.5.0 put what they were configured with into `:authority`, such as
-//! `http://127.0.0.1:2379` or `#initially=[…]` (etcd issue 13192). etcd's server takes it; the `h2`
-//! crate resets such requests before anybody sees them (h2 issue 442, closed). So the bytes are
-//! looked at on their way in, and an authority that `h2` would not parse is replaced by [`STAND_IN`].
+//! Go clients of etcd 3.4 and 3.5.0 send their configured endpoint there, such as `http://127.0.0.1:2379` or
+//! `#initially=[…]` (etcd issue 13192). etcd accepts that, but the `h2` crate resets the stream (h2 issue 442, closed).
+//! This filter scans the incoming bytes and replaces such a value with [`STAND_IN`].
 //!
-//! Header blocks are stateful, so nothing else may change. A client sends its authority as a literal
-//! under the fixed name index 1, usually once per connection, and refers to its table entry later.
-//! The replacement keeps the kind of literal, so both tables get an entry at the same place; it is
-//! not longer, so ours never forgets an entry the client still refers to.
+//! HPACK is stateful, so nothing else may change. A client sends its authority as a literal with static name index 1,
+//! usually once per connection, and later refers to the table entry. The replacement keeps the literal's type, so both
+//! dynamic tables get an entry at the same index. It is not longer, so the server never evicts an entry that the client
+//! still uses.
 //!
 //! ```text
 //! frame header            header block
 //! len=61 HEADERS flags id  83 86 45 8b.. 41 8e 0b e2 5c.. 5f 8b..
-//!  └ less by the difference               │  └──────┴ length and text, replaced by 01 '-'
+//!  └ reduced accordingly                  │  └──────┴ length and text, replaced by 01 '-'
 //!                                         └ literal, to be indexed, name 1 = :authority
 //! ```
 
@@ -29,10 +28,10 @@ use http::uri::Authority;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// What an authority that cannot be one is replaced by, as a literal of one byte.
+/// The replacement authority: the one-byte HPACK string `-`.
 const STAND_IN: &[u8] = b"\x01-";
 
-/// How an HTTP/2 connection begins (RFC 9113, 3.4). Anything else is let through unseen.
+/// The HTTP/2 connection preface (RFC 9113, 3.4). Other protocols pass through unfiltered.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Length, type, flags and stream of a frame (RFC 9113, 4.1).
@@ -45,24 +44,24 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
-/// Largest frame we said we take (RFC 9113, 6.5.2, and the builder's default); `h2` ends the
-/// connection on a larger one, so there is no need to hold it back.
+/// The advertised maximum frame size (RFC 9113, 6.5.2, and the builder's default). `h2` closes the connection on a
+/// larger frame, so those need no buffering.
 const FRAME_BYTES_MAX: usize = 16_384;
 
-/// A connection whose incoming requests have an authority that can be parsed.
+/// A connection wrapper that replaces invalid authorities in incoming requests.
 pub struct Tolerant<S> {
     inner: S,
     filter: Filter,
-    /// Bytes to be read next; empty but after a replacement or a header frame that came in parts.
+    /// Filtered bytes to return next. Used only after a replacement or a fragmented header frame.
     ready: Vec<u8>,
-    /// How far into `ready` the reader is.
+    /// Read position in `ready`.
     read: usize,
-    /// Until when it must be known which protocol is spoken; nobody else waits for that. Taken away once it is.
+    /// Deadline for protocol detection, which no other timeout covers. Cleared once the protocol is known.
     until: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Tolerant<S> {
-    /// The first bytes, as far as they tell HTTP/2 from anything else, must come within `patience`.
+    /// The bytes that distinguish HTTP/2 from other protocols must arrive within `patience`.
     #[must_use]
     pub fn new(inner: S, patience: Duration) -> Self {
         Self {
@@ -74,7 +73,7 @@ impl<S> Tolerant<S> {
         }
     }
 
-    /// Nothing can be read at the moment: an error when that has lasted too long.
+    /// Handles a pending read. Fails if protocol detection has timed out.
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !matches!(self.filter.at, At::Preface(_)) {
             self.until = None;
@@ -113,7 +112,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tolerant<S> {
             }
             let came = &buf.filled()[before..];
             if came.is_empty() {
-                // The end. What was held back is the begin of a frame that will not be finished.
+                // End of stream. Pass on any buffered partial frame.
                 std::mem::swap(&mut this.ready, &mut this.filter.held);
                 if this.ready.is_empty() {
                     return Poll::Ready(Ok(()));
@@ -129,9 +128,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tolerant<S> {
     }
 }
 
-// Vectored writes are not passed on: where they are offered, `h2` writes after every payload of 256
-// bytes and more; where not, it gathers answers up to 1,024 bytes and writes once. For reads of
-// 256-byte values that is 11 µs of CPU instead of 17 on a server that does nothing else.
+// Vectored writes are deliberately not forwarded. With them, `h2` writes after every payload of 256 bytes or more.
+// Without them, it batches responses of up to 1,024 bytes. For reads of 256-byte values, that takes 11 µs of CPU
+// instead of 17 on an otherwise idle server.
 impl<S: AsyncWrite + Unpin> AsyncWrite for Tolerant<S> {
     fn poll_write(
         self: Pin<&mut Self>,
@@ -150,22 +149,21 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tolerant<S> {
     }
 }
 
-/// Where in the stream of bytes we are.
+/// The parser's position in the byte stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum At {
-    /// So many bytes into the preface.
+    /// This many bytes of the preface have been matched.
     Preface(usize),
-    /// Between two frames, or inside one with so many bytes to go that nobody need look at.
+    /// This many bytes of the current frame remain to be skipped. 0 at a frame boundary.
     Frames(usize),
-    /// On a connection that is none of ours to look at.
+    /// The connection is not HTTP/2.
     Elsewhere,
 }
 
-/// Looks at what comes in.
+/// Scans and rewrites the incoming bytes.
 struct Filter {
     at: At,
-    /// A frame head, or a header frame, that has not come in whole. Bounded by [`FRAME_BYTES_MAX`]
-    /// and one read.
+    /// An incomplete frame header or HEADERS frame. Bounded by [`FRAME_BYTES_MAX`] plus one read.
     held: Vec<u8>,
 }
 
@@ -178,18 +176,18 @@ impl Default for Filter {
     }
 }
 
-/// What stands at the begin of some bytes of the stream.
+/// The action for the next bytes of the stream.
 enum Piece {
-    /// So many bytes that pass as they are.
+    /// Pass this many bytes unchanged.
     Pass(usize),
-    /// A header frame with an authority to be replaced: its length, and the literal's place in it.
+    /// Replace an authority. Holds the frame's length and the literal's range within the frame.
     Replace(usize, Range<usize>),
-    /// Not enough to say.
+    /// More bytes are needed.
     More,
 }
 
 impl Filter {
-    /// True, having moved on, when all these bytes pass as they are: nearly always.
+    /// Fast path: if all bytes can pass unchanged, advances and returns true.
     fn passes(&mut self, bytes: &[u8]) -> bool {
         if !self.held.is_empty() {
             return false;
@@ -208,7 +206,7 @@ impl Filter {
         true
     }
 
-    /// Appends to `out` what may be read of these bytes and of those held back before.
+    /// Filters the buffered bytes and `bytes`, and appends the result to `out`.
     fn pass(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         self.held.extend_from_slice(bytes);
         let held = std::mem::take(&mut self.held);
@@ -236,7 +234,7 @@ impl Filter {
         }
     }
 
-    /// What `bytes`, which are not empty, begin with; moves on past it.
+    /// Classifies the start of the non-empty `bytes` and advances past it.
     fn next(&mut self, bytes: &[u8]) -> Piece {
         match self.at {
             At::Elsewhere => Piece::Pass(bytes.len()),
@@ -282,8 +280,7 @@ impl Filter {
     }
 }
 
-/// Where in a header frame an authority stands that cannot be parsed. Nothing for a frame that is
-/// broken: that is for `h2` to say.
+/// Locates an invalid authority in a HEADERS frame. Returns `None` for a malformed frame, which `h2` will report.
 fn impossible_authority(frame: &[u8], flags: u8) -> Option<Range<usize>> {
     let mut at = FRAME_HEAD_BYTES;
     let mut end = frame.len();
@@ -308,20 +305,18 @@ fn impossible_authority(frame: &[u8], flags: u8) -> Option<Range<usize>> {
     (!possible).then_some(literal)
 }
 
-/// Walks over the fields of a header block without understanding more than where they end
-/// (RFC 7541, section 6).
+/// Skips through the fields of an HPACK block without decoding them (RFC 7541, section 6).
 struct Fields<'b> {
     block: &'b [u8],
     at: usize,
 }
 
 impl Fields<'_> {
-    /// The value of the field whose name is number 1: whether it is Huffman-coded, its place with and
-    /// without its length.
+    /// Finds the literal with name index 1. Returns its Huffman flag and its range with and without the length prefix.
     fn authority(&mut self) -> Option<(bool, Range<usize>, Range<usize>)> {
         while let Some(&first) = self.block.get(self.at) {
             let name_bits = match first {
-                // Indexed field, or a new size of the table: a number and nothing else.
+                // An indexed field or a table size update is a single integer.
                 0x80.. => {
                     self.number(7)?;
                     continue;
@@ -346,7 +341,7 @@ impl Fields<'_> {
         None
     }
 
-    /// A number in the low bits of the next byte and, if they are all ones, in those that follow.
+    /// Reads an HPACK integer with a prefix of `bits` bits.
     fn number(&mut self, bits: u32) -> Option<usize> {
         let mask = (1_usize << bits) - 1;
         let mut number = usize::from(*self.block.get(self.at)?) & mask;
@@ -354,7 +349,7 @@ impl Fields<'_> {
         if number < mask {
             return Some(number);
         }
-        // Three more bytes say more than any frame holds.
+        // Three continuation bytes cover any length that fits a frame.
         for shift in [0, 7, 14] {
             let byte = usize::from(*self.block.get(self.at)?);
             self.at += 1;
@@ -366,7 +361,7 @@ impl Fields<'_> {
         None
     }
 
-    /// A text: whether it is Huffman-coded, and its place.
+    /// Reads an HPACK string. Returns its Huffman flag and its range.
     fn text(&mut self) -> Option<(bool, Range<usize>)> {
         let huffman = self.block.get(self.at)? & 0x80 != 0;
         let length = self.number(7)?;

@@ -1,4 +1,5 @@
-//! The way out: opens a stream to a host and port, or a socket file.
+//! Opens outgoing connections to a TCP address or a Unix socket,
+//! with or without TLS.
 
 use std::io;
 use std::net::IpAddr;
@@ -11,58 +12,50 @@ use tokio_rustls::{TlsConnector, TlsStream, rustls};
 
 use crate::stream::{Socket, Stream};
 
-/// Where a stream is to lead.
+/// The destination of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     /// A name or address (IPv6 without brackets) and a port.
     Host(String, u16),
-    /// A socket file.
+    /// A Unix socket.
     File(PathBuf),
 }
 
-/// Where a URL leads, and how it is spoken to.
+/// A parsed endpoint URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// Over TLS; none if the URL does not say.
+    /// Whether to use TLS. `None` if the URL has no scheme.
     pub secure: Option<bool>,
-    /// Where.
     pub place: Place,
-    /// What is asked for there: host and port.
+    /// The HTTP authority: host and port.
     pub authority: String,
 }
 
-/// How the near end of a stream is to be; what is not said is as the system thinks best.
+/// Options for the local socket. Unset ones use the OS defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NearEnd {
-    /// The address it leaves from; without effect on places of another kind of address.
+    /// Source address. Ignored if the destination has another address family.
     pub address: Option<IpAddr>,
-    /// Bytes the system may hold for the network.
+    /// `SO_SNDBUF`.
     pub send_buffer_bytes: Option<u32>,
 }
 
-/// Why a URL leads nowhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadUrl {
-    /// Something else is spoken there.
     #[error("the scheme is not http, https, unix or unixs")]
     Scheme,
-    /// A host alone.
     #[error("it has no port")]
     NoPort,
-    /// Something else where the port is to be.
     #[error("the port is not a number")]
     Port,
 }
 
 impl Target {
-    /// Reads `host:port`, or a URL with http, https, unix or unixs; the last two also as gRPC writes them, `unix:path`.
-    ///
-    /// # Errors
-    /// What is wrong with it.
+    /// Parses `host:port` or an http, https, unix or unixs URL. Also accepts gRPC's forms `unix:path` and `unixs:path`.
     pub fn parse(url: &str) -> Result<Self, BadUrl> {
         let file = ["unix", "unixs"].into_iter().find_map(|scheme| {
             let path = url.strip_prefix(scheme)?.strip_prefix(':')?;
-            // A host may be called unix.
+            // `unix:2379` is a host named "unix".
             path.parse::<u16>().is_err().then_some((scheme, path))
         });
         let (scheme, rest) = match (url.split_once("://"), file) {
@@ -97,10 +90,7 @@ impl Target {
     }
 }
 
-/// Opens a stream in the clear.
-///
-/// # Errors
-/// The system's.
+/// Opens a plaintext connection.
 pub async fn plain(place: &Place, near: Option<NearEnd>) -> io::Result<Socket> {
     let (host, port) = match place {
         Place::Host(host, port) => (host, *port),
@@ -120,10 +110,10 @@ pub async fn plain(place: &Place, near: Option<NearEnd>) -> io::Result<Socket> {
         if let Some(own) = near.address
             && own.is_ipv4() == address.is_ipv4()
         {
-            // The port is the system's to choose.
+            // The OS picks the source port.
             socket.bind((own, 0).into())?;
         }
-        // Messages are written whole; waiting for more to send with them only adds latency.
+        // Messages are written whole, so Nagle's algorithm would only add latency.
         socket.set_nodelay(true)?;
         match socket.connect(address).await {
             Ok(stream) => return Ok(Socket::Tcp(stream)),
@@ -133,10 +123,7 @@ pub async fn plain(place: &Place, near: Option<NearEnd>) -> io::Result<Socket> {
     Err(last)
 }
 
-/// Opens a stream over TLS. `name` is the host the certificate must be for, if not the place's own.
-///
-/// # Errors
-/// The system's, or what is wrong with the other side's certificate.
+/// Opens a TLS connection. `name` overrides the host name that the server's certificate must match.
 pub async fn secure(
     place: &Place,
     name: Option<&str>,
@@ -146,7 +133,7 @@ pub async fn secure(
     let name = match (name, place) {
         (Some(name), _) => name,
         (None, Place::Host(host, _)) => host,
-        // A socket file has no name; what etcd's own certificates for it are made for.
+        // A Unix socket has no host name. etcd's certificates use "localhost" for it.
         (None, Place::File(_)) => "localhost",
     };
     let name = ServerName::try_from(name.to_owned())
@@ -168,7 +155,7 @@ mod tests {
         for (own, seen) in [
             (None, "127.0.0.1"),
             (Some("127.0.0.7"), "127.0.0.7"),
-            // Of another kind than the place's.
+            // A different address family than the destination's.
             (Some("::1"), "127.0.0.1"),
         ] {
             let near = NearEnd {

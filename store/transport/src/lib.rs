@@ -1,9 +1,8 @@
-//! Byte streams between processes: TCP and socket files, in the clear and over TLS, and the
-//! certificates that go with them.
+//! TCP and Unix socket connections, with or without TLS. Independent of flags and of the store.
 //!
-//! `listener.rs` with `accept.rs`, and `dial.rs`, are the two ends of a [`Stream`]; `tls/` decides whom to trust and follows
-//! its files when they change; `occupant.rs` names who has a port already. Knows no flag and nothing of any store, and of the protocols above the bytes one thing:
-//! what Go clients put into the head of a request that no HTTP library here would parse (`authority.rs`).
+//! `listener.rs` and `accept.rs` are the server side of a [`Stream`], and `dial.rs` is the client side. `tls/` loads,
+//! verifies and reloads certificates. `occupant.rs` finds the process that holds a port. `authority.rs`, the only
+//! HTTP-aware part, repairs an invalid header that Go clients send.
 
 pub mod accept;
 pub mod authority;

@@ -1,4 +1,5 @@
-//! Where streams come in: a port, or a socket file.
+//! Listens on a TCP port or a Unix socket.
+//! Binding is separate from accepting, so that another runtime can do the accepting.
 
 use std::fmt;
 use std::io;
@@ -11,21 +12,20 @@ use tokio::net::{TcpListener, TcpSocket, UnixListener};
 
 use crate::stream::Socket;
 
-/// Who is at the other end.
+/// The remote end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remote {
-    /// A machine.
+    /// A TCP peer.
     Machine(SocketAddr),
-    /// A process of this machine, over a socket file.
+    /// A local process, connected through a Unix socket.
     Local,
 }
 
 impl Remote {
-    /// The address of the machine.
     #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
         match self {
-            // An IPv4 peer of a socket for both kinds is what it is, not its IPv6 spelling.
+            // A dual-stack socket reports IPv4 peers as IPv4-mapped IPv6 addresses.
             Self::Machine(address) => Some(address.ip().to_canonical()),
             Self::Local => None,
         }
@@ -41,49 +41,44 @@ impl fmt::Display for Remote {
     }
 }
 
-/// Streams that may wait to be accepted: as in tokio and Go, above what any burst was seen to need.
+/// The listen backlog, as in tokio and Go. Larger than any burst observed.
 const BACKLOG: u32 = 1024;
 
-/// A port or socket file that is ours and not yet served: it can go to the thread that will. A socket
-/// file is taken away when this, or its listener, is dropped.
+/// A bound socket that is not yet registered with a runtime, so it can move to another thread. Dropping it or its
+/// listener removes the socket file, if any.
 #[derive(Debug)]
 pub enum Bound {
-    /// A port.
     Tcp(net::TcpListener),
-    /// A socket file.
     Unix(unix::UnixListener, SocketFile),
 }
 
-/// The file behind a listener.
+/// Removes a Unix socket's file on drop.
 #[derive(Debug)]
 pub struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // Gone already is as good.
+        // The file may already be gone.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-/// How a port may be held together with others.
+/// Port sharing options.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reuse {
-    /// Several processes may listen on it at once (`SO_REUSEPORT`).
+    /// Sets `SO_REUSEPORT`, so that several processes can listen on the port.
     pub port: bool,
 }
 
 impl Bound {
-    /// Takes a port. Must be called within a runtime.
-    ///
-    /// # Errors
-    /// The system's.
+    /// Binds a TCP port. Must be called within a runtime.
     pub fn tcp(address: SocketAddr, reuse: Reuse) -> io::Result<Self> {
         let socket = if address.is_ipv4() {
             TcpSocket::new_v4()?
         } else {
             TcpSocket::new_v6()?
         };
-        // A port whose last streams still linger is free.
+        // Allow binding while old connections are in TIME_WAIT.
         socket.set_reuseaddr(true)?;
         if reuse.port {
             socket.set_reuseport(true)?;
@@ -92,11 +87,7 @@ impl Bound {
         Ok(Self::Tcp(socket.listen(BACKLOG)?.into_std()?))
     }
 
-    /// Takes a socket file. One that a process left behind is replaced; one that is listened on is in
-    /// use.
-    ///
-    /// # Errors
-    /// The system's.
+    /// Binds a Unix socket. Replaces a stale socket file, and fails if another process listens on it.
     pub fn unix(path: &Path) -> io::Result<Self> {
         let listener = match unix::UnixListener::bind(path) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_left(path)? => {
@@ -109,10 +100,7 @@ impl Bound {
         Ok(Self::Unix(listener, SocketFile(path.to_owned())))
     }
 
-    /// The port, if it is one.
-    ///
-    /// # Errors
-    /// The system's.
+    /// Returns the local TCP address, or `None` for a Unix socket.
     pub fn address(&self) -> io::Result<Option<SocketAddr>> {
         match self {
             Self::Tcp(listener) => listener.local_addr().map(Some),
@@ -120,10 +108,7 @@ impl Bound {
         }
     }
 
-    /// Begins to serve. Must be called within the runtime that will.
-    ///
-    /// # Errors
-    /// The system's.
+    /// Registers the socket with the current runtime, which must be the one that accepts.
     pub fn listen(self) -> io::Result<Listener> {
         match self {
             Self::Tcp(listener) => {
@@ -143,20 +128,15 @@ impl From<net::TcpListener> for Bound {
     }
 }
 
-/// A port or socket file that is served.
+/// A socket that accepts connections.
 #[derive(Debug)]
 pub enum Listener {
-    /// A port.
     Tcp(TcpListener),
-    /// A socket file.
     Unix(UnixListener, SocketFile),
 }
 
 impl Listener {
-    /// The next stream. Safe to cancel: a stream not returned stays with the system.
-    ///
-    /// # Errors
-    /// The system's.
+    /// Accepts a connection. Safe to cancel: a pending connection stays in the backlog.
     pub async fn accept(&self) -> io::Result<(Socket, Remote)> {
         match self {
             Self::Tcp(listener) => {
@@ -171,7 +151,7 @@ impl Listener {
     }
 }
 
-/// Whether it is a socket file nobody listens on.
+/// Whether `path` is a socket file without a listener.
 fn is_left(path: &Path) -> io::Result<bool> {
     if !std::fs::symlink_metadata(path)?.file_type().is_socket() {
         return Ok(false);

@@ -1,4 +1,5 @@
-//! Who listens on a port, for the error that says it is taken. Linux; elsewhere nobody is known.
+//! Finds the process that listens on a port, for "port in use" errors.
+//! Uses Linux's `/proc` and finds nothing on other systems.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +7,7 @@ use std::path::Path;
 /// The state "listening" in the kernel's tables.
 const LISTEN: &str = "0A";
 
-/// Name and process id of the program that listens on this TCP port, where this user may know it.
+/// Returns the name and id of the process that listens on this TCP port, if this user may inspect it.
 #[must_use]
 pub fn of_port(port: u16) -> Option<String> {
     let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
@@ -20,7 +21,7 @@ pub fn of_port(port: u16) -> Option<String> {
         .find_map(|process| owner(&process.path(), &socket))
 }
 
-/// The socket's number in a table such as `/proc/net/tcp`:
+/// Finds the socket's inode in a table such as `/proc/net/tcp`:
 /// `sl local_address rem_address st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode …`.
 fn inode_of_listener(table: &str, port: u16) -> Option<String> {
     table.lines().skip(1).find_map(|line| {

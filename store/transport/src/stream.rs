@@ -1,4 +1,5 @@
-//! An open stream, of whatever kind.
+//! Connection types that hide the difference between TCP and Unix sockets,
+//! and between plaintext and TLS.
 
 use std::io;
 use std::pin::Pin;
@@ -9,33 +10,24 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
 
-/// A stream in the clear, as the system gives it.
+/// A raw socket, without TLS.
 #[derive(Debug)]
 pub enum Socket {
-    /// Over the network.
     Tcp(TcpStream),
-    /// Over a socket file.
     Unix(UnixStream),
 }
 
 impl Socket {
-    /// Says what is written whole to be sent at once.
-    ///
-    /// # Errors
-    /// The system's.
+    /// Disables Nagle's algorithm.
     pub fn set_nodelay(&self) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => stream.set_nodelay(true),
-            // It has no such delay.
+            // Unix sockets do not delay writes.
             Self::Unix(_) => Ok(()),
         }
     }
 
-    /// Waits for the first bytes and looks at them without taking them. None: the other side is gone.
-    /// Safe to cancel.
-    ///
-    /// # Errors
-    /// The system's.
+    /// Waits for data and copies it without consuming it. Returns 0 at the end of the stream. Safe to cancel.
     pub async fn peek(&self, buf: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.peek(buf).await,
@@ -50,12 +42,11 @@ impl Socket {
     }
 }
 
-/// A stream, in the clear or over TLS.
+/// A plaintext or TLS connection.
 #[derive(Debug)]
 pub enum Stream {
-    /// In the clear.
     Plain(Socket),
-    /// Over TLS; either side of it. Boxed: a session is large, and a stream is moved about.
+    /// A client or server session. Boxed because it is large and streams are moved often.
     Tls(Box<TlsStream<Socket>>),
 }
 

@@ -1,7 +1,8 @@
-//! Huffman-coded texts of HTTP/2 headers (RFC 7541, appendix B), as far as they are printable ASCII.
+//! Decodes Huffman-coded HTTP/2 header strings (RFC 7541, appendix B).
+//! Supports only the short codes, which cover host names.
 
-/// The code is canonical: by length in bits, then by value. So the symbols of each length, in order,
-/// are the whole table. Longer codes are for bytes that stand in no name of a host.
+/// The code is canonical, so the ordered symbols of each bit length define the whole table. Longer codes encode bytes
+/// that cannot occur in a host name.
 const SYMBOLS: [(u32, &[u8]); 10] = [
     (5, b"012aceiost"),
     (6, b" %-./3456789=A_bdfghlmnpru"),
@@ -15,7 +16,7 @@ const SYMBOLS: [(u32, &[u8]); 10] = [
     (15, b"<`{"),
 ];
 
-/// The text, or nothing when it holds a byte outside the table.
+/// Returns `None` for invalid padding or a symbol outside the table.
 pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::with_capacity(coded.len() * 2);
     let mut code = 0_u32;
@@ -32,11 +33,11 @@ pub(super) fn decode(coded: &[u8]) -> Option<Vec<u8>> {
             }
         }
     }
-    // What is left over is padding: the first bits of the longest code, which are all ones.
+    // The remaining bits must be padding, which is all ones.
     (bits < 8 && code == (1 << bits) - 1).then_some(text)
 }
 
-/// The symbol whose code this is.
+/// Looks up the symbol for a code of `bits` bits.
 fn symbol(code: u32, bits: u32) -> Option<u8> {
     let mut first = 0;
     let mut length = 0;

@@ -1,8 +1,7 @@
-//! Whether a certificate goes with the address its holder connects from: etcd's rule for peers.
+//! Checks a peer's certificate against its source address, by etcd's rules.
 //!
-//! A certificate for addresses must name that address. One for names must have a name that leads to it;
-//! one for a whole domain (`*.example.org`) is good if the address leads back into it. One for neither
-//! says nothing about where its holder is.
+//! The address must match an IP SAN, or a DNS SAN must resolve to it. A wildcard (`*.example.org`) matches if the
+//! reverse lookup gives a name in that domain. A certificate without SANs matches any address.
 
 use std::net::IpAddr;
 
@@ -11,20 +10,16 @@ use tokio::net::lookup_host;
 
 use super::certificate::Certificate;
 
-/// The holder connects from an address that is not the certificate's.
+/// The source address does not match the certificate.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("tls: {address} does not match any of the names of the certificate: {names}")]
 pub struct ForeignAddress {
-    /// Where it connects from.
     address: IpAddr,
-    /// What the certificate is for.
+    /// The certificate's SANs.
     names: String,
 }
 
-/// Checks where the holder of the certificate connects from.
-///
-/// # Errors
-/// When the certificate is for other places.
+/// Checks that the certificate is valid for the source address `from`.
 pub async fn check_address(der: &[u8], from: IpAddr) -> Result<(), ForeignAddress> {
     let foreign = |names: String| ForeignAddress {
         address: from,
@@ -62,7 +57,7 @@ async fn leads_to(name: &str, address: IpAddr) -> bool {
     }
 }
 
-/// One label, then the domain.
+/// Whether `name` is exactly one label below `domain`.
 fn is_within(name: &str, domain: &str) -> bool {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     name.split_once('.').is_some_and(|(_, rest)| rest == domain)

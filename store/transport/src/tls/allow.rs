@@ -1,4 +1,5 @@
-//! Who of those that an authority vouches for may come in: by common name, or by host name.
+//! Allow lists for certificates, by common name or host name.
+//! They apply in addition to the CA check.
 
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -7,20 +8,20 @@ use tokio_rustls::rustls;
 
 use super::certificate::Certificate;
 
-/// A rule beyond the authority's signature. Both lists at once cannot be, as in etcd.
+/// The two kinds of list are mutually exclusive, as in etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Allowed {
-    /// Whoever has a certificate.
+    /// Any trusted certificate.
     #[default]
     All,
-    /// Whose certificate has one of these common names.
+    /// Certificates with one of these common names.
     CommonNames(Vec<String>),
-    /// Whose certificate is good for one of these hosts.
+    /// Certificates that are valid for one of these hosts.
     Hosts(Vec<String>),
 }
 
 impl Allowed {
-    /// Whether the holder may come in; if not, why.
+    /// Returns the reason if the certificate is not allowed.
     pub(super) fn check(&self, der: &CertificateDer<'_>) -> Result<(), String> {
         match self {
             Self::All => Ok(()),
@@ -43,7 +44,7 @@ impl Allowed {
                     return Ok(());
                 }
                 Err(format!(
-                    "client certificate authentication failed: the certificate is for none of {}",
+                    "client certificate authentication failed: the certificate is not valid for any of {}",
                     hosts.join(", ")
                 ))
             }

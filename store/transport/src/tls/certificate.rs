@@ -1,4 +1,5 @@
-//! What a certificate says of its holder.
+//! Extracts the X.509 fields needed for access checks and expiry warnings.
+//! Does not verify signatures.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -9,7 +10,6 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::error::TlsError;
 use super::pem;
 
-/// The parts of a certificate that rules look at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// The subject's common name; empty without one.
@@ -18,26 +18,22 @@ pub struct Certificate {
     pub dns_names: Vec<String>,
     /// Addresses of the subject.
     pub addresses: Vec<IpAddr>,
-    /// The issuer's number for it.
     pub serial: Vec<u8>,
-    /// Seconds since 1970 from which on it counts.
+    /// Start of validity, in Unix seconds.
     pub not_before: i64,
-    /// Seconds since 1970 until which it counts.
+    /// End of validity, in Unix seconds.
     pub not_after: i64,
 }
 
 impl Certificate {
-    /// Reads one.
-    ///
-    /// # Errors
-    /// What is wrong with it.
+    /// Parses a DER certificate.
     pub fn parse(der: &[u8]) -> Result<Self, String> {
         let (_, parsed) = X509Certificate::from_der(der)
             .map_err(|error| format!("not a certificate: {error}"))?;
         let mut dns_names = Vec::new();
         let mut addresses = Vec::new();
         let names = parsed.subject_alternative_name();
-        let names = names.map_err(|error| format!("its alternative names: {error}"))?;
+        let names = names.map_err(|error| format!("invalid subject alternative names: {error}"))?;
         for name in names.iter().flat_map(|names| &names.value.general_names) {
             match name {
                 GeneralName::DNSName(name) => dns_names.push(name.to_ascii_lowercase()),
@@ -59,10 +55,7 @@ impl Certificate {
         })
     }
 
-    /// All certificates of a PEM file.
-    ///
-    /// # Errors
-    /// When it cannot be read or holds something else.
+    /// Parses all certificates in a PEM file.
     pub fn of_file(path: &Path) -> Result<Vec<Self>, TlsError> {
         const WHAT: &str = "certificate";
         pem::certificates(WHAT, path)?

@@ -1,79 +1,65 @@
-//! Why TLS settings cannot be used, and what to do about it.
+//! Errors from loading a TLS configuration.
+//! Each has a hint on how to fix it.
 
 use std::io;
 use std::path::PathBuf;
 
 use thiserror::Error;
 
-/// Files or settings that do not make a TLS configuration.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// A file cannot be read.
     #[error("read {what} {}", .path.display())]
     Read {
-        /// What it was to be.
+        /// The file's purpose, such as "certificate".
         what: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The system's reason.
         #[source]
         source: io::Error,
     },
-    /// A file holds something else.
+    /// A file has invalid content.
     #[error("read {what} {}: {why}", .path.display())]
     Content {
-        /// What it was to be.
+        /// The file's purpose, such as "certificate".
         what: &'static str,
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         why: String,
     },
-    /// A certificate and a key that are no pair.
+    /// The key cannot be used with the certificate.
     #[error("use certificate {} with key {}: {why}", .certificate.display(), .key.display())]
     Pair {
-        /// The certificate.
         certificate: PathBuf,
-        /// The key.
         key: PathBuf,
-        /// The library's reason.
         why: String,
     },
-    /// A certificate of one's own cannot be made.
-    #[error("make a certificate in {}: {why}", .folder.display())]
-    Make {
-        /// Where.
-        folder: PathBuf,
-        /// Why not.
-        why: String,
-    },
-    /// The system has no certificate authorities, and nobody named one.
-    #[error("find certificate authorities: the system has none")]
+    /// Generating a self-signed certificate failed.
+    #[error("create a self-signed certificate in {}: {why}", .folder.display())]
+    Make { folder: PathBuf, why: String },
+    /// No CA is configured, and the system's trust store is empty.
+    #[error("load CA certificates: the system's trust store is empty")]
     NoRoots,
-    /// The library refuses the rest.
-    #[error("set TLS up: {0}")]
+    /// Any other error from rustls.
+    #[error("set up TLS: {0}")]
     Library(String),
 }
 
 impl TlsError {
-    /// What a person can do.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
             Self::Read { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-                "check the path; a relative one counts from where the program was started".into()
+                "check the path; a relative path is resolved from the working directory".into()
             }
-            Self::Read { .. } => "let the user the program runs as read the file".into(),
+            Self::Read { .. } => "give this process's user read access to the file".into(),
             Self::Content { .. } => "the file must be in PEM form (-----BEGIN …-----)".into(),
             Self::Pair { .. } => {
-                "both files must come from the same request; a file being replaced can be seen half \
-                 way for a moment"
+                "use the key that belongs to the certificate; a brief mismatch is normal while the files are \
+                 being replaced"
                     .into()
             }
-            Self::Make { .. } => "let the user the program runs as write there".into(),
-            Self::NoRoots => "name the certificates to trust".into(),
-            Self::Library(_) => "check the certificates and the versions of TLS".into(),
+            Self::Make { .. } => "give this process's user write access to the folder".into(),
+            Self::NoRoots => "specify a file with the CA certificates to trust".into(),
+            Self::Library(_) => "check the certificates and the TLS versions".into(),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Keeps the material of a kind of port in step with its files.
+//! Reloads a TLS configuration when its files change.
 //!
-//! Level, not edge: a notice only says "look again", and so does every minute, for file systems that give
-//! no notice. What is looked at are the bytes. Streams that are open keep what they were opened with; new
-//! ones get the newest. Files that do not fit (half replaced, say) change nothing, and are said once.
+//! File contents are compared after each file system event, and once a minute for file systems without events. Open
+//! connections keep their configuration, and new ones use the latest. Invalid files, such as a half-replaced pair, are
+//! logged once and ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,38 +19,34 @@ use super::material::{Expiry, Material};
 use super::own::OwnCertificate;
 use super::settings::Settings;
 
-/// A certificate and its key are replaced one after the other: this long after the last notice both are
-/// there.
+/// Delay after an event, because a certificate and its key are replaced one after the other.
 const SETTLE: Duration = Duration::from_millis(200);
 
-/// Between two looks without a notice.
+/// Polling interval in the absence of events.
 const LOOK_AGAIN: Duration = Duration::from_mins(1);
 
-/// What ends sooner is warned of.
+/// A file that expires within this time causes a warning.
 const SOON: i64 = 30 * DAY;
 
 /// Seconds.
 const DAY: i64 = 24 * 60 * 60;
 
-/// The material of one kind of port, always the newest that fits.
+/// Holds the latest valid TLS configuration of the client or peer ports.
 #[derive(Debug)]
 pub struct Keeper {
-    /// For people: `client` or `peer`.
+    /// `client` or `peer`, for logs and metrics.
     name: &'static str,
     settings: Settings,
-    /// Made here when nobody else makes any; renewed before it ends.
+    /// The self-signed certificate, if any. It is renewed before it expires.
     own: Option<OwnCertificate>,
     current: RwLock<Arc<Material>>,
 }
 
-/// The bytes of all files, as far as they can be read.
+/// The content of each file, or `None` if it is unreadable.
 type Content = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
 impl Keeper {
-    /// Reads the files for the first time.
-    ///
-    /// # Errors
-    /// When they do not fit.
+    /// Loads the files. Fails if they are missing or invalid.
     pub fn new(
         name: &'static str,
         settings: Settings,
@@ -70,25 +66,24 @@ impl Keeper {
         Ok(keeper)
     }
 
-    /// What new streams are opened with.
+    /// The configuration for new connections.
     #[must_use]
     pub fn material(&self) -> Arc<Material> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The settings it was made with.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// For people and metrics: `client` or `peer`.
+    /// `client` or `peer`, for logs and metrics.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Days until each part ends; negative once it has.
+    /// Days until each part expires. Negative if it has expired.
     #[must_use]
     pub fn days_left(&self) -> Vec<(&'static str, f64)> {
         let now = now();
@@ -99,14 +94,14 @@ impl Keeper {
         self.material().expiries.iter().map(days).collect()
     }
 
-    /// Follows the files for as long as it is polled.
+    /// Watches and reloads the files. Never returns.
     pub async fn follow(self: Arc<Self>) {
         let files: Vec<PathBuf> = self.settings.files().cloned().collect();
         if files.is_empty() {
             return std::future::pending().await;
         }
         let noticed = Arc::new(Notify::new());
-        // Kept for as long as this runs.
+        // Dropping the watcher would stop the events.
         let _watcher = watch(&files, &noticed);
         let mut known = content(&files).await;
         let mut said = String::new();
@@ -117,7 +112,7 @@ impl Keeper {
             if let Some(own) = &self.own
                 && let Err(error) = own.ensure()
             {
-                tracing::warn!("the {} certificate is not renewed: {error}", self.name);
+                tracing::warn!("failed to renew the {} certificate: {error}", self.name);
             }
             let now = content(&files).await;
             if now == known {
@@ -133,7 +128,7 @@ impl Keeper {
             Ok(material) => {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(material);
                 said.clear();
-                tracing::info!(ports = self.name, "TLS files have changed and are in use");
+                tracing::info!(ports = self.name, "reloaded the changed TLS files");
                 self.warn_of_ends();
             }
             Err(error) => {
@@ -145,7 +140,7 @@ impl Keeper {
                     tracing::warn!(
                         ports = self.name,
                         hint = error.hint(),
-                        "TLS files have changed and are not used, the ones before stay: {text}"
+                        "failed to reload the changed TLS files, keeping the previous ones: {text}"
                     );
                     *said = text;
                 }
@@ -160,9 +155,9 @@ impl Keeper {
             let part = expiry.part.name();
             let days = left / DAY;
             if left <= 0 {
-                tracing::warn!(ports = self.name, part, days, "a TLS file is past its end");
+                tracing::warn!(ports = self.name, part, days, "a TLS file has expired");
             } else if left < SOON {
-                tracing::warn!(ports = self.name, part, days, "a TLS file ends soon");
+                tracing::warn!(ports = self.name, part, days, "a TLS file expires soon");
             }
         }
     }
@@ -173,7 +168,7 @@ fn now() -> i64 {
     now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX))
 }
 
-/// Watches the folders: files are replaced by renaming, and what a container is given are links.
+/// Watches the parent folders, because files are replaced by renaming, and container mounts use symlinks.
 fn watch(files: &[PathBuf], noticed: &Arc<Notify>) -> Option<RecommendedWatcher> {
     let noticed = Arc::clone(noticed);
     let handler = move |event: notify::Result<notify::Event>| {
@@ -182,7 +177,7 @@ fn watch(files: &[PathBuf], noticed: &Arc<Notify>) -> Option<RecommendedWatcher>
             EventKind::Access(_) => true,
             _ => false,
         };
-        // What is only read, also by ourselves, is no change.
+        // Ignore reads, including our own.
         if !event.is_ok_and(|event| reading(&event.kind)) {
             noticed.notify_one();
         }
@@ -196,7 +191,7 @@ fn watch(files: &[PathBuf], noticed: &Arc<Notify>) -> Option<RecommendedWatcher>
     });
     watched
         .inspect_err(|error| {
-            tracing::warn!("TLS files are looked at every minute only: {error}");
+            tracing::warn!("failed to watch the TLS files, polling every minute instead: {error}");
         })
         .ok()
 }
@@ -243,7 +238,7 @@ mod tests {
         let keeper = Keeper::new("client", settings, Some(own.clone())).unwrap();
         let before = keeper.material();
         let mut said = String::new();
-        // A certificate whose key is yet to come.
+        // The certificate has been replaced, but its key has not.
         let key = std::fs::read(&files.key).unwrap();
         std::fs::remove_file(&files.certificate).unwrap();
         own.ensure().unwrap();
@@ -252,7 +247,7 @@ mod tests {
         keeper.load_again(&mut said);
         assert!(Arc::ptr_eq(&before, &keeper.material()));
         assert!(
-            said.contains("the key is not that of the certificate"),
+            said.contains("the key does not match the certificate"),
             "{said}"
         );
         std::fs::write(&files.key, newer_key).unwrap();

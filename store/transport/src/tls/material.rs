@@ -1,4 +1,5 @@
-//! Settings with their files read: what the library needs, and until when it is good.
+//! Loads the TLS files and builds the rustls configurations.
+//! Also records when each file expires.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -21,10 +22,10 @@ use super::pem;
 use super::settings::{CertificateFiles, Settings};
 use super::trust::{Anybody, Hosts, Pinned, Rules, Visitors};
 
-/// What HTTP speaks over TLS; who names none of these, or nothing, is served all the same.
+/// The ALPN protocols offered. Clients without ALPN are served too.
 const ALPN_SERVED: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// The same towards others, for clients of gRPC: its newer servers turn away who does not name HTTP/2 in the handshake.
+/// Returns a copy that offers `h2` through ALPN, which newer gRPC servers require.
 #[must_use]
 pub fn for_http2(config: &ClientConfig) -> Arc<ClientConfig> {
     let mut config = config.clone();
@@ -32,21 +33,21 @@ pub fn for_http2(config: &ClientConfig) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// What has an end.
+/// A part of the configuration that expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// The certificate shown to those who connect.
+    /// The server certificate.
     Server,
-    /// The certificate shown when connecting, if it is another.
+    /// The separate client certificate, if any.
     Client,
-    /// The authorities trusted: the first of them to end.
+    /// The trusted CA that expires first.
     Authority,
-    /// The list of revoked certificates, which tells when there will be a newer one.
+    /// The revocation list, which expires at its next update.
     Revoked,
 }
 
 impl Part {
-    /// For metrics.
+    /// The metric label value.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -58,40 +59,34 @@ impl Part {
     }
 }
 
-/// When something ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    /// What.
     pub part: Part,
-    /// Seconds since 1970.
+    /// Unix seconds.
     pub at: i64,
 }
 
-/// What comes of settings once their files are read. Never changed: a newer one takes its place.
+/// A loaded TLS configuration. It is immutable, and a reload replaces it.
 #[derive(Debug)]
 pub struct Material {
-    /// For those who connect; `None` without a certificate of our own.
+    /// For incoming connections. `None` without a certificate.
     pub server: Option<Arc<ServerConfig>>,
-    /// For connecting; `None` if nobody is connected to.
+    /// For outgoing connections. `None` unless [`Settings::dials`] is set.
     pub client: Option<Arc<ClientConfig>>,
-    /// What ends when.
     pub expiries: Vec<Expiry>,
 }
 
 /// A certificate with its chain and key.
 type Shown = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The authorities, for the library and as they stand.
+/// The trusted CAs, as a root store and as raw certificates.
 struct Authorities {
     roots: Arc<RootCertStore>,
     pinned: Pinned,
 }
 
 impl Material {
-    /// Reads the files.
-    ///
-    /// # Errors
-    /// The first file that is not what it should be.
+    /// Loads the files. Fails on the first invalid one.
     pub fn load(settings: &Settings) -> Result<Self, TlsError> {
         let provider = settings.policy.provider();
         let mut expiries = Vec::new();
@@ -153,7 +148,7 @@ fn shown(files: &CertificateFiles) -> Result<Shown, TlsError> {
     Ok((chain, pem::key("key", &files.key)?))
 }
 
-/// When the certificate of the holder ends.
+/// Returns the expiry time of the leaf certificate.
 fn end_of(shown: &Shown, files: &CertificateFiles) -> Result<i64, TlsError> {
     let path = &files.certificate;
     let read = Certificate::parse(&shown.0[0]);
@@ -162,7 +157,7 @@ fn end_of(shown: &Shown, files: &CertificateFiles) -> Result<i64, TlsError> {
 }
 
 fn authorities(path: &Path) -> Result<(Authorities, i64), TlsError> {
-    const WHAT: &str = "trusted authorities";
+    const WHAT: &str = "CA certificates";
     let found = pem::certificates(WHAT, path)?;
     let mut roots = RootCertStore::empty();
     let (taken, _) = roots.add_parsable_certificates(found.iter().cloned());
@@ -186,7 +181,7 @@ fn authorities(path: &Path) -> Result<(Authorities, i64), TlsError> {
     Ok((authorities, first_end))
 }
 
-/// What the system trusts.
+/// Loads the system's trust store.
 fn system_roots() -> Result<Authorities, TlsError> {
     let mut roots = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();
@@ -200,14 +195,14 @@ fn system_roots() -> Result<Authorities, TlsError> {
     })
 }
 
-/// The numbers on the lists, and when the first newer list is due.
+/// Returns the revoked serial numbers and the earliest next update.
 fn revoked(path: &Path) -> Result<(BTreeSet<Vec<u8>>, Option<i64>), TlsError> {
     const WHAT: &str = "revoked certificates";
     let mut numbers = BTreeSet::new();
     let mut next: Option<i64> = None;
     for list in pem::revoked(WHAT, path)? {
         let (_, list) = CertificateRevocationList::from_der(&list)
-            .map_err(|error| pem::content(WHAT, path, format!("not a list: {error}")))?;
+            .map_err(|error| pem::content(WHAT, path, format!("not a revocation list: {error}")))?;
         numbers.extend(
             list.iter_revoked_certificates()
                 .map(|revoked| revoked.raw_serial().to_vec()),
@@ -288,7 +283,7 @@ fn pair(files: &CertificateFiles, error: &rustls::Error) -> TlsError {
         certificate: files.certificate.clone(),
         key: files.key.clone(),
         why: match error {
-            rustls::Error::InconsistentKeys(_) => "the key is not that of the certificate".into(),
+            rustls::Error::InconsistentKeys(_) => "the key does not match the certificate".into(),
             error => error.to_string(),
         },
     }

@@ -1,8 +1,8 @@
-//! Whom to trust, and what to show: settings become the two rustls configurations of a port.
+//! Builds rustls server and client configurations from certificate files.
 //!
-//! `settings.rs` is what is asked for, `material.rs` what comes of it once the files are read, `keeper.rs`
-//! follows the files. `trust.rs` and `allow.rs` say who may come in, `address.rs` from where,
-//! `policy.rs` which versions and ciphers, `own.rs` makes certificates where nobody has any.
+//! `settings.rs` names the files, `material.rs` loads them and `keeper.rs` reloads them. `trust.rs`, `allow.rs` and
+//! `address.rs` verify the remote certificate. `policy.rs` selects versions and ciphers, and `own.rs` generates
+//! self-signed certificates.
 
 mod address;
 mod allow;

@@ -1,5 +1,5 @@
-//! Certificates nobody signed, for ports that are to be encrypted before there is an authority: etcd's
-//! `--auto-tls`. They are kept where etcd keeps them, so that a restart shows the same one.
+//! Self-signed certificates for encryption without a CA: etcd's `--auto-tls`.
+//! They are stored at etcd's paths and reused after a restart.
 
 use std::fs;
 use std::io::Write as _;
@@ -17,27 +17,24 @@ use super::certificate::Certificate;
 use super::error::TlsError;
 use super::settings::CertificateFiles;
 
-/// A certificate that ends sooner than this is made again: nobody pinned it, so nobody is hurt.
+/// A certificate is regenerated this long before it expires. That is safe because clients do not pin it.
 const RENEW_BEFORE: Duration = Duration::days(7);
 
-/// Where it is kept.
 pub type OwnPaths = CertificateFiles;
 
-/// A certificate to be made, and made again before it ends.
+/// A self-signed certificate that is generated on demand and renewed before it expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnCertificate {
-    /// The folder it is kept in.
     pub folder: PathBuf,
-    /// Names and addresses it is for.
+    /// The subject alternative names.
     pub hosts: Vec<String>,
-    /// Years it lasts; not 0.
+    /// Validity period; not 0.
     pub years: u32,
-    /// It is also shown when connecting.
+    /// Whether it is also used as a client certificate.
     pub as_client: bool,
 }
 
 impl OwnCertificate {
-    /// Its files.
     #[must_use]
     pub fn files(&self) -> OwnPaths {
         CertificateFiles {
@@ -46,10 +43,7 @@ impl OwnCertificate {
         }
     }
 
-    /// Makes it, unless there is one that lasts.
-    ///
-    /// # Errors
-    /// When it cannot be made or kept.
+    /// Generates and stores the certificate if it is missing or about to expire.
     pub fn ensure(&self) -> Result<(), TlsError> {
         let files = self.files();
         if lasts(&files) {
@@ -67,7 +61,7 @@ impl OwnCertificate {
             .and_then(|()| replace(&files.key, &key))
             .and_then(|()| replace(&files.certificate, &certificate));
         kept.map_err(|error| failed(error.to_string()))?;
-        tracing::info!(folder = %self.folder.display(), hosts = ?self.hosts, "made a certificate of our own");
+        tracing::info!(folder = %self.folder.display(), hosts = ?self.hosts, "generated a self-signed certificate");
         Ok(())
     }
 
@@ -107,10 +101,10 @@ fn lasts(files: &CertificateFiles) -> bool {
     files.key.exists() && last.saturating_sub(now) > RENEW_BEFORE.whole_seconds()
 }
 
-/// Writes a file only we can read, whole or not at all.
+/// Atomically replaces a file, with mode 0600.
 fn replace(path: &Path, content: &str) -> std::io::Result<()> {
     let beside = path.with_extension("new");
-    // A leftover may have other rights.
+    // A leftover temporary file may have other permissions.
     match fs::remove_file(&beside) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
         _ => {}

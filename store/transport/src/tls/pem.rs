@@ -1,4 +1,5 @@
-//! PEM files, with errors that name the file.
+//! Reads certificates, keys and revocation lists from PEM files.
+//! Errors name the file.
 
 use std::path::Path;
 
@@ -8,10 +9,9 @@ use tokio_rustls::rustls;
 
 use super::error::TlsError;
 
-/// 16 MiB: far above any bundle of authorities, far below what would hurt.
+/// Far larger than any CA bundle, but still safe to read into memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The bytes of a file.
 pub(super) fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
     let failed = |source| TlsError::Read {
         what,
@@ -20,12 +20,12 @@ pub(super) fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError>
     };
     let bytes = std::fs::metadata(path).map_err(failed)?.len();
     if bytes > FILE_BYTES_MAX {
-        return Err(content(what, path, "it is larger than 16 MiB"));
+        return Err(content(what, path, "the file is larger than 16 MiB"));
     }
     std::fs::read(path).map_err(failed)
 }
 
-/// All certificates of a file; at least one.
+/// Reads all certificates in a file. Fails if it has none.
 pub(super) fn certificates(
     what: &'static str,
     path: &Path,
@@ -33,13 +33,15 @@ pub(super) fn certificates(
     let bytes = read(what, path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     match found {
-        Ok(found) if found.is_empty() => Err(content(what, path, "it holds no certificate")),
+        Ok(found) if found.is_empty() => {
+            Err(content(what, path, "the file contains no certificate"))
+        }
         Ok(found) => Ok(found),
         Err(error) => Err(content(what, path, error.to_string())),
     }
 }
 
-/// The first private key of a file. What is wrong with it is told without any of it.
+/// Reads the first private key in a file. Errors never include key material.
 pub(super) fn key(what: &'static str, path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let bytes = read(what, path)?;
     PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| {
@@ -47,15 +49,15 @@ pub(super) fn key(what: &'static str, path: &Path) -> Result<PrivateKeyDer<'stat
             .windows(b"ENCRYPTED".len())
             .any(|word| word == b"ENCRYPTED");
         let why = if locked {
-            "the key is encrypted; write it without a passphrase"
+            "the key is encrypted; save it without a passphrase"
         } else {
-            "it holds no private key"
+            "the file contains no private key"
         };
         content(what, path, why)
     })
 }
 
-/// A list of revoked certificates, in PEM form or as it is.
+/// Reads revocation lists in PEM or DER format.
 pub(super) fn revoked(
     what: &'static str,
     path: &Path,

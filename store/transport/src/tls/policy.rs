@@ -1,4 +1,5 @@
-//! Versions of TLS and cipher suites, by the names Go gives them.
+//! Selects TLS versions and cipher suites.
+//! Uses Go's names, as etcd's flags do.
 
 use std::sync::Arc;
 
@@ -7,8 +8,7 @@ use rustls::{CipherSuite, SupportedProtocolVersion};
 use thiserror::Error;
 use tokio_rustls::rustls;
 
-/// Suites there are, as Go's `crypto/tls` names them (two of them without the hash, from before it
-/// was part of the name).
+/// The supported suites, by their names in Go's `crypto/tls`. Two are legacy aliases without the hash suffix.
 const SUITES: [(&str, CipherSuite); 11] = [
     (
         "TLS_AES_128_GCM_SHA256",
@@ -56,16 +56,15 @@ const SUITES: [(&str, CipherSuite); 11] = [
     ),
 ];
 
-/// How Go names the suites this program leaves out on purpose begins and goes on: no forward secrecy
-/// (`TLS_RSA_…`), CBC, RC4 or 3DES.
+/// Name fragments of deliberately unsupported suites: no forward secrecy (`TLS_RSA_…`), CBC, RC4 or 3DES.
 const WEAK: [&str; 4] = ["TLS_RSA_WITH_", "_CBC_", "_RC4_", "_3DES_"];
 
-/// Which versions and suites are spoken.
+/// The enabled TLS versions and cipher suites.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     tls12: bool,
     tls13: bool,
-    /// Suites of TLS 1.2; empty = all there are.
+    /// TLS 1.2 suites. Empty enables all supported ones.
     suites: Vec<CipherSuite>,
 }
 
@@ -79,35 +78,27 @@ impl Default for Policy {
     }
 }
 
-/// Versions and suites that cannot be.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PolicyError {
-    /// Not a version.
     #[error("unexpected TLS version {0:?}")]
     Version(String),
-    /// The lowest is above the highest.
-    #[error("the lowest version of TLS is above the highest")]
+    #[error("the minimum TLS version is above the maximum")]
     Order,
-    /// A suite nobody knows.
     #[error("unexpected TLS cipher suite {0:?}")]
     Suite(String),
-    /// A suite that is known and not spoken.
-    #[error("TLS cipher suite {0:?} is not offered: it is known to be weak")]
+    #[error("TLS cipher suite {0:?} is not supported: it is known to be weak")]
     Weak(String),
-    /// A choice that TLS 1.3 does not have.
-    #[error("cipher suites cannot be chosen when only TLS 1.3 is spoken")]
+    #[error("cipher suites cannot be configured when only TLS 1.3 is enabled")]
     OnlyNewest,
-    /// A choice that leaves TLS 1.2 nothing.
-    #[error("none of the cipher suites is one of TLS 1.2")]
+    #[error("none of the cipher suites supports TLS 1.2")]
     NoneLeft,
 }
 
 impl PolicyError {
-    /// What a person can do.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
-            Self::Version(_) => "one of TLS1.2, TLS1.3".into(),
+            Self::Version(_) => "use one of TLS1.2, TLS1.3".into(),
             Self::Order => "the default is TLS1.2 and above".into(),
             Self::Suite(_) | Self::Weak(_) | Self::NoneLeft => {
                 let names: Vec<&str> = SUITES
@@ -115,18 +106,15 @@ impl PolicyError {
                     .map(|(name, _)| *name)
                     .filter(|name| name.contains("_WITH_"))
                     .collect();
-                format!("there are {}", names.join(", "))
+                format!("supported suites: {}", names.join(", "))
             }
-            Self::OnlyNewest => "leave the cipher suites out, or speak TLS1.2 as well".into(),
+            Self::OnlyNewest => "omit the cipher suites, or enable TLS1.2 as well".into(),
         }
     }
 }
 
 impl Policy {
-    /// From the words of flags: lowest and highest version (empty = what there is), names of suites.
-    ///
-    /// # Errors
-    /// See [`PolicyError`].
+    /// Parses the minimum version, the maximum version and the suite names. Empty values select the defaults.
     pub fn new(lowest: &str, highest: &str, suites: &[String]) -> Result<Self, PolicyError> {
         let version = |word: &str, otherwise: u8| match word {
             "" => Ok(otherwise),
@@ -156,7 +144,6 @@ impl Policy {
         })
     }
 
-    /// The versions for the library.
     pub(super) fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
         let mut versions = Vec::new();
         if self.tls13 {
@@ -168,8 +155,7 @@ impl Policy {
         versions
     }
 
-    /// The cryptography with the suites that were chosen. As in Go, the choice is one among those of
-    /// TLS 1.2; those of TLS 1.3 are all good and always there.
+    /// Returns a provider limited to the chosen suites. As in Go, TLS 1.3 suites are always enabled.
     pub(super) fn provider(&self) -> Arc<CryptoProvider> {
         let mut provider = ring::default_provider();
         if !self.suites.is_empty() {

@@ -1,50 +1,48 @@
-//! What is asked of one kind of port.
+//! TLS settings: file paths and verification rules.
+//! `material.rs` loads them.
 
 use std::path::PathBuf;
 
 use super::allow::Allowed;
 use super::policy::Policy;
 
-/// A certificate (with what it is signed by, up to the authority) and its key, as PEM files.
+/// PEM files of a certificate chain and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The certificates.
     pub certificate: PathBuf,
-    /// The private key.
     pub key: PathBuf,
 }
 
-/// How TLS is spoken on the ports of one kind, and to them.
+/// TLS settings for incoming and outgoing connections of one kind, such as peer connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// What is shown to those who connect; without one no port can speak TLS.
+    /// The server certificate. Required for accepting TLS.
     pub own: Option<CertificateFiles>,
-    /// What is shown when connecting, if another one.
+    /// A separate certificate for outgoing connections.
     pub own_as_client: Option<CertificateFiles>,
-    /// The authorities to trust. With one, who connects must show a certificate, as in etcd.
+    /// The trusted CAs. If set, clients must present a certificate, as in etcd.
     pub authorities: Option<PathBuf>,
-    /// Certificates that do not count any more.
+    /// The certificate revocation list.
     pub revoked: Option<PathBuf>,
-    /// Who may come in.
+    /// Restricts the names in remote certificates.
     pub allowed: Allowed,
-    /// Where a certificate is for some addresses, whoever shows it may connect from others.
+    /// Skip checking a client's certificate against its source address.
     pub any_address: bool,
-    /// When connecting, whoever answers is believed. For ports whose certificates are self-signed.
+    /// Skip verifying server certificates. Used with self-signed certificates.
     pub trust_all: bool,
-    /// Others are connected to.
+    /// Whether to build a configuration for outgoing connections.
     pub dials: bool,
-    /// Versions and ciphers.
     pub policy: Policy,
 }
 
 impl Settings {
-    /// Who connects must show a certificate.
+    /// Whether clients must present a certificate.
     #[must_use]
     pub fn demands_certificate(&self) -> bool {
         self.authorities.is_some()
     }
 
-    /// All files there are, each with what it is.
+    /// All configured file paths.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
         let pairs = self.own.iter().chain(&self.own_as_client);
         pairs

@@ -1,9 +1,8 @@
-//! The rules by which the other side's certificate is taken or refused.
+//! Verifies remote certificates.
 //!
-//! Chains, dates and signatures are the library's; here stand etcd's rules on top: the list of revoked
-//! numbers counts for every certificate shown, and names can be demanded. A certificate that is itself
-//! among the authorities is taken as it is, even where it calls itself an authority: that is how a single
-//! self-made certificate is used by most.
+//! rustls checks chains, dates and signatures. This module adds etcd's rules: the revocation list applies to every
+//! presented certificate, and names can be restricted. A certificate that is itself in the CA file is accepted even if
+//! it is marked as a CA, which is the usual setup with a single self-signed certificate.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,11 +23,11 @@ use tokio_rustls::rustls;
 use super::allow::Allowed;
 use super::certificate::Certificate;
 
-/// What is looked at beyond the chain.
+/// Checks in addition to chain verification.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rules {
     pub(super) allowed: Allowed,
-    /// Numbers of certificates that do not count any more.
+    /// Revoked serial numbers.
     pub(super) revoked: BTreeSet<Vec<u8>>,
 }
 
@@ -50,7 +49,7 @@ impl Rules {
     }
 }
 
-/// An error whose text reaches our own log.
+/// Carries a rejection reason through rustls to the log.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Refused(String);
@@ -59,13 +58,12 @@ fn refused(why: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(Refused(why)))).into()
 }
 
-/// Authorities as they stand in their file.
+/// The exact certificates in the CA file.
 #[derive(Clone, Debug)]
 pub(super) struct Pinned(pub(super) Vec<CertificateDer<'static>>);
 
 impl Pinned {
-    /// Takes the verdict of the library, but for a certificate that is itself among the authorities
-    /// and is refused for calling itself one.
+    /// Returns rustls's verdict, unless it rejected a pinned certificate for being a CA.
     fn unless_pinned(
         &self,
         verdict: Result<(), Error>,
@@ -90,7 +88,7 @@ impl Pinned {
     }
 }
 
-/// Judges those who connect.
+/// Verifies client certificates.
 #[derive(Debug)]
 pub(super) struct Visitors {
     pub(super) library: Arc<dyn ClientCertVerifier>,
@@ -147,7 +145,7 @@ impl ClientCertVerifier for Visitors {
     }
 }
 
-/// Judges those we connect to.
+/// Verifies server certificates.
 #[derive(Debug)]
 pub(super) struct Hosts {
     pub(super) library: Arc<dyn ServerCertVerifier>,
@@ -170,7 +168,7 @@ impl ServerCertVerifier for Hosts {
             .map(|_| ());
         if verdict.is_err() {
             self.pinned.unless_pinned(verdict, holder, now)?;
-            // The library stopped before it came to the name.
+            // rustls failed before it checked the name.
             verify_server_name(&ParsedCertificate::try_from(holder)?, name)?;
         }
         self.rules.check(holder, chain)?;
@@ -200,7 +198,7 @@ impl ServerCertVerifier for Hosts {
     }
 }
 
-/// Believes whoever answers; only that they hold the key of the certificate they show is checked.
+/// Skips chain and name verification. Still checks the handshake signature and the [`Rules`].
 #[derive(Debug)]
 pub(super) struct Anybody {
     algorithms: WebPkiSupportedAlgorithms,
