@@ -1,4 +1,5 @@
-//! Compiles the `.proto` files with `protoc`, which the etcd client needs as well: messages, services and their JSON form.
+//! Generates messages, services and their JSON form from the `.proto` files.
+//! Requires `protoc`, as the etcd client crate does.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ const FILES: [&str; 6] = [
     "health.proto",
 ];
 
-/// Where the compiled descriptors lie in `OUT_DIR`; `lib.rs` includes them.
+/// File name of the compiled descriptors in `OUT_DIR`. `lib.rs` includes it.
 const DESCRIPTORS: &str = "descriptors.bin";
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -1,15 +1,14 @@
-//! The etcd release whose protocol and behaviour this is: the one place that says so.
+//! The single definition of the etcd release that muster is compatible with. It is independent of muster's version.
 //!
-//! Servers tell it to clients that parse it (Kubernetes decides by it what it may ask for), command line clients
-//! print it. The product's own version is another matter.
+//! Servers report it and command-line clients print it. Kubernetes uses it to decide which features are available.
 
-/// As a plain semantic version.
+/// The full semantic version.
 pub const VERSION: &str = "3.7.1";
 
-/// What all members of a cluster can do: no patch level.
+/// The cluster version, whose patch level is always 0.
 pub const CLUSTER_VERSION: &str = "3.7.0";
 
-/// Of the messages: major and minor number.
+/// Major and minor version of the API.
 pub const API_VERSION: &str = "3.7";
 
 #[cfg(test)]
