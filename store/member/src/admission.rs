@@ -1,38 +1,40 @@
-//! Whether this member may vote and acknowledge. One whose disk was lost may not: it has forgotten what it
-//! promised, and could help to elect a leader that lacks an acknowledged write.
+//! Decides whether this member may participate in raft, that is, vote and acknowledge entries.
 //!
-//! The disk alone cannot tell a first start from a lost disk: both are empty. The others can. Rules:
+//! A member that lost its disk must not: it has forgotten its promises (votes and acknowledgements) and could help
+//! elect a leader that lacks an acknowledged write.
 //!
-//! 1. **Founding.** A member with an empty disk asks all other first members. When each has answered and none
-//!    takes part, it writes that it is *ready*. It takes part when it is ready and has heard that all others are,
-//!    or that one takes part. An empty member that hears of one that takes part refuses to start.
-//! 2. **Joining.** An added member with an empty disk asks those that have served. It takes part when a majority of
-//!    them has answered and none has had a promise from it. One of that majority has the entry with its name, if it
-//!    has served before.
-//! 3. **Return.** A member with data takes part at once, and asks as well. It refuses when another has had a later
-//!    promise from it than its disk knows of: the disk is an old copy.
+//! A first start and a lost disk both leave the disk empty. Only the peers can tell the two apart:
 //!
-//! # Why founding is safe
-//! A vote or an acknowledgement counts only together with another member that took part when it was given, and
-//! had that on disk. So whoever loses its disk later finds that member in rule 1, unless its disk is lost as well.
-//! Nobody takes part before all are ready, so the late ones of a first start are ready by then, and not refused.
-//! Ready is a record on disk, so a crash at any point only repeats questions.
+//! 1. **Bootstrap.** An initial member with an empty disk queries all other initial members. If all respond and none
+//!    participates yet, it persists that it is *ready*. A ready member participates once all others are ready or
+//!    one of them participates. An empty member that learns of a participating one refuses to start.
+//! 2. **Join.** An added member with an empty disk queries the members that have served clients. It participates once
+//!    a majority of them has responded and none holds a promise from it. If it has served before, one member of that
+//!    majority has the entry that published its name.
+//! 3. **Restart.** A member with data participates at once, but also queries its peers. It exits if a peer holds a
+//!    later promise from it than its disk records, because the disk is then a stale copy.
 //!
-//! # Why all, and not a majority
+//! # Why bootstrap is safe
+//! A vote or acknowledgement counts only together with another member that was participating at the time and had
+//! persisted that fact. A member that later loses its disk finds that peer under rule 1, unless the peer lost its disk
+//! too. No member participates before all are ready, so the slow members of a first start are ready by then and are not
+//! refused. Readiness is persisted, so a crash at any point only repeats the queries.
+//!
+//! # Why bootstrap needs all members, not a majority
 //! Two empty members of three cannot tell these cases apart:
 //!
 //! ```text
 //! a: empty   b: empty   c: not started yet                   a first start
 //! a: empty   b: empty   c: down, holds acknowledged writes   two lost disks
 //! ```
-//! A majority that went ahead in the first case would lose the writes in the second. So a new cluster begins when
-//! its last member has come; until then those that are there wait, and say for whom. Answers of a majority are not
-//! enough in larger clusters either: one that comes from another empty disk proves nothing.
+//! A majority that proceeded in the first case would lose the writes in the second. A new cluster therefore starts only
+//! when its last member is up; until then the others wait and log which members are missing. A majority is not enough
+//! in larger clusters either, because a response from another empty disk proves nothing.
 //!
-//! # What it cannot see
-//! An old copy of a disk is found as long as a peer remembers a promise: until that peer restarts. A joined member
-//! that loses its disk within the moment between its first promise and the entry with its name is known only to
-//! those that had the promise.
+//! # Limits
+//! A stale copy of a disk is detected only while a peer remembers the promise, that is, until that peer restarts. If a
+//! joined member loses its disk between its first promise and the entry that publishes its name, only the peers that
+//! received the promise can detect it.
 
 use std::collections::BTreeMap;
 
@@ -46,52 +48,52 @@ use crate::peer::PeerMessage;
 use crate::peer::admission::{AdmissionMessage, Promise, Standing};
 use crate::record::Vote;
 
-/// Number of the append that says that this member is ready: before raft's first, which is 1.
+/// Number of the append that persists readiness. Raft's own appends start at 1.
 const READY_APPEND: u64 = 0;
 
-/// What that append says. No member that takes part has a term without an entry.
+/// The hard state that marks a member as ready. It is unambiguous: a participating member never has a term without a
+/// log entry.
 const READY: Vote = Vote {
     term: 1,
     voted_for: 0,
     commit: 1,
 };
 
-/// Rounds of questions in quick succession, one each heartbeat: members that start together are ready at once.
+/// Number of initial query rounds, sent one heartbeat apart so that members started together become ready quickly.
 const QUICK_ROUNDS: u32 = 20;
 
-/// Rounds of questions of a member that has data: peers that are away for longer, or run an earlier version, are
-/// not waited for.
+/// Number of query rounds after a restart with data. The member then stops waiting for peers that are down or run an
+/// older version.
 const RETURN_ROUNDS: u32 = 10;
 
-/// How far this member is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// A first member with an empty disk.
+    /// An initial member with an empty disk.
     Empty,
-    /// The same; that it is ready is on its way to the disk.
+    /// The readiness record is being written.
     Recording,
-    /// That is on disk.
+    /// The readiness record is durable.
     Ready,
-    /// Added to a cluster that runs, with an empty disk.
+    /// Added to a running cluster, with an empty disk.
     Joining,
     TakesPart,
 }
 
-/// What is on the disk that a member starts on.
+/// The contents of the disk at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// Nothing, and it is one of the first members.
+    /// Empty, and this is an initial member.
     Nothing,
-    /// Only that it is ready.
+    /// Only the readiness record.
     Ready,
-    /// Nothing, and it was added to a cluster that runs.
+    /// Empty, and this member was added to a running cluster.
     NothingJoining,
     /// A log, a snapshot or a vote.
     Data,
 }
 
 impl Found {
-    /// `begun`: there is a log or a snapshot.
+    /// `begun` is true if the disk holds a log or a snapshot.
     pub(crate) const fn of(begun: bool, joining: bool, vote: Vote) -> Self {
         match (begun || joining && vote.term > 0, joining) {
             (true, _) => Self::Data,
@@ -102,39 +104,39 @@ impl Found {
     }
 }
 
-/// What follows from an answer.
+/// The action to take after a peer's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Decision {
     Wait,
-    /// Write that this member is ready.
+    /// Persist the readiness record.
     Record,
-    /// It takes part from now on.
+    /// Start participating.
     Admit,
-    /// The disk is empty, and the cluster has begun with another one.
+    /// The disk is empty, but this member has been in the cluster before: its data is lost.
     Lost,
-    /// The disk does not know of this promise: it is an old copy.
+    /// The disk has no record of this promise, so it is a stale copy.
     Older(Promise),
 }
 
-/// How far this member is, and what the others have said in its present life.
+/// This member's admission stage and the peers' responses since it started.
 #[derive(Debug)]
 pub(crate) struct Admission {
     stage: Stage,
     others: BTreeMap<u64, Option<Standing>>,
-    /// For one that joins: the entry after which the others were these.
+    /// While joining: the applied index at which `others` was determined.
     others_of: u64,
-    /// Terms this member has been in since it started, the one on its disk first, each with the end of its log then:
-    /// what it may have promised in this life, or remembers from an earlier one. Kept while it asks.
+    /// The last log index of each term this member has been in, starting with the term on disk. Bounds the promises
+    /// that it can account for. Updated only while queries are running.
     passed: BTreeMap<u64, u64>,
-    /// When to ask again; never, once all that counts has been answered.
+    /// Time of the next query round; `NEVER` once all required responses have arrived.
     ask_at: Moment,
     rounds: u32,
-    /// Members that were last said to be waited for.
+    /// The missing members named in the last log line.
     said: Vec<u64>,
 }
 
 impl Admission {
-    /// `disk`: term and last entry on it.
+    /// `disk` holds the term and last index found on disk.
     pub(crate) fn new(
         found: Found,
         disk: Promise,
@@ -143,14 +145,14 @@ impl Admission {
     ) -> Self {
         let others: BTreeMap<u64, Option<Standing>> = others.map(|id| (id, None)).collect();
         let stage = match found {
-            // There is nobody who could know better.
+            // There is no peer to check against.
             _ if others.is_empty() => Stage::TakesPart,
             Found::Nothing => Stage::Empty,
             Found::Ready => Stage::Ready,
             Found::NothingJoining => Stage::Joining,
             Found::Data => Stage::TakesPart,
         };
-        // The term and the entry that every new log begins with are no memory.
+        // Every new log starts with the same term and entry, so they account for no promise.
         let disk = match found {
             Found::Nothing | Found::NothingJoining => Promise::default(),
             Found::Ready | Found::Data => disk,
@@ -174,7 +176,7 @@ impl Admission {
         self.stage == Stage::TakesPart
     }
 
-    /// What others are told.
+    /// The state reported to peers.
     const fn standing(&self) -> Standing {
         match self.stage {
             Stage::Empty | Stage::Recording | Stage::Joining => Standing::Empty,
@@ -183,7 +185,7 @@ impl Admission {
         }
     }
 
-    /// Those whose answer is missing, or does not do yet.
+    /// Returns the peers that have not responded or have not reached the required state.
     fn missing(&self) -> impl Iterator<Item = u64> {
         let enough = |standing: Option<Standing>| match self.stage {
             Stage::Ready => standing.is_some_and(|standing| standing != Standing::Empty),
@@ -194,19 +196,19 @@ impl Admission {
         missing.map(|(id, _)| *id)
     }
 
-    /// What the disk knew of when this member started.
+    /// Returns the term and last index that were on disk at startup.
     fn disk(&self) -> Promise {
         let first = self.passed.first_key_value();
         first.map_or_else(Promise::default, |(&term, &index)| Promise { term, index })
     }
 
-    /// Whether this member gave that promise in this life, or remembers it.
+    /// Whether `promise` is covered by the disk's contents or was made since startup.
     fn remembers(&self, promise: Promise) -> bool {
         let last = self.passed.get(&promise.term);
         promise.term < self.disk().term || last.is_some_and(|last| promise.index <= *last)
     }
 
-    /// The log ends there, in this term.
+    /// Records that the log reached index `last` in `term`.
     pub(crate) fn pass(&mut self, term: u64, last: u64) {
         if self.takes_part() && self.ask_at != Moment::NEVER {
             let known = self.passed.entry(term).or_insert(last);
@@ -214,14 +216,15 @@ impl Admission {
         }
     }
 
-    /// Another says where it stands, and what it was promised.
+    /// Handles a peer's response: its state and the latest promise it holds from this member.
     fn told(&mut self, from: u64, standing: Standing, promise: Promise) -> Decision {
         if self.ask_at == Moment::NEVER {
             return Decision::Wait;
         }
         match self.others.get_mut(&from) {
             Some(known) => *known = Some(standing),
-            // Not on the list that this member was started with, or not known to have served.
+            // The sender is not in the startup member list or is not known to have served. Its response can still prove
+            // data loss.
             None if matches!(self.stage, Stage::Empty | Stage::Joining) => {}
             None => return Decision::Wait,
         }
@@ -233,7 +236,7 @@ impl Admission {
         }
     }
 
-    /// After that entry these have served: whom to ask may have changed since this member was told.
+    /// Updates the peers to query from a newer member list: those that had served as of index `applied`.
     fn told_others(&mut self, applied: u64, started: &[u64]) {
         if self.stage == Stage::Joining && applied > self.others_of {
             self.others_of = applied;
@@ -243,7 +246,7 @@ impl Admission {
         }
     }
 
-    /// That this member is ready is on disk.
+    /// Called when the readiness record is durable.
     fn recorded(&mut self, now: Moment) -> Decision {
         if self.stage == Stage::Recording {
             self.stage = Stage::Ready;
@@ -263,7 +266,7 @@ impl Admission {
                 Decision::Record
             }
             Stage::Ready if taking_part > 0 || self.missing().next().is_none() => self.admit(),
-            // Where none is known to have served, none can have relied on this member either.
+            // If no peer is known to have served, no peer can have relied on this member.
             Stage::Joining if taking_part * 2 > self.others.len() || self.others.is_empty() => {
                 self.admit()
             }
@@ -273,12 +276,12 @@ impl Admission {
 
     fn admit(&mut self) -> Decision {
         self.stage = Stage::TakesPart;
-        // Nothing is left to be asked: the disk is new.
+        // The disk is new, so no further queries are needed.
         self.ask_at = Moment::NEVER;
         Decision::Admit
     }
 
-    /// Whom to ask now.
+    /// Returns the peers to query now and schedules the next round.
     fn due(&mut self, now: Moment, heartbeat_ms: u64, election_ms: u64) -> Vec<u64> {
         if now < self.ask_at {
             return Vec::new();
@@ -298,17 +301,17 @@ impl Admission {
 }
 
 impl Member {
-    /// Whether this member votes and acknowledges, as far as its disk is concerned.
+    /// Whether this member has been admitted to vote and acknowledge entries.
     pub(crate) fn takes_part(&self) -> bool {
         self.admission.takes_part()
     }
 
-    /// When [`Member::ask_for_admission`] has something to do.
+    /// The next deadline of [`Member::ask_for_admission`].
     pub(crate) const fn next_admission(&self) -> Moment {
         self.admission.ask_at
     }
 
-    /// Asks the others what has not been answered.
+    /// Queries the peers whose response is still needed.
     pub(crate) fn ask_for_admission(&mut self, now: Moment, out: &mut Effects) {
         let (heartbeat_ms, election_ms) = (self.config.heartbeat_ms, self.config.election_ms);
         let admission = &mut self.admission;
@@ -329,7 +332,6 @@ impl Member {
         }));
     }
 
-    /// Another asks, or answers.
     pub(crate) fn admission_said(
         &mut self,
         from: u64,
@@ -359,12 +361,12 @@ impl Member {
                 }
                 self.told_standing(from, standing, promise, out);
             }
-            // The answer to an earlier life: it may be outdated.
+            // A response to an earlier incarnation may be stale.
             AdmissionMessage::Tell { .. } => {}
         }
     }
 
-    /// A peer speaks as one that takes part. It is said to a member that may not answer yet.
+    /// Handles a raft message received before admission. It may show that the sender participates.
     pub(crate) fn heard_from_participant(
         &mut self,
         from: u64,
@@ -378,7 +380,7 @@ impl Member {
                 | MessageType::MsgRequestVote
                 | MessageType::MsgRequestPreVote
         );
-        // One that joins needs to know what it has promised, and this does not say so.
+        // A joining member must learn its past promises, and a raft message does not carry them.
         if speaks && self.admission.stage != Stage::Joining {
             self.told_standing(from, Standing::TakesPart, Promise::default(), out);
         }
@@ -395,7 +397,7 @@ impl Member {
         self.follow(from, decision, out);
     }
 
-    /// The disk has an append of no entries that raft does not know of.
+    /// Checks whether the synced append is the readiness record, which raft does not know about.
     pub(crate) fn note_ready(&mut self, now: Moment, number: u64, out: &mut Effects) {
         if number == READY_APPEND {
             let decision = self.admission.recorded(now);
@@ -426,13 +428,13 @@ impl Member {
         }
     }
 
-    /// Keeps in mind where this member is, while it asks what it has promised.
+    /// Records the current term and last index, so that promises made since startup are not mistaken for lost ones.
     pub(crate) fn note_passed(&mut self) {
         let raft = &self.node.raft;
         self.admission.pass(raft.term, raft.raft_log.last_index());
     }
 
-    /// Keeps what a peer has promised: a vote, or to have the leader's log up to an entry.
+    /// Records a peer's promise: a granted vote or an acknowledged append.
     pub(crate) fn note_promise(&mut self, message: &Message) {
         let index = match message.get_msg_type() {
             MessageType::MsgAppendResponse if !message.reject => message.index,
@@ -447,10 +449,10 @@ impl Member {
         *known = promise.max(*known);
     }
 
-    /// The latest promise of a member, as far as this one knows.
+    /// Returns the latest known promise of member `id`.
     fn promised_by(&self, id: u64) -> Promise {
         let said = self.promises.get(&id).copied().unwrap_or_default();
-        // It had a log by then.
+        // A member that has served had a log, so it held at least entry 1 of term 1.
         let started = self.takes_part() && started(&self.machine.members()).contains(&id);
         let least = Promise {
             term: u64::from(started),
@@ -460,7 +462,7 @@ impl Member {
     }
 }
 
-/// Those that have served: where clients reach a member stands in an entry that it has asked for itself.
+/// Returns the members that have served. Client URLs prove it, because each member publishes its own through the log.
 pub(crate) fn started(members: &[MemberRecord]) -> Vec<u64> {
     let started = members.iter();
     let started = started.filter(|member| !member.client_urls.is_empty());

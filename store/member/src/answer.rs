@@ -1,5 +1,5 @@
-//! What a request gets: a header and a body, or a failure. Owns the nouns the shell hands on to
-//! the request handlers; knows no wire types.
+//! Responses to requests: a header with either a body or a failure.
+//! The server converts these types to wire messages; this module knows no wire types.
 
 use std::sync::Arc;
 
@@ -12,52 +12,48 @@ use store_machine::reply::{RangeReply, Reply, TxnReply};
 use store_machine::revision::{LeaseId, Revision};
 use store_machine::snapshot::SnapshotCursor;
 
-/// What every answer carries beside its body.
+/// Sent with every response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// Cluster id.
     pub cluster: u64,
-    /// Id of the member that answers.
+    /// Id of the responding member.
     pub member: u64,
-    /// Store revision when the answer was made.
+    /// Store revision at the time of the response.
     pub revision: Revision,
-    /// Raft term.
     pub term: u64,
 }
 
-/// Why there is no answer.
+/// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The machine refused.
+    /// The state machine refused the request.
     Refused(Refusal),
-    /// Nobody leads. The request was not proposed.
+    /// There is no leader. The request was not proposed.
     NoLeader,
     /// The leader changed before the outcome was known.
     LeaderChanged,
-    /// No outcome within the deadline: unknown, not absent.
+    /// The deadline passed. The request may still take effect.
     TimedOut,
-    /// Admission is closed for now. The request was not proposed.
+    /// Too many requests are pending. The request was not proposed.
     TooManyRequests,
-    /// The member is going down.
+    /// The member is shutting down.
     Stopped,
-    /// The leader does not allow it as things are. The request was not proposed.
+    /// The current cluster state does not allow the request. It was not proposed.
     Forbidden(Forbidden),
 }
 
-/// What a leader allows only at the right time; the names follow etcd's error table.
+/// Why a membership change or leadership transfer is not allowed now. The names follow etcd's errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forbidden {
-    /// Too few of the voters there would be have ever started.
+    /// The started voters would not form a quorum after the change.
     UnstartedMembers,
-    /// Too few of the voters there would be have been heard of lately.
+    /// The recently active voters would not form a quorum after the change.
     UnhealthyCluster,
-    /// The learner has too little of the log.
+    /// The learner is too far behind the leader's log.
     LearnerNotReady,
-    /// As many learn as may.
     TooManyLearners,
-    /// Only the leader can do this, and this member is not.
     NotLeader,
-    /// It cannot lead: unknown, or a learner.
+    /// The transfer target is unknown or a learner.
     BadTransferee,
 }
 
@@ -66,33 +62,27 @@ pub enum Forbidden {
 pub enum Consistency {
     /// Sees every write acknowledged before it began (ReadIndex, Raft thesis 6.4).
     Linearizable,
-    /// Whatever this member has.
+    /// Served from this member's local state, which may be stale.
     Serializable,
 }
 
-/// Remaining life of a lease.
+/// A lease's granted and remaining time to live.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseLife {
-    /// Seconds granted.
     pub granted_seconds: i64,
-    /// Seconds left.
     pub remaining_seconds: i64,
-    /// Attached keys, if asked for.
+    /// Attached keys, if requested.
     pub keys: Vec<Bytes>,
 }
 
-/// One member as the cluster knows it.
+/// An entry of the cluster's member list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
-    /// Its id.
     pub id: u64,
-    /// Its name; empty until it has started once.
+    /// Empty until the member has started once.
     pub name: String,
-    /// Where peers reach it.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
     pub client_urls: Vec<String>,
-    /// It does not vote.
     pub learner: bool,
 }
 
@@ -108,60 +98,54 @@ impl From<MemberRecord> for MemberInfo {
     }
 }
 
-/// What `Maintenance.Status` and `/metrics` need.
+/// The data for `Maintenance.Status` and `/metrics`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatusReport {
-    /// 0 = none.
+    /// The leader's id; 0 if there is no leader.
     pub leader: u64,
     /// Last log index.
     pub raft_index: u64,
-    /// Last applied index.
     pub applied_index: u64,
-    /// Accounted bytes.
+    /// Bytes counted against the quota.
     pub size_bytes: u64,
     /// Bytes still in use after compaction.
     pub size_in_use_bytes: u64,
-    /// Quota.
     pub quota_bytes: u64,
-    /// Last compaction.
+    /// Revision of the last compaction.
     pub compacted: Revision,
-    /// Keys now.
+    /// Number of live keys.
     pub keys: u64,
-    /// This member does not vote.
     pub learner: bool,
-    /// Raised alarms.
     pub alarms: Vec<Alarm>,
-    /// This member answers no client for a CORRUPT alarm: it is named, or nobody knows who is right.
+    /// A CORRUPT alarm stops this member from serving: the alarm names it, or no member is known to be correct.
     pub corrupt: bool,
 }
 
-/// The body of an answer; which one follows from the request.
+/// A response body. The request determines the variant.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Body {
-    /// Of a proposed command.
+    /// The result of a proposed command.
     Applied(Reply),
-    /// Of a range.
     Range(RangeReply),
-    /// Of a transaction without writes.
+    /// The result of a read-only transaction.
     Txn(TxnReply),
-    /// Bytes that the pairs in an answer would weigh.
+    /// Size in bytes of the key-value pairs that a response would contain.
     Weight(u64),
-    /// Of a keep-alive: seconds to live, 0 = there is no such lease.
+    /// The renewed TTL in seconds; 0 if the lease does not exist.
     KeepAlive(i64),
-    /// Of a time-to-live query; `None` = there is no such lease.
+    /// `None` if the lease does not exist.
     LeaseLife(Option<LeaseLife>),
-    /// All leases, the one with the least time left first.
+    /// All leases, ordered by remaining time, shortest first.
     Leases(Vec<LeaseId>),
-    /// All members, by id.
+    /// All members, ordered by id.
     Members(Vec<MemberInfo>),
-    /// State of this member.
     Status(Box<StatusReport>),
-    /// Of a hand-over: who leads now.
+    /// The leader's id after a leadership transfer.
     Transferred(u64),
     /// Checksum, compacted revision, hashed revision.
     HashKv(u32, Revision, Revision),
     /// Users, roles and permissions.
     Auth(Arc<Auth>),
-    /// All there is: the shell takes it out bit by bit.
+    /// A cursor over the whole state, which the shell reads in chunks.
     Snapshot(Box<SnapshotCursor>),
 }

@@ -1,4 +1,5 @@
-//! Committed and durable entries become state: apply, publish to watchers, answer who waits.
+//! Applies committed, durable entries to the state machine.
+//! Publishes the resulting events to watchers and replies to the waiting clients.
 
 use raft::eraftpb::{Entry as RaftEntry, EntryType};
 use store_machine::command::Command;
@@ -12,12 +13,12 @@ use crate::member::Member;
 use crate::moment::Moment;
 use crate::proposals::{self, Arrived};
 
-/// What the member must remember of a command that the machine consumes.
+/// The parts of a command that are still needed after the state machine has consumed it.
 enum Aftermath {
     None,
     Revoked {
         id: LeaseId,
-        /// Its time was up; else a client wanted it.
+        /// True if the lease expired, false if a client revoked it.
         expired: bool,
     },
     Checkpointed(Vec<(LeaseId, i64)>),
@@ -74,8 +75,8 @@ impl Member {
             },
         };
         if clock_term(&command).is_some_and(|decided| decided != term) {
-            // Decided in another reign than the one whose log it came into: no leader does that, and
-            // none whose time is over is believed (etcd issue 15247).
+            // The command was decided in one term and logged in another. A current leader never does that, and a
+            // deposed leader's lease decisions must be ignored (etcd issue 15247).
             self.machine.pass(index);
             if let Some(token) = token {
                 let refusal = Failure::Refused(Refusal::StaleTerm);
@@ -97,13 +98,13 @@ impl Member {
         }
     }
 
-    /// The alarms may have changed.
+    /// Updates local state after the alarms may have changed.
     pub(crate) fn note_alarms(&mut self, out: &mut Effects) {
         self.space.note_alarms(&self.machine);
         self.note_corrupt(out);
     }
 
-    /// Carries what a command did over to what only this member knows.
+    /// Updates this member's unreplicated state with the result of a command.
     fn conclude(
         &mut self,
         now: Moment,
@@ -118,7 +119,7 @@ impl Member {
             Ok(Reply::MemberPublish) => out.members_changed = true,
             Ok(Reply::Members(_)) => {
                 out.members_changed = true;
-                // A removed member's alarms go with it.
+                // Removing a member also clears its alarms.
                 self.note_alarms(out);
             }
             Ok(Reply::Alarm(_)) => self.note_alarms(out),
@@ -129,13 +130,13 @@ impl Member {
             Aftermath::None => {}
             Aftermath::Compacted => {
                 self.scrubbing |= reply.is_ok();
-                // Watchers below the compaction are to be told.
+                // Watchers behind the compacted revision must be notified.
                 self.watch_dirty = true;
             }
             Aftermath::Revoked { id, expired } => {
                 self.counts.leases_expired += u64::from(expired && reply.is_ok());
-                // Refused as an old leader's, or while nobody knows what is right, the lease lives on; as unknown,
-                // it is gone.
+                // The lease survives if the revoke was refused for a stale term or a CORRUPT alarm. After "lease not
+                // found" it is gone.
                 if self.machine.lease(id).is_some() {
                     self.expiry.refused(now, id);
                 } else {
@@ -156,7 +157,7 @@ impl Member {
     }
 }
 
-/// The term of the leader whose clock decided on a command, where one did.
+/// For a command triggered by a leader's clock (lease expiry or checkpoint), returns that leader's term.
 pub(crate) fn clock_term(command: &Command) -> Option<u64> {
     match command.bare() {
         Command::LeaseRevoke { term, .. } | Command::LeaseCheckpoint { term, .. } if *term != 0 => {

@@ -1,5 +1,5 @@
-//! Members come, go and learn where they are known: changes on their way into the log, what follows
-//! when one is applied, and what this member says of itself.
+//! Proposes and applies membership changes, and publishes this member's name and client URLs.
+//! The quorum checks for a change are in `membership.rs`.
 
 use bytes::Bytes;
 use protobuf::Message as _;
@@ -21,7 +21,7 @@ use crate::moment::Moment;
 use crate::peer::{Declined, PeerMessage};
 use crate::proposals::{self, Arrived, Queued};
 
-/// What raft must be told of a change; `None` when voters and learners stay as they are.
+/// Returns raft's configuration change for `change`, or `None` if voters and learners stay the same.
 fn conf_change(change: &MemberChange) -> Option<(ConfChangeType, u64)> {
     Some(match change {
         MemberChange::Add(member) if member.learner => (ConfChangeType::AddLearnerNode, member.id),
@@ -32,7 +32,7 @@ fn conf_change(change: &MemberChange) -> Option<(ConfChangeType, u64)> {
     })
 }
 
-/// The body of an entry that changes raft's members by one; `context` is what it has the machine do.
+/// Encodes a single-member configuration change. `context` carries the command for the state machine.
 pub(crate) fn conf_body(kind: ConfChangeType, id: u64, context: Vec<u8>) -> Vec<u8> {
     let mut single = ConfChangeSingle::default();
     single.set_change_type(kind);
@@ -43,13 +43,14 @@ pub(crate) fn conf_body(kind: ConfChangeType, id: u64, context: Vec<u8>) -> Vec<
     conf.write_to_bytes().unwrap_or_default()
 }
 
-/// Whether a command changes raft's voters or learners, and goes its own way into the log.
+/// Whether `command` changes voters or learners and must be proposed as a configuration change.
 pub(crate) fn changes_raft(command: &Command) -> bool {
     matches!(command, Command::Members(change) if conf_change(change).is_some())
 }
 
 impl Member {
-    /// The members by id, as replicated; what this one says of itself is already part of it.
+    /// Returns the replicated member list, ordered by id. This member's name and client URLs come from its
+    /// configuration, even before they are published.
     #[must_use]
     pub fn members(&self) -> Vec<MemberInfo> {
         let members = self.machine.members().into_iter();
@@ -63,7 +64,7 @@ impl Member {
         members
     }
 
-    /// Proposes the next change, one at a time: raft takes none while another is not applied.
+    /// Proposes the next membership change. Raft accepts only one unapplied change at a time.
     pub(crate) fn propose_change(&mut self, now: Moment, out: &mut Effects) {
         let raft = &self.node.raft;
         if !self.may_propose() || raft.has_pending_conf() || !raft.apply_to_current_term() {
@@ -76,8 +77,8 @@ impl Member {
         let Command::Members(change) = &queued.command else {
             return;
         };
-        // A change that the machine would refuse goes into the log as well, and is refused there: what this member has
-        // applied may be old, if it has slept through its own removal.
+        // A change that looks invalid locally is still proposed, and refused when applied: the local state may be
+        // stale, for example if this member was paused during its own removal.
         if self.machine.check_change(change).is_ok()
             && let view = self.view(now, change)
             && let Err(forbidden) = view.check(change)
@@ -96,7 +97,7 @@ impl Member {
             return;
         };
         if kind == ConfChangeType::RemoveNode && id == self.config.id && self.steps_aside(now) {
-            // The next leader removes it.
+            // The next leader will propose the removal.
             self.proposals.put_back_change(queued);
             return;
         }
@@ -117,7 +118,7 @@ impl Member {
         }
     }
 
-    /// What the rules of membership look at.
+    /// Collects the inputs of the membership checks.
     fn view(&self, now: Moment, change: &MemberChange) -> View {
         let raft = &self.node.raft;
         let heard = self.heard.iter();
@@ -136,7 +137,7 @@ impl Member {
         }
     }
 
-    /// A proposal does not go into the log.
+    /// Fails a queued proposal without proposing it.
     pub(crate) fn decline(&mut self, queued: &Queued, failure: Failure, out: &mut Effects) {
         if let Some(token) = queued.token {
             self.reply(token, Err(failure), out);
@@ -151,7 +152,7 @@ impl Member {
         }
     }
 
-    /// An entry that is for raft is being applied: with a change of ours in it, or alone.
+    /// Applies a configuration change entry and the command in its context, if it has one.
     pub(crate) fn apply_change(&mut self, entry: &RaftEntry, out: &mut Effects) {
         let index = Index(entry.index);
         let conf = match read_conf(entry) {
@@ -171,7 +172,7 @@ impl Member {
             },
         };
         let reply = self.machine.apply(index, command).reply;
-        // Refused, it changes nothing, here as with all others.
+        // Every member refuses the same changes, so all of them skip the same configuration changes.
         if reply.is_ok() {
             self.apply_conf(entry, &conf, out);
             out.members_changed = true;
@@ -199,13 +200,13 @@ impl Member {
         });
     }
 
-    /// Whether this member is the only one.
+    /// Whether this member leads a single-member cluster.
     #[must_use]
     pub fn alone(&self) -> bool {
         leads_alone(&self.node)
     }
 
-    /// Whether the members know what this one is called and how clients reach it.
+    /// Whether the replicated member list has this member's current name and client URLs.
     #[must_use]
     pub fn is_published(&self) -> bool {
         self.config.own().is_none_or(|own| {
@@ -215,7 +216,7 @@ impl Member {
         })
     }
 
-    /// Says to the others what this member is called and how clients reach it, until they know.
+    /// Proposes this member's name and client URLs; retries until they are applied.
     pub(crate) fn publish_itself(&mut self, now: Moment) {
         if now < self.publish_at || !self.is_led() || self.machine.applied().0 == 0 {
             return;
@@ -232,20 +233,20 @@ impl Member {
             name: own.name.clone(),
             client_urls: own.client_urls.clone(),
         };
-        // Looked at again by then.
+        // Check again after the proposal's timeout.
         self.publish_at = now.plus_ms(self.config.request_timeout_ms());
         self.proposals.queue(None, self.publish_at, command);
     }
 }
 
-/// The bytes of the command in the body of an entry that changes members; `None` where raft alone is meant.
+/// Extracts the encoded command from a configuration change entry; `None` if it carries no command.
 #[must_use]
 pub fn change_in(body: &Bytes) -> Option<Bytes> {
     let conf = ConfChangeV2::parse_from_carllerche_bytes(body).ok()?;
     proposals::command_in(&conf.context)
 }
 
-/// Reads either form of raft's; ours is always the second.
+/// Decodes a `ConfChange` or a `ConfChangeV2`. This crate writes only the latter.
 fn read_conf(entry: &RaftEntry) -> Result<ConfChangeV2, String> {
     if entry.get_entry_type() != EntryType::EntryConfChange {
         let conf = ConfChangeV2::parse_from_carllerche_bytes(&entry.data);

@@ -1,11 +1,9 @@
-//! Whether all members hold the same. The leader names an entry of the log, every member says what
-//! its state was right after it, and the leader compares; who differs from the majority gets a
-//! CORRUPT alarm, is told since which revision, and answers no client until the alarm is gone.
+//! Corruption checks. The leader picks a log index and compares the state of all members at that index. A member that
+//! differs from the majority gets a CORRUPT alarm, learns the first differing revision, and serves no client until the
+//! alarm is cleared. A single-member cluster runs no checks.
 //!
-//! A round without contents compares running checksums and costs nothing worth counting. One with
-//! contents hashes what lies in memory, slice by slice beside other work; when sums differ, rounds
-//! over ever fewer revisions follow until the first differing one is known. Alone, a member has
-//! nobody to compare with.
+//! A basic round compares running checksums at negligible cost. A contents round incrementally hashes the data in
+//! memory; on a mismatch, further rounds narrow the range down to the first differing revision.
 
 mod findings;
 mod rounds;
@@ -28,29 +26,29 @@ use crate::peer::PeerMessage;
 use crate::peer::check::{CheckMessage, CheckOrder, CheckPoint, Difference};
 use crate::verdict::Aspect;
 
-/// What a member has to do with comparisons.
+/// A member's corruption check state.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    /// Ordered by this member; the entry has not been applied.
+    /// The requester's id and its request, waiting for the entry to be applied.
     order: Option<(u64, CheckOrder)>,
     audit: Option<Auditing>,
-    /// When to ask the leader for a round; `None` once it is not worth asking.
+    /// When to ask the leader for a round; `None` if that is no longer needed.
     ask_at: Option<Moment>,
-    /// Until then nobody is served, unless this member's state is known to be right before.
+    /// Clients are refused until this time, or until the initial check passes.
     unproven_until: Option<Moment>,
-    /// This member is named by a CORRUPT alarm; `None` before the first look.
+    /// Whether a CORRUPT alarm names this member; `None` until first evaluated.
     corrupt: Option<bool>,
-    /// On the leader: the round under way.
+    /// Leader only: the round in progress.
     round: Option<Round>,
     /// Rounds begun so far.
     rounds: u64,
     next: Moment,
     next_contents: Moment,
-    /// No round begins before, but for those that look closer.
+    /// Earliest start of the next round. Narrowing rounds ignore it.
     not_before: Moment,
-    /// The next round looks closer at a difference in contents.
+    /// A contents mismatch that the next round narrows down.
     narrow: Option<Narrow>,
-    /// Marks that have been asked for.
+    /// Outstanding requests for checksum marks.
     inquiries: Vec<Inquiry>,
 }
 
@@ -66,12 +64,12 @@ struct Auditing {
 #[derive(Debug)]
 struct Round {
     order: CheckOrder,
-    /// It only looks closer: the two are judged already.
+    /// Set if this round only narrows down a known mismatch.
     narrow: Option<Narrow>,
-    /// Those who have not answered.
+    /// Members that have not reported yet.
     missing: BTreeSet<u64>,
     reports: BTreeMap<u64, CheckPoint>,
-    /// When those who have not answered are asked again: orders and reports may be lost.
+    /// When to resend the request to `missing`, because requests and reports can be lost.
     again: Moment,
     deadline: Moment,
 }
@@ -84,7 +82,7 @@ struct Narrow {
     span: (Revision, Revision),
 }
 
-/// Whose marks have been asked for, and whose difference they tell.
+/// A request to member `from` for its checksum marks, to find where `member` diverged.
 #[derive(Debug)]
 struct Inquiry {
     round: u64,
@@ -94,8 +92,7 @@ struct Inquiry {
 }
 
 impl Checks {
-    /// `at_start`: the state was found on disk, and nobody is to be served before it is known to be
-    /// right.
+    /// With `at_start`, the state recovered from disk must pass a check before clients are served.
     pub(crate) fn new(now: Moment, contents_ms: u64, at_start: bool) -> Self {
         Self {
             ask_at: Some(now),
@@ -109,20 +106,20 @@ impl Checks {
         self.corrupt == Some(true)
     }
 
-    /// Whether no client is answered.
+    /// Whether this member refuses clients because it is corrupt or not yet checked.
     pub(crate) fn apart(&self) -> bool {
         self.is_corrupt() || self.unproven_until.is_some()
     }
 
-    /// This member does not lead, or not any more.
+    /// Drops the leader-only state.
     fn stop_leading(&mut self) {
         self.round = None;
         self.narrow = None;
-        // The next reign begins with a round.
+        // Start with a round when this member next becomes leader.
         self.next = Moment::default();
     }
 
-    /// When the next round is due, contents or not.
+    /// Returns when the next round of either kind is due.
     fn due(&self, check_ms: u64, contents_ms: u64) -> Moment {
         if self.narrow.is_some() {
             return Moment::default();
@@ -138,17 +135,16 @@ impl Checks {
 }
 
 impl Member {
-    /// Why a client that wants to read or write is refused here, whatever the others do.
+    /// Returns the failure for reads and writes while this member is corrupt or not yet checked.
     pub(crate) fn refuses(&self) -> Option<Failure> {
         if self.checks.is_corrupt() {
             return Some(Failure::Refused(Refusal::Corrupt));
         }
-        // As good as absent, until it is known to be sound.
+        // An unchecked member appears unavailable.
         self.checks.unproven_until.map(|_| Failure::NoLeader)
     }
 
-    /// Whether a member that answers no client takes this from one all the same: what a person needs
-    /// to see what is wrong and to repair it.
+    /// Whether an operator needs `command` for diagnosis or repair. Even a corrupt member accepts these.
     pub(crate) fn is_of_repair(command: &Command) -> bool {
         matches!(
             command.bare(),
@@ -156,7 +152,7 @@ impl Member {
         )
     }
 
-    /// As [`Member::is_of_repair`]. Leases are the leader's business.
+    /// Whether `read` returns local key data, which a corrupt member must not serve. Lease reads go to the leader.
     pub(crate) fn is_of_state(read: &Read) -> bool {
         matches!(
             read.bare(),
@@ -164,7 +160,7 @@ impl Member {
         )
     }
 
-    /// The alarms may have changed.
+    /// Stops or resumes serving if this member's CORRUPT alarm has changed.
     pub(crate) fn note_corrupt(&mut self, out: &mut Effects) {
         let corrupt = self.machine.is_corrupt(self.config.id);
         let before = self.checks.corrupt.replace(corrupt);
@@ -179,7 +175,7 @@ impl Member {
         });
     }
 
-    /// When [`Member::check_members`] has something to do.
+    /// The next deadline of [`Member::check_members`].
     pub(crate) fn next_check(&self) -> Moment {
         let checks = &self.checks;
         let patience = checks.unproven_until.unwrap_or(Moment::NEVER);
@@ -216,19 +212,18 @@ impl Member {
         all.copied().filter(|id| *id != self.config.id)
     }
 
-    /// A member that has just started asks to be looked at.
+    /// Asks the leader for a check after startup.
     fn ask_for_check(&mut self, now: Moment, out: &mut Effects) {
         let leader = self.node.raft.leader_id;
         if leader == raft::INVALID_ID || self.checks.ask_at.is_none_or(|at| now < at) {
             return;
         }
         let contents = self.checks.unproven_until.is_some();
-        // Whoever only wants to be compared soon may as well wait for the next round.
+        // Retry only if serving depends on the check. Otherwise the next periodic round is enough.
         self.checks.ask_at = contents.then(|| now.plus_ms(self.config.election_ms));
         send(leader, CheckMessage::Wanted { contents }, out);
     }
 
-    /// Another member has said something about comparisons.
     pub(crate) fn check_said(
         &mut self,
         now: Moment,
@@ -273,7 +268,7 @@ impl Member {
         }
     }
 
-    /// The state is right, as far as anybody can tell.
+    /// Ends the wait for the initial check and starts serving.
     fn serve_proven(&mut self, out: &mut Effects, notice: Notice) {
         if self.checks.unproven_until.take().is_some() {
             self.checks.ask_at = None;
@@ -287,19 +282,19 @@ impl Member {
             return;
         }
         if order.contents.is_some() {
-            // Whoever leads next need not do it again so soon.
+            // Avoid repeating the contents check right away if this member becomes leader.
             self.checks.next_contents = now.plus_ms(self.config.check_contents_ms);
         }
         self.checks.order = Some((by, order));
         self.capture(out);
     }
 
-    /// Whether an order waits for an entry to be applied.
+    /// Whether a check request is waiting for its entry to be applied.
     pub(crate) const fn captures(&self) -> bool {
         self.checks.order.is_some()
     }
 
-    /// Notes what the state is, if it is that after the entry an order waits for.
+    /// Captures the state for the pending check request once its entry has been applied.
     pub(crate) fn capture(&mut self, out: &mut Effects) {
         let applied = self.machine.applied().0;
         let reached = |(_, order): &mut (u64, CheckOrder)| order.index <= applied;
@@ -330,7 +325,7 @@ impl Member {
         }
     }
 
-    /// Goes on with an audit, a slice of it.
+    /// Hashes the next slice of the running audit.
     pub(crate) fn work_on_audit(&mut self, out: &mut Effects) {
         let Some(mut auditing) = self.checks.audit.take() else {
             return;
@@ -353,7 +348,7 @@ impl Member {
         }
     }
 
-    /// The state is another one: what was begun on the former is void.
+    /// Cancels the running audit because the state machine was replaced.
     pub(crate) fn forget_audit(&mut self) {
         self.checks.audit = None;
     }

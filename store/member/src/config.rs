@@ -1,65 +1,60 @@
-//! What a member must be told once. Owns the numbers a person may set; fixed bounds are in
-//! `limits.rs`.
+//! A member's startup configuration.
+//! Holds the values that an operator can set; fixed bounds are in `limits.rs`.
 
 use store_machine::Limits;
 
 use crate::answer::MemberInfo;
 
-/// Everything that is fixed for the life of a member.
+/// Settings that stay fixed while the member runs.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Cluster id, for headers.
+    /// Cluster id, sent in response headers.
     pub cluster: u64,
     /// This member's id, not 0.
     pub id: u64,
-    /// The members of a new cluster, this one included; ignored where the disk says otherwise.
+    /// The initial members, including this one. Membership stored on disk takes precedence.
     pub members: Vec<MemberInfo>,
-    /// This member joins a cluster that exists: it begins with nothing, and waits to be sent a
-    /// snapshot. Ignored where the disk says otherwise.
+    /// This member joins an existing cluster: it starts empty and waits for a snapshot. Ignored if the disk has data.
     pub joining: bool,
-    /// Ask the peers whether this member may take part, see `admission.rs`. False only for one that joins members of an
-    /// earlier version, which do not answer.
+    /// Run the admission check of `admission.rs`. False only when joining members of an older version, which do not
+    /// respond to it.
     pub asks_peers: bool,
     /// Leader's heartbeat period. etcd's default 100.
     pub heartbeat_ms: u64,
-    /// Shortest silence after which a follower campaigns; at least 5 heartbeats. etcd's default
-    /// 1000.
+    /// Minimum election timeout; at least 5 heartbeats. etcd's default 1000.
     pub election_ms: u64,
     /// Applied entries after which a snapshot is taken. etcd's default 10,000.
     pub snapshot_count: u64,
     /// Entries kept in memory and on disk behind a snapshot, so that a member that lags a little
     /// needs no snapshot. etcd's default 5,000.
     pub catch_up_entries: u64,
-    /// Period of watch progress for watchers that asked for it. etcd's default 10 minutes.
+    /// Interval of progress notifications for watchers that request them. etcd's default 10 minutes.
     pub progress_ms: u64,
-    /// An append that waits longer than this for the disk makes a leader hand the lead over, if a majority
-    /// of other voters has proved to be faster; 0 = never.
+    /// A leader whose append takes longer than this to sync transfers leadership, provided that a majority of the
+    /// voters has proved faster. 0 disables this.
     pub slow_sync_ms: u64,
-    /// Period in which members compare the running checksums of their states; 0 = never.
+    /// Interval at which members compare running checksums; 0 disables it.
     pub check_ms: u64,
-    /// Period in which they compare what lies in memory; 0 = never.
+    /// Interval at which members hash and compare their data in memory; 0 disables it.
     pub check_contents_ms: u64,
-    /// After a start on existing data, serve nobody before the contents have been compared with the
-    /// others', or nobody could be reached for a minute.
+    /// After a restart, refuse clients until the data has been compared with the peers', for at most one minute.
     pub check_at_start: bool,
-    /// Members that may learn at a time. etcd's default 1.
+    /// etcd's default 1.
     pub learners_max: usize,
-    /// Refuse changes of the members that would leave too few of them started and heard of. etcd's
-    /// default; without it only what cannot be carried out is refused.
+    /// Refuse membership changes that would leave no quorum of started, active voters. On by default, as in etcd. When
+    /// off, only impossible changes are refused.
     pub strict_reconfig: bool,
-    /// Bytes of a part of a snapshot on its way to another member. 256 KiB: a millisecond of work at
-    /// either end.
+    /// Chunk size for sending a snapshot to a peer. 256 KiB is a millisecond of work at either end.
     pub snapshot_part_bytes: usize,
-    /// Bounds a leader puts in force on all members. The machine this member is opened on has these, or
-    /// none: never others.
+    /// The limits that this member replicates when it leads. The state machine passed to `Member::open` must have been
+    /// created with these limits or with none.
     pub limits: Limits,
-    /// Source of election jitter, lease ids and read rounds. Must differ from life to life and from
-    /// member to member.
+    /// Seeds election jitter, lease ids and read round contexts. Must differ between members and between restarts.
     pub seed: u64,
 }
 
 impl Config {
-    /// Defaults for one member.
+    /// Defaults for a single-member cluster.
     #[must_use]
     pub fn new(cluster: u64, id: u64, seed: u64) -> Self {
         Self {
@@ -79,11 +74,11 @@ impl Config {
             snapshot_count: 10_000,
             catch_up_entries: 5_000,
             progress_ms: 10 * 60 * 1_000,
-            // The time after which members do not wait for a leader either.
+            // The same as the election timeout.
             slow_sync_ms: 1_000,
-            // Some hundred bytes per member.
+            // A round costs a few hundred bytes per member.
             check_ms: 10_000,
-            // A second of a core per gigabyte or less.
+            // A round costs at most one CPU second per gigabyte.
             check_contents_ms: 10 * 60 * 1_000,
             check_at_start: false,
             learners_max: 1,
@@ -96,19 +91,18 @@ impl Config {
         }
     }
 
-    /// What this member says of itself, if it says anything.
+    /// Returns this member's entry in `members`.
     pub(crate) fn own(&self) -> Option<&MemberInfo> {
         self.members.iter().find(|member| member.id == self.id)
     }
 
-    /// The least time to live a lease is given, in seconds: one and a half election timeouts,
-    /// rounded up, so that a leader change alone cannot end a lease.
+    /// The minimum lease TTL: 1.5 election timeouts, rounded up, so that a leader change alone cannot expire a lease.
     #[must_use]
     pub fn lease_ttl_seconds_min(&self) -> i64 {
         i64::try_from((self.election_ms * 3).div_ceil(2_000)).unwrap_or(i64::MAX)
     }
 
-    /// How long a request waits for its outcome: etcd's 5 seconds and two elections.
+    /// As in etcd: 5 seconds plus two election timeouts.
     #[must_use]
     pub fn request_timeout_ms(&self) -> u64 {
         5_000 + 2 * self.election_ms

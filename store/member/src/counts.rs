@@ -1,63 +1,52 @@
-//! Running numbers of a member, for metrics.
+//! A member's counters and gauges.
+//! They are local, reset on restart, and exported as metrics by the server.
 
 use store_machine::reply::{Applied, EventKind, Reply, TxnOpReply, TxnReply};
 
-/// Since the member was opened.
+/// Counters start at 0 when the member is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Leader changes seen.
     pub leader_changes: u64,
-    /// Entries known to be committed: the highest index.
     pub committed_index: u64,
-    /// Entries applied: the highest index.
     pub applied_index: u64,
     /// Proposals that ended without being applied, or with unknown outcome.
     pub proposals_failed: u64,
-    /// Proposals without an outcome now.
     pub proposals_pending: u64,
-    /// Leases revoked because their time was up.
     pub leases_expired: u64,
-    /// Share of the quota, in percent, that has been warned of; 0 = none.
+    /// The quota warning threshold currently reached, in percent; 0 if none.
     pub space_warned: u64,
-    /// Times the disk kept appends waiting for too long, until it had caught up.
+    /// Number of slow-disk episodes. An episode lasts until the disk has caught up.
     pub slow_syncs: u64,
-    /// Comparisons of members this one made as leader.
+    /// Corruption check rounds completed as leader.
     pub checks: u64,
-    /// Those in which some member differed.
+    /// Rounds that found a mismatch.
     pub checks_differing: u64,
-    /// What the store was made to do.
     pub work: Work,
     /// Id of the leader; 0 = none.
     pub leader: u64,
-    /// Raft term.
     pub term: u64,
 }
 
-/// What commands and reads did, on this member, since it was opened.
+/// Operations executed on this member since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work {
-    /// Pairs that were put.
     pub puts: u64,
-    /// Bytes of keys and values of those.
+    /// Key and value bytes of all puts.
     pub put_bytes: u64,
-    /// Deletes of a key or a range, whatever they found.
+    /// Delete operations, including those that matched no key.
     pub deletes: u64,
-    /// Ranges that were read.
     pub ranges: u64,
-    /// Transactions.
     pub txns: u64,
-    /// Events, as watchers are shown them.
+    /// Watch events produced.
     pub events: u64,
-    /// Leases that were granted.
     pub leases_granted: u64,
-    /// Leases that ended, by time or by a client.
+    /// Includes expired leases.
     pub leases_revoked: u64,
-    /// Renewals of leases; only a leader has any.
+    /// Counted only on the leader.
     pub leases_renewed: u64,
 }
 
 impl Work {
-    /// Counts what a command did.
     pub(crate) fn applied(&mut self, applied: &Applied) {
         self.events += applied.events.len() as u64;
         for event in &applied.events {
@@ -75,7 +64,7 @@ impl Work {
         }
     }
 
-    /// Counts a transaction, all but its puts.
+    /// Counts a transaction and its operations. Puts are counted from events instead.
     pub(crate) fn txn(&mut self, reply: &TxnReply) {
         self.txns += 1;
         for reply in &reply.replies {

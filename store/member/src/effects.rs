@@ -1,8 +1,7 @@
-//! The orders a member gives. One value collects those of a turn; the shell performs all of them
-//! and may reuse the value.
+//! A member's outputs. [`Effects`] collects those of one turn; the shell executes them all and may reuse the value.
 //!
-//! Order is data: within one list the order is binding, between lists there is none, because
-//! whatever must wait for the disk stands in the `then` of the [`Append`] it waits for.
+//! The order within each list is binding. The lists are independent of each other, because a message that must wait for
+//! the disk is in the `then` of the [`Append`] it depends on.
 
 use store_machine::snapshot::SnapshotCursor;
 use store_watch::batch::{Batch, StreamId};
@@ -14,216 +13,178 @@ use crate::peer::admission::Promise;
 use crate::peer::check::Difference;
 use crate::record::{Entry, Mark, Vote};
 
-/// Write, then sync, then release `then`, then report [`crate::input::Input::Synced`].
+/// A log write. The shell writes it, syncs, sends `then`, and reports [`crate::input::Input::Synced`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Append {
     /// Ascending. Reporting the last of several appends written with one sync is enough.
     pub number: u64,
-    /// To be written, if any, after the entries: its commit index counts them.
+    /// Written after the entries, because its commit index may cover them.
     pub vote: Option<Vote>,
-    /// To be written first; possibly none, when only `then` must wait for earlier appends.
+    /// Written first. May be empty if `then` only has to wait for earlier appends.
     pub entries: Vec<Entry>,
-    /// To be sent once this and everything before is durable.
+    /// Messages to send once this append and all earlier ones are durable.
     pub then: Vec<Envelope>,
 }
 
-/// A message and where it goes.
+/// A peer message and its recipient.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Envelope {
-    /// The member it is for.
     pub to: u64,
-    /// What it says.
     pub message: PeerMessage,
 }
 
 /// The outcome of one request.
 #[derive(Debug, PartialEq)]
 pub struct Reply {
-    /// Which request.
     pub token: Token,
-    /// To be sent with it.
     pub header: Header,
-    /// What came of it.
     pub outcome: Result<Body, Failure>,
 }
 
-/// Write the content to a snapshot file, chunk by chunk between other work, make it durable, and
-/// report [`crate::input::Input::SnapshotSynced`] or `SnapshotFailed`. One at a time.
+/// A snapshot to write. The shell writes it in chunks between other work, syncs it, and reports
+/// [`crate::input::Input::SnapshotSynced`] or `SnapshotFailed`. At most one is in progress.
 #[derive(Debug)]
 pub struct Snapshot {
-    /// What it stands for.
     pub mark: Mark,
-    /// The content; owns all it needs, and may go to another thread.
+    /// Owns its data and can be moved to another thread.
     pub content: SnapshotCursor,
 }
 
-/// What makes a member unfit to lead.
+/// Why a leader gives up leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfit {
-    /// Its disk keeps everybody waiting, and others' do not.
+    /// The leader's disk delays all writes, and the peers' disks are faster.
     SlowDisk,
-    /// Its disk has no room: it would refuse everybody's writes.
+    /// The leader's disk is full, so it would refuse the whole cluster's writes.
     FullDisk,
-    /// Its state is wrong.
     Corrupt,
 }
 
-/// What a refused change of members would have left of the voters.
+/// The voter counts that a refused membership change would have produced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shortfall {
     /// Voters after the change.
     pub voters: usize,
-    /// Of these, how many must take part for anything to be decided.
     pub quorum: usize,
-    /// How many have started.
+    /// Voters that have started at least once.
     pub started: usize,
-    /// How many were heard of lately.
+    /// Voters heard from within an election timeout.
     pub active: usize,
-    /// Voters that have not started, or were not heard of lately; ascending.
+    /// Ids of the unstarted or inactive voters, ascending.
     pub away: Vec<u64>,
 }
 
-/// Something a person may want to know; for the shell's log and metrics.
+/// An event for the shell's log and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// A change of members was refused: too few voters would be left that take part.
+    /// A membership change was refused because it would leave no active quorum.
     TooFew(Shortfall),
-    /// This member leads.
-    Leads {
-        /// Since this term.
-        term: u64,
-    },
-    /// This member follows another.
-    Follows {
-        /// Whom.
-        leader: u64,
-        /// Its term.
-        term: u64,
-    },
-    /// Nobody leads, as far as this member knows.
-    Leaderless {
-        /// Current term.
-        term: u64,
-    },
-    /// This member's disk is empty. It takes part when these have answered.
+    /// This member became leader.
+    Leads { term: u64 },
+    /// This member became a follower of `leader`.
+    Follows { leader: u64, term: u64 },
+    /// This member knows of no leader.
+    Leaderless { term: u64 },
+    /// This member has an empty disk and cannot participate until `members` respond.
     Awaits {
-        /// Ascending.
+        /// Ids in ascending order.
         members: Vec<u64>,
     },
-    /// A bound of the quota has been reached.
+    /// Quota usage reached a warning threshold.
     SpaceUsed {
-        /// The bound.
+        /// The threshold that was reached.
         percent: u64,
         /// Bytes in use.
         bytes: u64,
-        /// The quota.
         quota_bytes: u64,
     },
-    /// The disk keeps appends waiting for longer than it should.
+    /// An append has been waiting for the disk for longer than `slow_sync_ms`.
     DiskSlow {
-        /// So far, in milliseconds.
+        /// The wait so far.
         ms: u64,
     },
-    /// This member hands the lead over because it should not have it.
-    Yields {
-        /// To whom.
-        to: u64,
-        /// Why it should not.
-        unfit: Unfit,
-    },
+    /// This member transfers leadership because it is unfit to lead.
+    Yields { to: u64, unfit: Unfit },
     /// A member's state differs from that of the others.
     Differs(Difference),
-    /// This member's state is known to be wrong: it answers no client any more.
+    /// This member is corrupt and stops serving clients.
     StandsApart,
-    /// It does again.
+    /// This member serves clients again.
     ServesAgain,
-    /// It should have been compared with others at its start and nobody was there: it serves now.
+    /// No peer was available for the initial corruption check; this member serves clients without it.
     ServesUnchecked,
 }
 
-/// A promise of the design is broken: the process must end, and say why.
+/// An unrecoverable condition. The process must report it and exit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fatal {
     /// A committed entry of the log cannot be read as a command.
     #[error("decode log entry {index} of term {term}: expected {expected} at byte {offset}")]
     Undecodable {
-        /// Position of the entry.
         index: u64,
-        /// Its term.
         term: u64,
-        /// Where decoding stopped.
         offset: usize,
-        /// What should have stood there.
         expected: &'static str,
     },
-    /// A committed change of the voter set cannot be carried out.
-    #[error("change members by log entry {index}: {reason}")]
+    /// A committed configuration change cannot be applied.
+    #[error("apply the membership change in log entry {index}: {reason}")]
     Members {
-        /// Position of the entry.
         index: u64,
-        /// What raft says.
+        /// The error from raft or from decoding.
         reason: String,
     },
-    /// Another member counts on a promise that this one's disk does not know of: the disk is an old copy, or has lost its
-    /// end.
+    /// A peer relies on a vote or acknowledgement that is missing from this member's disk. The disk is a stale copy, or
+    /// the log was truncated.
     #[error(
-        "take part: member {by:016x} knows that this one had the log up to entry {} of term {}, and its data folder \
-         ends with entry {} of term {}",
+        "rejoin the cluster: member {by:016x} knows that this member acknowledged entry {} in term {}, but its data \
+         folder ends at entry {} in term {}",
         .promised.index, .promised.term, .found.index, .found.term
     )]
     LogLost {
-        /// Who counts on it.
+        /// The peer that relies on the promise.
         by: u64,
-        /// What it was promised.
         promised: Promise,
-        /// What there is.
+        /// The term and last index on disk.
         found: Promise,
     },
-    /// The disk is empty, and the cluster has begun with another disk in its place.
+    /// The disk is empty, but this member has been in the cluster before.
     #[error(
-        "take part: the data folder is empty, and member {by:016x} belongs to this cluster since before: what this \
-         member had acknowledged is lost"
+        "rejoin the cluster: the data folder is empty, but member {by:016x} shows that this is not a first start; \
+         the entries that this member acknowledged are lost"
     )]
     DiskLost {
-        /// Who has data.
+        /// The peer that has data.
         by: u64,
     },
-    /// This member is one no more. Not a broken promise, but the end all the same.
+    /// No invariant is violated, but a removed member must exit too.
     #[error("member {member:016x} has been removed from the cluster")]
-    Removed {
-        /// Its id.
-        member: u64,
-    },
+    Removed { member: u64 },
 }
 
-/// The orders of one turn.
+/// The outputs of one turn.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// For the disk, ascending.
+    /// Log writes, in ascending order of number.
     pub appends: Vec<Append>,
-    /// For the network, at once.
+    /// Peer messages to send immediately.
     pub sends: Vec<Envelope>,
-    /// For waiting requests.
     pub replies: Vec<Reply>,
-    /// For watch streams; each stream's in order.
+    /// Watch responses, in order within each stream.
     pub watch: Vec<(StreamId, Batch)>,
-    /// For the snapshot file.
     pub snapshot: Option<Snapshot>,
     /// The log at and below this index is no longer needed on disk.
     pub purge: Option<u64>,
-    /// Who is a member, or where, or was one, has changed: see [`crate::Member::members`] and
+    /// The current members, their URLs or the removed members have changed. See [`crate::Member::members`] and
     /// [`crate::Member::former`].
     pub members_changed: bool,
-    /// End all watch streams: this member must not show anything any more.
+    /// Close all watch streams, because this member must not serve its data.
     pub end_streams: bool,
-    /// For the log.
     pub notices: Vec<Notice>,
-    /// End the process.
+    /// If set, the process must exit.
     pub fatal: Option<Fatal>,
 }
 
 impl Effects {
-    /// Whether there is nothing to do.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.appends.is_empty()

@@ -1,5 +1,5 @@
-//! Ticks and election jitter: turns the shell's time into raft's, and raft's thread-wide
-//! randomness into the member's own.
+//! Converts the shell's time into raft ticks.
+//! Replaces raft's thread-local election jitter with the member's seeded generator, to keep runs deterministic.
 
 use raft::{RawNode, StateRole, Storage};
 
@@ -11,14 +11,14 @@ use crate::random::Random;
 pub(crate) struct Election {
     /// Length of a tick; at least 1.
     tick_ms: u64,
-    /// Up to where ticks have been counted. Moves only in `advance`.
+    /// The time up to which ticks have been delivered. Moves only in `advance`.
     ticked: Moment,
     /// Bounds of the election timeout, in ticks.
     timeout_ticks: (u64, u64),
     random: Random,
-    /// What the present timeout was drawn for; a change calls for a new one.
+    /// The term and role for which `timeout` was drawn. It is redrawn when either changes.
     drawn_for: (u64, StateRole),
-    /// The present timeout, in ticks.
+    /// The current randomized election timeout, in ticks.
     timeout: usize,
 }
 
@@ -38,7 +38,7 @@ impl Election {
         election
     }
 
-    /// Ticks that a heartbeat, and that the shortest election timeout, take.
+    /// Returns the heartbeat interval and the minimum election timeout, in ticks.
     pub(crate) fn ticks(&self, heartbeat_ms: u64) -> (usize, usize) {
         let ticks = |ticks: u64| usize::try_from(ticks).unwrap_or(usize::MAX);
         (
@@ -52,7 +52,7 @@ impl Election {
         self.timeout = usize::try_from(self.random.between(from, to)).unwrap_or(usize::MAX);
     }
 
-    /// Gives raft the ticks that have passed. After a pause it gets a few and the rest is forgotten.
+    /// Delivers the elapsed ticks to raft. After a pause, ticks beyond [`TICKS_PER_TURN_MAX`] are dropped.
     pub(crate) fn advance<S: Storage>(&mut self, now: Moment, node: &mut RawNode<S>) {
         let due = now.ms_since(self.ticked) / self.tick_ms;
         if due == 0 {
@@ -64,21 +64,21 @@ impl Election {
             self.ticked = self.ticked.plus_ms(due * self.tick_ms);
         }
         if leads_alone(node) {
-            // Nobody to send heartbeats to and nobody who could take the lead away.
+            // A single member needs neither heartbeats nor elections.
             return;
         }
         for _ in 0..due.min(TICKS_PER_TURN_MAX) {
             node.tick();
             if node.raft.election_elapsed == 0 {
-                // A campaign has begun: the next one waits for another while.
+                // A campaign has started; draw a new timeout for the next one.
                 self.draw();
             }
             self.fix_timeout(node);
         }
     }
 
-    /// Puts the member's own timeout in place of the one raft may just have drawn. To be called
-    /// after everything that can change raft's role or term.
+    /// Overrides the election timeout that raft may have drawn itself. Call after anything that can change raft's role
+    /// or term.
     pub(crate) fn fix_timeout<S: Storage>(&mut self, node: &mut RawNode<S>) {
         let state = (node.raft.term, node.raft.state);
         if state != self.drawn_for {
@@ -88,7 +88,7 @@ impl Election {
         node.raft.set_randomized_election_timeout(self.timeout);
     }
 
-    /// When raft next has something to do by itself.
+    /// Returns when raft next needs a tick.
     pub(crate) fn next_deadline<S: Storage>(&self, node: &RawNode<S>) -> Moment {
         if leads_alone(node) {
             return Moment::NEVER;
@@ -110,7 +110,7 @@ impl Election {
     }
 }
 
-/// Whether this member leads a cluster of which it is the only voter and the only member.
+/// Whether this member leads a cluster with no other voter or learner.
 pub(crate) fn leads_alone<S: Storage>(node: &RawNode<S>) -> bool {
     node.raft.state == StateRole::Leader
         && node.raft.prs().is_singleton()

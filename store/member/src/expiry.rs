@@ -1,6 +1,6 @@
-//! When leases end. Only the leader counts; the machine knows of time to live, never of time.
+//! Lease expiry. Only the leader tracks deadlines; the state machine stores TTLs and has no clock.
 //!
-//! A renewal costs one map entry: the schedule is corrected only when its moment comes.
+//! A renewal updates one map entry. The schedule is corrected lazily, when the old deadline is reached.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,33 +16,33 @@ use crate::limits::{
 use crate::member::Member;
 use crate::moment::Moment;
 
-/// What is known of one lease.
+/// The leader's timing state for one lease.
 #[derive(Debug)]
 struct Life {
     ttl_seconds: i64,
-    /// When it ends unless renewed. Moves only in `renew`.
+    /// When the lease expires. Only a renewal moves it.
     ends: Moment,
-    /// Its entry in the schedule; at or before `ends`. `None` while its revoke is under way.
+    /// The lease's key in the schedule, at or before `ends`. `None` while its revoke is in flight.
     scheduled: Option<Moment>,
-    /// What is left, in milliseconds, by a checkpoint that the machine holds or is about to. A renewal makes it
-    /// wrong: a leader to come would end the lease too early.
+    /// Remaining milliseconds according to an applied or proposed checkpoint. A renewal must reset the checkpoint
+    /// first, or a future leader would expire the lease too early.
     checkpointed: Option<u64>,
-    /// The checkpoint is being taken back.
+    /// A checkpoint reset is in flight.
     resetting: bool,
-    /// Keep-alives that wait for the revoke, or for the checkpoint to be taken back.
+    /// Keep-alives waiting for the revoke or the checkpoint reset.
     waiting: Vec<Asker>,
 }
 
-/// What a keep-alive comes to.
+/// The result of a keep-alive.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Renewal {
-    /// Renewed; seconds to live.
+    /// Holds the TTL in seconds.
     Renewed(i64),
     /// There is no such lease.
     Unknown,
-    /// Answered later; see [`Expiry::revoked`] and [`Expiry::reset`].
+    /// The response is deferred; see [`Expiry::revoked`] and [`Expiry::checkpointed`].
     Waits,
-    /// As `Waits`, and the checkpoint of this lease must be taken back first.
+    /// Like `Waits`, and the caller must propose a checkpoint reset.
     WaitsForReset,
 }
 
@@ -54,19 +54,18 @@ pub(crate) struct Expiry {
     schedule: BTreeSet<(Moment, LeaseId)>,
     revokes_in_flight: usize,
     next_checkpoint: Moment,
-    /// Keep-alives that wait, or have waited, by deadline.
+    /// Deadlines of deferred keep-alives, ascending. May include some that were already answered.
     patience: VecDeque<(Moment, LeaseId, Asker)>,
 }
 
 impl Expiry {
-    /// Whether this member counts.
+    /// Whether this member is tracking lease deadlines.
     pub(crate) const fn is_active(&self) -> bool {
         self.active
     }
 
-    /// This member leads from now on: every lease gets what it had left when it was last
-    /// recorded, and one election timeout for the time without a leader. To be called when all
-    /// entries of earlier terms are applied.
+    /// Starts tracking on a new leader. Each lease gets its checkpointed remaining time or its full TTL, plus one
+    /// election timeout for the time without a leader. Call once all entries of earlier terms are applied.
     pub(crate) fn start(&mut self, now: Moment, leases: Vec<LeaseRecord>, election_ms: u64) {
         *self = Self {
             active: true,
@@ -85,7 +84,7 @@ impl Expiry {
         }
     }
 
-    /// This member does not lead any more. Calls `lost` with keep-alives that still wait.
+    /// Stops tracking after leadership is lost. Calls `lost` for each waiting keep-alive.
     pub(crate) fn stop(&mut self, mut lost: impl FnMut(Asker)) {
         for life in self.leases.values() {
             life.waiting.iter().copied().for_each(&mut lost);
@@ -93,7 +92,6 @@ impl Expiry {
         *self = Self::default();
     }
 
-    /// A lease has come into being.
     pub(crate) fn granted(&mut self, now: Moment, id: LeaseId, ttl_seconds: i64) {
         if self.active {
             self.insert(
@@ -122,7 +120,7 @@ impl Expiry {
         self.schedule.insert((ends, id));
     }
 
-    /// A lease is gone, whoever wanted it; returns the keep-alives to be told so.
+    /// Removes a revoked or expired lease and returns the keep-alives that were waiting on it.
     pub(crate) fn revoked(&mut self, id: LeaseId) -> Vec<Asker> {
         let Some(life) = self.leases.remove(&id) else {
             return Vec::new();
@@ -136,8 +134,7 @@ impl Expiry {
         life.waiting
     }
 
-    /// The revoke of a lease was refused, although its time was up: it is to be tried again. Nothing is done
-    /// where a client wanted its end.
+    /// Schedules a retry after the revoke of an expired lease was refused. Does nothing for a client's revoke.
     pub(crate) fn refused(&mut self, now: Moment, id: LeaseId) {
         if let Some(life) = self.leases.get_mut(&id)
             && life.scheduled.is_none()
@@ -149,8 +146,8 @@ impl Expiry {
         }
     }
 
-    /// A checkpoint of a lease is recorded; 0 seconds take an earlier one back, and renew: returns
-    /// the keep-alives to be told the time to live.
+    /// Handles an applied checkpoint. 0 seconds resets the checkpoint and renews the lease; in that case, returns the
+    /// waiting keep-alives and the TTL to send them.
     pub(crate) fn checkpointed(
         &mut self,
         now: Moment,
@@ -166,14 +163,14 @@ impl Expiry {
         }
         life.resetting = false;
         if life.scheduled.is_none() {
-            // Its end came first; those who wait are told by the revoke.
+            // The lease expired first. The revoke will answer the waiting keep-alives.
             return (Vec::new(), 0);
         }
         life.ends = now.plus_ms(seconds_to_ms(life.ttl_seconds));
         (std::mem::take(&mut life.waiting), life.ttl_seconds)
     }
 
-    /// A client keeps a lease alive; `deadline` is for the answer, and must not descend.
+    /// Handles a keep-alive. `deadline` limits the wait for a response and must not decrease between calls.
     pub(crate) fn renew(
         &mut self,
         now: Moment,
@@ -185,7 +182,7 @@ impl Expiry {
             return Renewal::Unknown;
         };
         if life.scheduled.is_none() || life.ends <= now {
-            // Ended, its revoke is under way or about to be: it cannot come back.
+            // The lease has expired and its revoke is in flight or imminent, so it cannot be renewed.
             life.waiting.push(asker);
             self.patience.push_back((deadline, id, asker));
             return Renewal::Waits;
@@ -203,7 +200,7 @@ impl Expiry {
         Renewal::Renewed(life.ttl_seconds)
     }
 
-    /// Calls `late` with the keep-alives that have waited long enough.
+    /// Calls `late` for each deferred keep-alive that has timed out.
     pub(crate) fn give_up(&mut self, now: Moment, mut late: impl FnMut(Asker)) {
         while let Some(&(deadline, id, asker)) = self.patience.front() {
             if deadline > now {
@@ -220,13 +217,12 @@ impl Expiry {
         }
     }
 
-    /// Milliseconds a lease has left; `None` when it is not known here.
+    /// Returns `None` if this member does not track the lease.
     pub(crate) fn left_ms(&self, now: Moment, id: LeaseId) -> Option<u64> {
         self.leases.get(&id).map(|life| life.ends.ms_since(now))
     }
 
-    /// Calls `revoke` with each lease that has ended and is not being revoked, as far as the bound
-    /// on revokes under way allows.
+    /// Calls `revoke` for each expired lease that is not yet being revoked, up to [`REVOKES_IN_FLIGHT_MAX`] in flight.
     pub(crate) fn due(&mut self, now: Moment, mut revoke: impl FnMut(LeaseId)) {
         while self.revokes_in_flight < REVOKES_IN_FLIGHT_MAX {
             let Some(&(at, id)) = self.schedule.first() else {
@@ -250,10 +246,10 @@ impl Expiry {
         }
     }
 
-    /// Once per period: what leases have left that have not been renewed for a good part of their time,
-    /// in whole seconds and in lists of bounded size. Those that are kept alive as usual cost nothing. After
-    /// a change of leader a lease is late by at most half its time to live, or five minutes where that
-    /// is less, a period and an election timeout.
+    /// Once per period, calls `record` with bounded batches of the remaining seconds of leases that have gone unrenewed
+    /// for much of their TTL. Regularly renewed leases cost nothing.
+    ///
+    /// A leader change then delays an expiry by at most min(TTL / 2, 5 minutes) + one period + one election timeout.
     pub(crate) fn due_checkpoint(
         &mut self,
         now: Moment,
@@ -267,8 +263,8 @@ impl Expiry {
         for (&id, life) in &mut self.leases {
             let ttl_ms = seconds_to_ms(life.ttl_seconds);
             let left_ms = life.ends.ms_since(now);
-            // Half: clients renew at a third of the time. Then each eighth, so that a lease is
-            // recorded five times at most, or every five minutes.
+            // The first checkpoint is at half the TTL, because clients renew at a third. Later ones follow each eighth,
+            // so a lease gets at most five checkpoints, or one every five minutes.
             let due = match life.checkpointed {
                 None => ttl_ms.saturating_sub(left_ms) >= (ttl_ms / 2).min(CHECKPOINT_AGE_MS),
                 Some(recorded_ms) => {
@@ -279,7 +275,7 @@ impl Expiry {
             if !due || life.scheduled.is_none() || life.resetting || left_ms == 0 {
                 continue;
             }
-            // From now on, not from when it is recorded: a renewal in between must take it back.
+            // Set when proposed, not when applied: a renewal in between must reset the checkpoint too.
             life.checkpointed = Some(left_ms);
             remaining.push((id, ms_to_seconds(left_ms)));
             if remaining.len() == CHECKPOINT_LEASES_MAX {
@@ -291,12 +287,12 @@ impl Expiry {
         }
     }
 
-    /// When the next keep-alive has waited long enough.
+    /// Returns when the next deferred keep-alive times out.
     pub(crate) fn next_given_up(&self) -> Moment {
         self.patience.front().map_or(Moment::NEVER, |entry| entry.0)
     }
 
-    /// When the next lease may end, or the next checkpoint is due.
+    /// Returns the time of the next possible expiry, checkpoint or keep-alive timeout.
     pub(crate) fn next_deadline(&self) -> Moment {
         if !self.active {
             return Moment::NEVER;
@@ -314,7 +310,7 @@ impl Expiry {
     }
 }
 
-/// What a recorded remainder says; 0 seconds take one back.
+/// Converts a checkpoint to milliseconds; 0 seconds means no checkpoint.
 fn recorded_ms(remaining_seconds: i64) -> Option<u64> {
     (remaining_seconds > 0).then(|| seconds_to_ms(remaining_seconds))
 }
@@ -323,17 +319,17 @@ fn seconds_to_ms(seconds: i64) -> u64 {
     u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000)
 }
 
-/// Rounded up, so that "less than a second" is not "nothing".
+/// Rounds up, so that a live lease never reports 0 seconds.
 pub(crate) fn ms_to_seconds(ms: u64) -> i64 {
     i64::try_from(ms.div_ceil(1_000)).unwrap_or(i64::MAX)
 }
 
 impl Member {
-    /// Completes what a client left open: the id, and the least time to live.
+    /// Builds a grant command: picks an id if the client gave none, and enforces the minimum TTL.
     pub(crate) fn lease_grant(&mut self, id: LeaseId, ttl_seconds: i64) -> Command {
         let mut id = id;
         while id == LeaseId::NONE {
-            // Positive, as etcd's.
+            // Lease ids are positive, as in etcd.
             let drawn = LeaseId(self.random.next().cast_signed() & i64::MAX);
             if self.machine.lease(drawn).is_none() {
                 id = drawn;

@@ -1,9 +1,8 @@
-//! What a follower's clients want of the leader, and the leader's side of it.
+//! Forwards proposals and lease queries from a follower to the leader; implements both sides.
 //!
-//! A proposal goes to the leader of the present term, which proposes what comes twice only once; its
-//! entry says who forwarded it, so the follower answers its client when it has applied the entry
-//! itself: what the client then reads from the same member contains it. Questions about leases
-//! change nothing that could happen twice, so they are asked again until there is an answer.
+//! A proposal goes to the leader of the current term, which drops duplicates. The entry records its origin, and the
+//! follower replies when it applies that entry itself, so a later read from the same member sees the write. Lease
+//! queries are idempotent and are retried until the leader responds.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,12 +15,12 @@ use crate::moment::Moment;
 use crate::peer::{Answer, Ask, Declined, Forward, Life, Origin, PeerMessage};
 use store_machine::error::Refusal;
 
-/// Who waits for an answer.
+/// The originator of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asker {
     /// A client of this member.
     Client(Token),
-    /// A client of another one.
+    /// A client of another member, which forwarded the read.
     Peer {
         member: u64,
         life: Life,
@@ -29,47 +28,46 @@ pub(crate) enum Asker {
     },
 }
 
-/// A question for the leader that has no answer.
+/// A lease query waiting for the leader's response.
 #[derive(Debug)]
 struct Question {
     token: Token,
     read: Read,
     deadline: Moment,
-    /// Term and leader when it was asked last; `None` = never.
+    /// The term and leader when the query was last sent; `None` if it has not been sent.
     asked_under: Option<(u64, u64)>,
 }
 
-/// What has been forwarded, and what of others has been seen.
+/// The follower's pending queries and the leader's duplicate detection.
 #[derive(Debug)]
 pub(crate) struct Forwarding {
-    /// Of this member.
     life: Life,
     /// Messages forwarded so far.
     messages: u64,
-    /// By number, which ascends with the deadline.
+    /// Keyed by query number. Deadlines ascend with the number.
     questions: BTreeMap<u64, Question>,
     next_question: u64,
-    /// When to ask again.
+    /// When to resend the pending queries.
     ask_again: Moment,
-    /// Some question may have to be asked now.
+    /// Some query may not have been sent yet.
     unasked: bool,
-    /// On the leader: what has been heard from each life in this term.
+    /// Leader only: the messages received from each member incarnation in this term.
     senders: BTreeMap<(u64, Life), Window>,
-    /// The same in the order they came up, the oldest to be forgotten first.
+    /// The keys of `senders` in insertion order; the oldest is evicted first.
     senders_by_age: VecDeque<(u64, Life)>,
 }
 
-/// Which of the last messages of a sender have been seen.
+/// A sliding window for detecting a sender's duplicate messages.
 #[derive(Debug, Default)]
 struct Window {
     highest: u64,
-    /// Bit n: the message n below the highest.
+    /// Bit n is set if message `highest - n` has been received.
     seen: u128,
 }
 
 impl Window {
-    /// Whether this message comes for the first time. One too far behind to tell counts as seen: its
-    /// sender takes the outcome as unknown.
+    /// Records a message and returns whether it is new. A message older than the window counts as a duplicate; its
+    /// sender treats the outcome as unknown.
     fn first_time(&mut self, number: u64) -> bool {
         if number > self.highest {
             let by = number - self.highest;
@@ -106,12 +104,11 @@ impl Forwarding {
         }
     }
 
-    /// Of this member.
     pub(crate) const fn life(&self) -> Life {
         self.life
     }
 
-    /// Takes a question of a client.
+    /// Queues a client's lease query for the leader.
     pub(crate) fn add(&mut self, token: Token, read: Read, deadline: Moment) {
         let question = Question {
             token,
@@ -124,12 +121,12 @@ impl Forwarding {
         self.unasked = true;
     }
 
-    /// Whether one more may be taken.
+    /// Whether there is capacity for another query.
     pub(crate) fn admits(&self) -> bool {
         self.questions.len() < READS_MAX
     }
 
-    /// The leadership in which the senders were heard is over.
+    /// Clears duplicate detection when this member's leadership ends.
     pub(crate) fn forget_senders(&mut self) {
         self.senders.clear();
         self.senders_by_age.clear();
@@ -148,7 +145,7 @@ impl Forwarding {
         self.senders.entry(sender).or_default().first_time(message)
     }
 
-    /// Calls `late` with the clients that have waited long enough.
+    /// Calls `late` for each query that has timed out.
     pub(crate) fn give_up(&mut self, now: Moment, mut late: impl FnMut(Token)) {
         while let Some(first) = self.questions.first_entry() {
             if first.get().deadline > now {
@@ -158,7 +155,7 @@ impl Forwarding {
         }
     }
 
-    /// When to ask again, or to give up.
+    /// Returns the time of the next retry or timeout.
     pub(crate) fn next_deadline(&self) -> Moment {
         match self.questions.values().next() {
             Some(question) => question.deadline.min(self.ask_again),
@@ -168,7 +165,7 @@ impl Forwarding {
 }
 
 impl Member {
-    /// Hands the leader what clients of this member want of it.
+    /// Sends queued proposals and lease queries to the leader.
     pub(crate) fn forward(&mut self, now: Moment, out: &mut Effects) {
         if self.leads() {
             self.take_back_questions();
@@ -197,7 +194,7 @@ impl Member {
         self.ask(now, out);
     }
 
-    /// Asks the leader what it has not been asked, or not lately.
+    /// Sends the queries that are new, due for a retry, or were last sent under another leader or term.
     fn ask(&mut self, now: Moment, out: &mut Effects) {
         let under = self.under();
         let forwarding = &mut self.forwarding;
@@ -230,7 +227,7 @@ impl Member {
         }
     }
 
-    /// This member leads now: it answers by itself.
+    /// Turns pending queries into local reads after this member has become leader.
     fn take_back_questions(&mut self) {
         self.forwarding.ask_again = Moment::NEVER;
         for question in std::mem::take(&mut self.forwarding.questions).into_values() {
@@ -239,7 +236,7 @@ impl Member {
         }
     }
 
-    /// A follower has forwarded proposals.
+    /// Queues the proposals that a follower has forwarded.
     pub(crate) fn take_forwarded(
         &mut self,
         now: Moment,
@@ -247,7 +244,7 @@ impl Member {
         forward: Forward,
         out: &mut Effects,
     ) {
-        // A sender that is wrong about the leader will hear of it from raft.
+        // A misdirected message needs no response: the sender learns the current leader from raft.
         if !self.leads()
             || self.node.raft.term != forward.term
             || !self
@@ -284,7 +281,7 @@ impl Member {
         }
     }
 
-    /// The leader has not proposed what was forwarded.
+    /// Fails the forwarded proposals that the leader declined.
     pub(crate) fn declined(&mut self, declined: Declined, out: &mut Effects) {
         if declined.life != self.forwarding.life {
             return;
@@ -297,16 +294,16 @@ impl Member {
         }
     }
 
-    /// An entry is being applied: who of this member's clients waits for it.
+    /// Returns the local request waiting for an applied entry, if this incarnation forwarded it.
     pub(crate) fn returned(&mut self, origin: Option<Origin>) -> Option<Token> {
         let origin = origin?;
         let own = origin.member == self.config.id && origin.life == self.forwarding.life;
         own.then(|| self.proposals.returned(origin.number))?
     }
 
-    /// Another member asks what only the leader knows.
+    /// Handles a lease query from a follower.
     pub(crate) fn asked(&mut self, now: Moment, from: u64, ask: Ask, out: &mut Effects) {
-        // Whoever asks the wrong member asks again.
+        // A misdirected query is dropped; the sender retries.
         if !self.leads() || !ask.read.is_of_leader() {
             return;
         }
@@ -323,13 +320,13 @@ impl Member {
         self.reads.add(asker, ask.read, deadline);
     }
 
-    /// The leader has answered.
+    /// Handles the leader's response to a lease query.
     pub(crate) fn answered(&mut self, answer: Answer, out: &mut Effects) {
         if answer.life != self.forwarding.life {
             return;
         }
         let outcome = answer.outcome;
-        // Not the leader's last word: the question is asked again until the client gives up.
+        // These failures are transient, so the query is retried until it times out.
         let passing = matches!(
             outcome,
             Err(Failure::NoLeader | Failure::LeaderChanged | Failure::Stopped | Failure::TimedOut)

@@ -1,23 +1,22 @@
-//! Where a log begins: the first voters and members, the same on all of them, because the first entry
-//! says who they are. Owns its byte form.
+//! The bootstrap entry and its encoding.
+//! It is the first entry of a log, lists the initial voters and members, and is identical on all of them.
 
 use store_machine::MemberRecord;
 
 use crate::config::Config;
 use crate::record::Voters;
 
-/// What the first entry of a log says.
+/// The contents of the bootstrap entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Founding {
     pub(crate) voters: Voters,
     pub(crate) members: Vec<MemberRecord>,
 }
 
-/// First byte of an encoded founding that names members; an older one is the voters' byte form alone.
+/// First byte of the format that includes member records. The older format is just the encoded voters.
 const FOUNDING_VERSION: u8 = 2;
 
 impl Founding {
-    /// The founding of a new cluster of these members.
     pub(crate) fn of(config: &Config) -> Self {
         Self {
             voters: bootstrap_voters(config),
@@ -25,8 +24,8 @@ impl Founding {
         }
     }
 
-    /// The byte form: version, the voters and a list of members; texts, lists and the voters begin with
-    /// their length (4 bytes, big endian).
+    /// Encodes the version, the voters and the member list. Strings, lists and the voters are prefixed with their
+    /// length (4 bytes, big endian).
     pub(crate) fn encode(&self) -> Vec<u8> {
         let len = |len: usize| u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
         let mut out = vec![FOUNDING_VERSION];
@@ -49,7 +48,7 @@ impl Founding {
         out
     }
 
-    /// Reads the byte form; `None` when these bytes are none.
+    /// Returns `None` if `bytes` is not a valid encoding.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (&version, mut rest) = bytes.split_first()?;
         if version != FOUNDING_VERSION {
@@ -99,8 +98,8 @@ fn take_texts(rest: &mut &[u8]) -> Option<Vec<String>> {
     texts.collect()
 }
 
-/// The first members as all of them know them: client addresses come when each has started, but for
-/// one that is alone, who knows all there is to know.
+/// Returns the initial member records, which must be identical on all members. Client URLs are therefore left out and
+/// published later, except in a single-member cluster.
 fn founding_members(config: &Config) -> Vec<MemberRecord> {
     let members = config.members.iter().map(|member| {
         let mut peer_urls = member.peer_urls.clone();

@@ -1,9 +1,8 @@
-//! Handing the lead to another member: because somebody asks, before this member goes down, or
-//! because it is not fit to lead: its disk keeps everybody waiting or has no room, or its state is wrong.
+//! Leadership transfer: on request, before shutdown, or because the leader's disk is slow or full or its state corrupt.
 //!
-//! A slow disk costs the lead only where a majority of the voters has proved to be faster, by having
-//! acknowledged what this one has not made durable; where none has, leading on is no worse. While a hand-over lasts nothing is proposed; what waits goes to the new leader. Raft gives up after an
-//! election timeout, and this member leads on.
+//! A slow disk triggers a transfer only if a majority of the voters has acknowledged entries that the leader has not
+//! yet synced; otherwise another leader would be no faster. Proposals wait during a transfer and then go to the new
+//! leader. Raft aborts a transfer after one election timeout, and this member stays leader.
 
 use store_machine::command::Command;
 use store_machine::error::Refusal;
@@ -17,31 +16,31 @@ use crate::moment::Moment;
 use crate::proposals::Queued;
 use crate::space::gives_room;
 
-/// A hand-over under way, and who waits for it.
+/// A leadership transfer in progress.
 #[derive(Debug)]
 pub(crate) struct Handover {
-    /// `None` when the member itself wants it.
+    /// `None` if the member started the transfer itself.
     token: Option<Token>,
     deadline: Moment,
 }
 
-/// What keeps a member from being fit to lead.
+/// State for deciding on automatic leadership transfers.
 #[derive(Debug, Default)]
 pub(crate) struct Fitness {
-    /// The disk has been slow since it last had nothing to do, and that has been said.
+    /// A slow sync has been logged since the disk was last idle.
     slow: bool,
-    /// No hand-over by itself before.
+    /// Earliest time of the next automatic transfer.
     not_before: Moment,
 }
 
 impl Member {
-    /// When a hand-over has taken too long.
+    /// Returns when the current transfer times out.
     pub(crate) fn next_handover(&self) -> Moment {
         let handover = self.handover.as_ref();
         handover.map_or(Moment::NEVER, |handover| handover.deadline)
     }
 
-    /// Begins to hand the lead over, to a certain member or to the one that has most of the log.
+    /// Starts a leadership transfer to `to`, or by default to the most up-to-date voter.
     pub(crate) fn hand_over(
         &mut self,
         now: Moment,
@@ -71,13 +70,13 @@ impl Member {
         self.handover = Some(Handover { token, deadline });
     }
 
-    /// Whether a member has been heard of within an election timeout.
+    /// Whether a message from member `id` arrived within the last election timeout.
     pub(crate) fn heard_lately(&self, now: Moment, id: u64) -> bool {
         let heard = self.heard.get(&id);
         heard.is_some_and(|at| now.ms_since(*at) < self.config.election_ms)
     }
 
-    /// Notes whether the disk has kept an append waiting for too long.
+    /// Detects and logs a slow sync.
     pub(crate) fn watch_disk(&mut self, now: Moment, out: &mut Effects) {
         let waited_ms = self.persist.waits_since().map(|at| now.ms_since(at));
         let slow_ms = self.config.slow_sync_ms;
@@ -94,7 +93,7 @@ impl Member {
         }
     }
 
-    /// When the disk will have been too slow.
+    /// Returns when the oldest pending append will count as slow.
     pub(crate) fn next_slow(&self) -> Moment {
         match self.persist.waits_since() {
             Some(at) if self.config.slow_sync_ms > 0 && !self.fitness.slow => {
@@ -104,7 +103,7 @@ impl Member {
         }
     }
 
-    /// Hands the lead over when this member should not have it and somebody else can.
+    /// Transfers leadership if this member is unfit to lead and a suitable successor exists.
     pub(crate) fn mind_fitness(&mut self, now: Moment, out: &mut Effects) {
         self.watch_disk(now, out);
         if !self.leads() || self.handover.is_some() || now < self.fitness.not_before {
@@ -130,13 +129,14 @@ impl Member {
         out.notices.push(Notice::Yields { to, unfit });
     }
 
-    /// Whether there is room for a command. While the lead goes to somebody else there always is: what is asked
-    /// meanwhile goes with it, or fits into the room that is kept for what was admitted.
+    /// Whether there is disk space for `command`. Always true during a transfer: the command either goes to the new
+    /// leader or fits into the space reserved for admitted proposals.
     pub(crate) fn takes(&mut self, command: &Command) -> bool {
         self.handover.is_some() || self.space.takes(command)
     }
 
-    /// A leader with a full disk did not admit what it has taken along from before it led.
+    /// On a leader with a full disk, fails the queued proposals that free no space. They may have been admitted before
+    /// it became leader.
     pub(crate) fn refuse_without_room(&mut self, out: &mut Effects) {
         if self.leads() && self.space.disk_full() {
             let refused = |queued: &Queued| !gives_room(&queued.command);
@@ -146,7 +146,6 @@ impl Member {
         }
     }
 
-    /// Why this member should not lead.
     fn unfit(&self) -> Option<Unfit> {
         if self.checks.is_corrupt() {
             Some(Unfit::Corrupt)
@@ -159,8 +158,8 @@ impl Member {
         }
     }
 
-    /// Begins to hand the lead over because this member is about to be removed; false when there is
-    /// nobody to have it, or none took it.
+    /// Starts a leadership transfer because this member is about to be removed. Returns false if there is no successor
+    /// or a recent transfer failed.
     pub(crate) fn steps_aside(&mut self, now: Moment) -> bool {
         if self.handover.is_some() {
             return true;
@@ -181,8 +180,8 @@ impl Member {
         true
     }
 
-    /// The best successor; unless anybody will do, only where a majority that this member is no part of
-    /// has made more of the log durable than there is here: an election takes as many disks.
+    /// Returns the best successor. Unless `anybody` is set, a majority without this member must have synced more of the
+    /// log than it has, because an election needs that many responsive disks.
     fn fitter_successor(&self, now: Moment, anybody: bool) -> Option<u64> {
         let durable = self.node.raft.raft_log.persisted;
         let progress = self.node.raft.prs();
@@ -198,7 +197,7 @@ impl Member {
         }
     }
 
-    /// The voter, heard of lately, that has most of the log.
+    /// Returns the active, non-corrupt voter with the highest match index.
     fn best_successor(&self, now: Moment) -> Option<u64> {
         let progress = self.node.raft.prs();
         let others = self.voters.voters.iter().copied().filter(|&id| {
@@ -207,7 +206,7 @@ impl Member {
         others.max_by_key(|id| progress.get(*id).map_or(0, |progress| progress.matched))
     }
 
-    /// Answers when a hand-over has come to an end.
+    /// Replies to the requester once the transfer has completed or failed.
     pub(crate) fn watch_handover(&mut self, now: Moment, out: &mut Effects) {
         self.mind_fitness(now, out);
         let Some(handover) = &self.handover else {

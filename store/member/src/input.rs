@@ -1,4 +1,5 @@
-//! The facts a member is told. Each stands for something that has already happened.
+//! A member's inputs: client requests, peer messages and reports from the disk.
+//! Each input describes something that has already happened.
 
 use store_machine::auth::{Access, Actor};
 use store_machine::command::Command;
@@ -10,130 +11,101 @@ use store_watch::watcher::WatchSpec;
 use crate::answer::Consistency;
 use crate::peer::PeerMessage;
 
-/// Names a waiting request towards the shell, which never uses a token twice; every token is
-/// answered exactly once, unless the member is dropped before.
+/// Identifies a pending request. The shell never reuses a token. Each token gets exactly one reply, unless the member
+/// is dropped first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// A fact.
 #[derive(Debug)]
 pub enum Input {
-    /// A client wants something replicated.
-    Propose {
-        /// Whom to answer.
-        token: Token,
-        /// What.
-        command: Command,
-    },
-    /// A client wants a lease.
+    /// A client submitted a command for replication.
+    Propose { token: Token, command: Command },
+    /// A client requested a lease.
     LeaseGrant {
-        /// Whom to answer.
         token: Token,
-        /// Wanted id; [`LeaseId::NONE`] = the member picks one.
+        /// With [`LeaseId::NONE`] the member picks an id.
         id: LeaseId,
-        /// Wanted seconds; raised to the minimum.
+        /// Raised to the minimum TTL if it is lower.
         ttl_seconds: i64,
-        /// On whose behalf; `None` = nobody's.
+        /// `None` for an unauthenticated request.
         actor: Option<Actor>,
     },
-    /// A client wants to look at something.
+    /// A client submitted a read.
     Read {
-        /// Whom to answer.
         token: Token,
-        /// What.
         read: Read,
-        /// How fresh.
         consistency: Consistency,
     },
-    /// Somebody wants another member to lead, or this one is to go down and should lead no more.
-    /// Answered `Transferred` once another leads.
+    /// A client or the shutdown sequence requested a leadership transfer. The reply is `Transferred`, once another
+    /// member leads.
     TransferLeadership {
-        /// Whom to answer.
         token: Token,
-        /// Who shall lead; `None` = the voter that has most of the log.
+        /// `None` selects the most up-to-date voter.
         to: Option<u64>,
     },
-    /// Something happened on a watch stream.
     Watch {
-        /// Which stream.
         stream: StreamId,
-        /// What.
         event: StreamEvent,
     },
     /// Every append up to and including this number is durable.
     Synced {
-        /// Number of the last append contained, see [`crate::effects::Append`].
+        /// See [`crate::effects::Append::number`].
         number: u64,
     },
-    /// The snapshot begun last is complete and durable.
+    /// The snapshot in progress is complete and durable.
     SnapshotSynced,
-    /// The snapshot begun last could not be written; the log stays as it is.
+    /// The snapshot in progress could not be written; the log is kept.
     SnapshotFailed,
-    /// The disk has no room for more log.
+    /// The disk has no space left for the log.
     DiskFull,
-    /// It has again.
+    /// The disk has space again.
     DiskFree,
     /// A message from a peer.
-    PeerSaid {
-        /// Who said it.
-        from: u64,
-        /// What.
-        message: PeerMessage,
-    },
+    PeerSaid { from: u64, message: PeerMessage },
     /// The last message to this peer was not delivered.
-    PeerUnreachable {
-        /// Which peer.
-        member: u64,
-    },
+    PeerUnreachable { member: u64 },
 }
 
-/// What to look at.
+/// A request that does not go through the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Read {
-    /// A range.
     Range(RangeRequest),
     /// A transaction without writes.
     Txn(TxnRequest),
-    /// What the pairs in the answer to a transaction would weigh, which may write; nothing is written.
+    /// Computes the size of the key-value pairs in a transaction's response, without executing its writes.
     Weigh {
-        /// The transaction.
         txn: TxnRequest,
-        /// How far to look, in bytes.
+        /// Counting may stop once the size reaches this many bytes.
         enough: u64,
     },
-    /// Renews a lease. A read to raft: nothing is replicated, but only a proven leader may do it
+    /// Renews a lease. Handled as a linearizable read: nothing is replicated, but leadership must be confirmed first
     /// (etcd issue 15247).
     KeepAlive(LeaseId),
-    /// Time left of a lease.
+    /// A lease's remaining time to live.
     LeaseLife {
-        /// Which.
         id: LeaseId,
-        /// List its keys too.
+        /// Also list the attached keys.
         keys: bool,
     },
-    /// All leases.
     Leases,
-    /// All members.
     Members,
-    /// State of this member.
     Status,
     /// Checksum up to a revision; 0 = the current one.
     HashKv(Revision),
     /// Users, roles and permissions.
     Auth,
-    /// The read inside, on behalf of somebody. One outside of it is nobody's.
+    /// Runs `read` on behalf of `actor`. A read without this wrapper is unauthenticated.
     As {
-        /// On whose.
         actor: Actor,
-        /// Not itself one of these.
+        /// Never another `As`.
         read: Box<Self>,
     },
-    /// All there is, as it is now.
+    /// A snapshot of the whole current state.
     Snapshot,
 }
 
 impl Read {
-    /// Whether only the leader can answer it: it alone counts the time of leases.
+    /// Whether the read needs lease deadlines, which only the leader tracks.
     pub(crate) fn is_of_leader(&self) -> bool {
         matches!(
             self.bare(),
@@ -141,7 +113,7 @@ impl Read {
         )
     }
 
-    /// The read on behalf of somebody, or of nobody.
+    /// Wraps the read in [`Read::As`] if there is an actor.
     #[must_use]
     pub fn by(self, actor: Option<Actor>) -> Self {
         match actor {
@@ -153,7 +125,7 @@ impl Read {
         }
     }
 
-    /// The read, whoever is behind it.
+    /// Returns the read without its [`Read::As`] wrapper.
     pub(crate) fn bare(&self) -> &Self {
         match self {
             Self::As { read, .. } => read,
@@ -161,7 +133,7 @@ impl Read {
         }
     }
 
-    /// What it is to be judged by.
+    /// Returns the access that must be authorized.
     pub(crate) fn access(&self) -> Access<'_> {
         match self.bare() {
             Self::Range(range) => Access::Range(range),
@@ -170,7 +142,7 @@ impl Read {
             Self::LeaseLife { keys: false, .. } => Access::LeaseLife,
             Self::LeaseLife { id, keys: true } => Access::LeaseKeys(*id),
             Self::Leases => Access::Leases,
-            // Guarded where the method comes in; one inside another does not exist.
+            // The RPC handlers authorize these. A nested `As` never occurs.
             Self::Members
             | Self::Status
             | Self::HashKv(_)
@@ -181,22 +153,17 @@ impl Read {
     }
 }
 
-/// What happened on a watch stream.
 #[derive(Debug)]
 pub enum StreamEvent {
-    /// It is open and can take this many responses.
     Opened {
-        /// Responses.
+        /// Number of responses that the stream can accept.
         credit: usize,
     },
-    /// The client asks for a watcher.
     Create(WatchSpec),
-    /// The client is done with a watcher.
     Cancel(WatchId),
-    /// The client asks how far the stream is.
+    /// The client requested a progress notification.
     Progress,
-    /// The stream can take this many responses more.
+    /// The stream can accept this many more responses.
     Credit(usize),
-    /// The client is gone.
     Closed,
 }

@@ -1,9 +1,9 @@
-//! The end of a member that was removed: not before another voter knows it for good.
+//! Delays the exit of a removed member until another voter has durably recorded the removal.
 //!
-//! A change of members counts here from the moment it is applied. Who is removed has it applied when the others
-//! may not yet, or may forget it with the power; until one of them knows for good, their majority may need its
-//! vote. Two members, one removes itself and ends: the other waits for it without end. So it stays, serves
-//! nobody, and keeps talking to the voters, until one of them turns it away.
+//! A membership change takes effect when it is applied. The others may apply it later than the removed member, or
+//! forget it in a power failure; until one has persisted it, their quorum may need the removed member's vote. If one of
+//! two members removed itself and exited at once, the other could wait forever. So the removed member keeps running,
+//! serves no client, and contacts the voters until one of them rejects it.
 
 use std::collections::BTreeSet;
 
@@ -15,43 +15,40 @@ use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::PeerMessage;
 
-/// Election timeouts after which a member that was removed ends all the same: in one or two of them, whoever
-/// needs its vote asks for it.
+/// Election timeouts after which a removed member exits anyway. A candidate that needs its vote asks within one or two.
 const ELECTIONS_MAX: u64 = 5;
 
-/// This member knows that it is one no more.
+/// The state of a member that has applied its own removal.
 #[derive(Debug)]
 pub(crate) struct Leaving {
-    /// Since when.
     since: Moment,
-    /// When to talk to the voters again.
+    /// When to contact the voters again.
     ask_at: Moment,
 }
 
-/// Former members, as they may be told.
+/// Members whose removal is durable here, so that they can safely be notified.
 #[derive(Debug)]
 pub(crate) struct Former {
     ids: BTreeSet<u64>,
-    /// The members have changed since, and that is not durable here.
+    /// A later membership change is not yet durable here.
     behind: bool,
 }
 
 impl Former {
-    /// As found on disk.
     pub(crate) const fn new(ids: BTreeSet<u64>) -> Self {
         Self { ids, behind: false }
     }
 }
 
 impl Member {
-    /// Who was a member once, as far as this one knows for good: who is told so ends, and must not be missed after a
-    /// power cut. [`Effects::members_changed`] says when to look again.
+    /// Returns the members whose removal is durable here. A notified member exits, so a power failure must not make it
+    /// part of the quorum again. [`Effects::members_changed`] signals updates.
     #[must_use]
     pub const fn former(&self) -> &BTreeSet<u64> {
         &self.former.ids
     }
 
-    /// Looks whether more of it has become durable.
+    /// Refreshes the removed members once the last membership change is durable.
     pub(crate) fn note_former(&mut self, out: &mut Effects) {
         if self.former.behind && self.persist.is_commit_recorded() {
             self.former = Former::new(self.machine.removed().collect());
@@ -59,18 +56,18 @@ impl Member {
         }
     }
 
-    /// When [`Member::leave_when_removed`] has something to do.
+    /// The next deadline of [`Member::leave_when_removed`].
     pub(crate) fn next_leaving(&self) -> Moment {
         let leaving = self.leaving.as_ref();
         leaving.map_or(Moment::NEVER, |leaving| leaving.ask_at)
     }
 
-    /// Whether this member was removed, as far as it knows.
+    /// Whether this member has applied its own removal.
     pub(crate) fn is_removed(&self) -> bool {
         self.machine.is_removed(self.config.id)
     }
 
-    /// Asks the voters until one of them says that it knows, too.
+    /// After this member's removal, contacts the voters until one of them confirms it.
     pub(crate) fn leave_when_removed(&mut self, now: Moment, out: &mut Effects) {
         if !self.is_removed() {
             return;
@@ -87,7 +84,7 @@ impl Member {
             return;
         }
         leaving.ask_at = now.plus_ms(self.config.heartbeat_ms);
-        // Means nothing to a voter that does not turn it away.
+        // This message is harmless to a voter that has not applied the removal yet.
         let voters = &self.voters.voters;
         out.sends.extend(voters.iter().map(|&to| {
             let mut message = Message::default();
@@ -99,7 +96,8 @@ impl Member {
         }));
     }
 
-    /// Another says that this member is one no more. A learner may know it from this very member.
+    /// Handles a peer's report that this member was removed. A learner's report is no confirmation for a voter, because
+    /// the learner may have the entry from that voter alone.
     pub(crate) fn told_removed(&self, from: u64, out: &mut Effects) {
         let voters = &self.voters.voters;
         if voters.contains(&from) || !voters.contains(&self.config.id) && !self.is_removed() {
@@ -112,7 +110,7 @@ impl Member {
         out.fatal.get_or_insert(Fatal::Removed { member });
     }
 
-    /// A former member talks as if it were one. True if so; it is told once that is durable here.
+    /// Returns whether `from` is a removed member, and notifies it if the removal is durable here.
     pub(crate) fn turn_away(&self, from: u64, out: &mut Effects) -> bool {
         let removed = self.machine.is_removed(from);
         if removed && self.persist.is_commit_recorded() {
@@ -124,11 +122,11 @@ impl Member {
         removed
     }
 
-    /// The members have changed: what is committed is to be on disk soon, whether or not there is more to write.
-    /// Who has nobody to talk to has nothing to write, so it writes an empty entry.
+    /// Makes sure that the commit index is persisted soon after a membership change, even without further writes. A
+    /// single member has no traffic to trigger a write, so it proposes an empty entry.
     pub(crate) fn record_members(&mut self, index: u64) {
         if self.leads() && self.node.raft.prs().get(self.config.id).is_none() {
-            // Removed while it led: it has no say in the log any more (Raft thesis 4.2.2).
+            // A removed leader steps down (Raft thesis 4.2.2).
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, raft::INVALID_ID);
         }
@@ -139,7 +137,7 @@ impl Member {
             message.set_msg_type(MessageType::MsgPropose);
             message.from = self.config.id;
             message.set_entries(vec![raft::eraftpb::Entry::default()].into());
-            // Whoever leads alone may propose.
+            // The leader of a single-member cluster can always propose.
             let _ = self.node.step(message);
             self.more = true;
         }

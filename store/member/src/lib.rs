@@ -1,12 +1,8 @@
-//! One store process as a value: raft, the machine, the watch hub and the leader's lease deadlines.
+//! One store member as a deterministic value: raft, the state machine, the watch hub and lease deadlines.
 //!
-//! Pure: no threads, files, sockets or clock. A shell feeds facts with [`Member::step`], once per
-//! turn collects orders with [`Member::settle`], performs them, and reports back with more facts.
-//! Nothing that depends on durability leaves before the shell has reported [`Input::Synced`].
-//!
-//! Start at `member.rs` (the turn), then `input.rs` and `effects.rs` (what goes in and out).
-//!
-//! [`Input::Synced`]: input::Input::Synced
+//! Uses no threads, files, sockets or clock. The shell passes inputs to [`Member::step`], calls [`Member::settle`] once
+//! per turn, executes the effects, and reports the results as new inputs. No output that depends on durability is
+//! released before [`Input::Synced`]. Start reading at `member.rs`, then `input.rs` and `effects.rs`.
 
 mod admission;
 pub mod answer;

@@ -1,5 +1,5 @@
-//! The entries since the last snapshot, in memory, as raft reads them. What is here has been
-//! handed to the disk; whether it is durable is known to raft (`on_persist_ready`), not here.
+//! Raft's `Storage`: the recent log entries, in memory.
+//! These entries have been submitted to the disk. Raft tracks which of them are durable (`on_persist_ready`).
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -9,25 +9,24 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::record::{Entry, EntryKind, Mark, Recovered, Vote, Voters};
 
-/// Bytes an entry costs beside its body, as raft estimates it.
+/// Per-entry overhead in bytes, as raft estimates it.
 const ENTRY_OVERHEAD: u64 = 12;
 
-/// The log as raft sees it.
 pub(crate) struct Log {
     /// Consecutive, from `start.0 + 1` on.
     entries: VecDeque<RaftEntry>,
     /// Index and term of the entry before the first one held. Moves only in `compact`.
     start: (u64, u64),
-    /// Bytes of the bodies held.
+    /// Total size of `entries`, including overhead.
     bytes: u64,
-    /// What raft asks once, when it starts.
+    /// The hard state and configuration that raft reads at startup.
     initial: RaftState,
-    /// Members that need entries which are not held any more. Raft asks through a shared reference.
+    /// Members that need a snapshot. A `RefCell`, because `Storage::snapshot` takes `&self`.
     asked: RefCell<BTreeSet<u64>>,
 }
 
 impl Log {
-    /// The log as found on disk, from `start` on.
+    /// Builds the log from the recovered entries after `start`.
     pub(crate) fn open(recovered: Recovered, start: &Mark) -> Self {
         let mut log = Self {
             entries: VecDeque::new(),
@@ -45,8 +44,8 @@ impl Log {
         log.append(tail);
         let vote = recovered.vote;
         let (last, last_term) = log.last();
-        // An append may be torn between its entries and its vote: then nobody has been told of
-        // the vote, but the term has been seen.
+        // An append may be torn between its entries and its hard state. The vote was then never sent, but the entries
+        // prove that the term was seen.
         let term = vote.term.max(last_term);
         let hard = HardState {
             term,
@@ -65,13 +64,12 @@ impl Log {
             .map_or(self.start, |entry| (entry.index, entry.term))
     }
 
-    /// Bytes of the bodies held.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Adds entries and returns how many bytes they hold; one at a position already held replaces
-    /// it and all after it.
+    /// Appends entries and returns their size in bytes. An entry at an existing index first truncates the log from that
+    /// index.
     pub(crate) fn append(&mut self, entries: Vec<RaftEntry>) -> u64 {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return 0;
@@ -91,12 +89,12 @@ impl Log {
         bytes
     }
 
-    /// Members that need a snapshot, since the last call.
+    /// Returns the members that have needed a snapshot since the last call.
     pub(crate) fn take_asked(&mut self) -> BTreeSet<u64> {
         std::mem::take(self.asked.get_mut())
     }
 
-    /// Forgets everything: the log goes on after this entry.
+    /// Drops all entries; the log continues after `index`.
     pub(crate) fn restart(&mut self, index: u64, term: u64) {
         self.entries.clear();
         self.bytes = 0;
@@ -108,8 +106,8 @@ impl Log {
         self.start.0
     }
 
-    /// Forgets entries up to `index`, which must be applied, but for the last `keep_entries` of them,
-    /// and fewer where they and what follows hold more than `keep_bytes`.
+    /// Drops entries up to `index`, which must be applied. Keeps the last `keep_entries` of them, or fewer if the log
+    /// would exceed `keep_bytes`.
     pub(crate) fn compact(&mut self, index: u64, keep_entries: u64, keep_bytes: u64) {
         while let Some(front) = self.entries.front() {
             let wanted = front.index + keep_entries > index && self.bytes <= keep_bytes;
@@ -182,8 +180,8 @@ impl Storage for Log {
         Ok(self.last().0)
     }
 
-    /// Snapshots travel beside raft's messages (`transfer.rs`), so raft is always told to come back
-    /// later; by then the member has what it needs, and says so as to an append.
+    /// Always reports "temporarily unavailable", because snapshots are sent outside raft (`transfer.rs`). The receiver
+    /// later acknowledges the snapshot with an ordinary append response.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
         self.asked.borrow_mut().insert(to);
         Err(raft::Error::Store(
@@ -199,7 +197,7 @@ fn cost(entry: &RaftEntry) -> u64 {
 fn to_raft(entry: Entry) -> RaftEntry {
     let mut raft_entry = RaftEntry::default();
     raft_entry.set_entry_type(match entry.kind {
-        // The first entry lies before what raft sees.
+        // The bootstrap entry precedes raft's first index, so raft never reads it.
         EntryKind::Normal | EntryKind::Bootstrap => EntryType::EntryNormal,
         EntryKind::Members => EntryType::EntryConfChange,
         EntryKind::MembersJoint => EntryType::EntryConfChangeV2,
@@ -210,7 +208,7 @@ fn to_raft(entry: Entry) -> RaftEntry {
     raft_entry
 }
 
-/// The record of a raft entry; the body is shared.
+/// Converts a raft entry to its stored form without copying the body.
 pub(crate) fn to_record(entry: &RaftEntry) -> Entry {
     Entry {
         index: entry.index,
@@ -224,7 +222,7 @@ pub(crate) fn to_record(entry: &RaftEntry) -> Entry {
     }
 }
 
-/// The record of raft's hard state.
+/// Converts raft's hard state to its stored form.
 pub(crate) fn vote(hard: &HardState) -> Vote {
     Vote {
         term: hard.term,

@@ -1,9 +1,8 @@
-//! The member and its turn: facts in, orders out.
+//! [`Member`] and its turn: inputs in, effects out.
 //!
-//! [`Member::step`] only notes and answers what can be answered at once; [`Member::settle`] does
-//! everything that is worth doing once per turn: propose all that is queued as one batch, begin one
-//! read round, take what raft has ready, apply, publish. Raft's disk progress is asynchronous: an
-//! entry is applied once raft knows it both committed and durable here.
+//! [`Member::step`] records an input and replies only if it can do so at once. [`Member::settle`] does the batched work
+//! once per turn: it proposes the queue, starts a read round, handles raft's `Ready`, applies and publishes. Disk
+//! writes are asynchronous; an entry is applied once it is both committed and locally durable.
 
 use std::collections::BTreeMap;
 
@@ -43,14 +42,14 @@ use crate::snapshots::Snapshots;
 use crate::space::Space;
 use crate::transfer::Transfers;
 
-/// One store process as a value.
+/// The complete state of one store member.
 pub struct Member {
     pub(crate) config: Config,
     pub(crate) node: RawNode<Log>,
     pub(crate) machine: Machine,
     pub(crate) hub: Hub,
     pub(crate) proposals: Proposals,
-    /// Highest term of an entry applied in this life.
+    /// Highest term of an entry applied since startup.
     pub(crate) applied_term: u64,
     pub(crate) reads: Reads,
     pub(crate) forwarding: Forwarding,
@@ -61,38 +60,36 @@ pub struct Member {
     pub(crate) transfers: Transfers,
     pub(crate) election: Election,
     pub(crate) random: Random,
-    /// As of the last look; differences become notices.
+    /// The last observed role. Changes produce notices.
     pub(crate) role: Role,
     /// Voter set as of the last entry applied.
     pub(crate) voters: Voters,
     pub(crate) persist: Persist,
     pub(crate) handover: Option<Handover>,
     pub(crate) fitness: Fitness,
-    /// Whether it may vote and acknowledge.
     pub(crate) admission: Admission,
-    /// The latest promise of each peer.
+    /// The latest vote or acknowledgement received from each peer.
     pub(crate) promises: BTreeMap<u64, Promise>,
-    /// It was removed.
+    /// Set once this member has applied its own removal.
     pub(crate) leaving: Option<Leaving>,
-    /// Others that were.
     pub(crate) former: Former,
-    /// When each peer was heard of last.
+    /// When the last message from each peer arrived.
     pub(crate) heard: BTreeMap<u64, Moment>,
-    /// When to see next whether the others know what this member is called.
+    /// When to next check that this member's name and client URLs are published.
     pub(crate) publish_at: Moment,
     /// A compaction has left versions to be removed.
     pub(crate) scrubbing: bool,
-    /// Watch streams may have something to be shown.
+    /// Watch streams may have responses to deliver.
     pub(crate) watch_dirty: bool,
     pub(crate) next_progress: Moment,
-    /// The turn ended before all was done: another should follow at once.
+    /// Work remains, so the next turn should start immediately.
     pub(crate) more: bool,
     pub(crate) counts: Counts,
 }
 
-/// A member cannot be opened on what was found.
+/// Raft could not be initialized from the configuration and the recovered log.
 #[derive(Debug, thiserror::Error)]
-#[error("open member {id:016x} on its log")]
+#[error("start raft for member {id:016x}")]
 pub struct OpenError {
     id: u64,
     #[source]
@@ -100,11 +97,11 @@ pub struct OpenError {
 }
 
 impl Member {
-    /// A member on what the shell found on disk; `machine` holds the state of `recovered.mark`.
-    /// The first [`Member::settle`] may already have orders.
+    /// Opens a member from the recovered log. `machine` must hold the state at `recovered.mark`. The first
+    /// [`Member::settle`] may already produce effects.
     ///
     /// # Errors
-    /// When the settings contradict each other (raft's words).
+    /// Fails if raft rejects the configuration.
     pub fn open(
         config: Config,
         mut machine: Machine,
@@ -169,7 +166,7 @@ impl Member {
             .copied()
             .collect();
         if disk == Found::NothingJoining {
-            // The others have served, or have nothing to tell.
+            // Query only the members that have served; the rest know nothing about this one.
             let started = config.members.iter();
             let started = started.filter(|member| !member.client_urls.is_empty());
             others = started.map(|member| member.id).collect();
@@ -179,7 +176,7 @@ impl Member {
         let admission = Admission::new(disk, on_disk, others, now);
         let persist = Persist::new(log::vote(&node.raft.hard_state()), founding);
         if voters.voters == [id] {
-            // Nobody else can win: no need to wait and see.
+            // A sole voter need not wait for an election timeout.
             node.campaign().map_err(failed)?;
         }
         election.fix_timeout(&mut node);
@@ -222,8 +219,7 @@ impl Member {
         })
     }
 
-    /// Takes note of a fact. Orders it calls for at once are added to `out`; the rest comes with
-    /// the turn's [`Member::settle`].
+    /// Processes one input. Immediate effects are added to `out`; the rest follow in [`Member::settle`].
     pub fn step(&mut self, now: Moment, input: Input, out: &mut Effects) {
         match input {
             Input::Propose { token, command } => self.propose(now, token, command, out),
@@ -256,7 +252,7 @@ impl Member {
         }
     }
 
-    /// Ends a turn: everything the facts since the last one call for.
+    /// Ends a turn: does the batched work for all inputs since the previous call.
     pub fn settle(&mut self, now: Moment, out: &mut Effects) {
         self.more = false;
         self.ask_for_admission(now, out);
@@ -295,14 +291,14 @@ impl Member {
         self.send_snapshots(now, out);
         self.work_in_slices(now, out);
         self.feed_watchers(now, out);
-        // More than fits one append, or queued by what was applied just now.
+        // Proposals remain if they exceeded one append or were queued while applying.
         self.more |= proposed && self.proposals.has_queued();
         self.counts.committed_index = self.node.raft.raft_log.committed;
         self.counts.applied_index = self.machine.applied().0;
         self.counts.proposals_pending = self.proposals.pending() as u64;
     }
 
-    /// When to call [`Member::settle`] even if no fact has arrived.
+    /// Returns when to call [`Member::settle`] even if no input arrives.
     #[must_use]
     pub fn next_deadline(&self, now: Moment) -> Moment {
         if self.more {
@@ -332,7 +328,7 @@ impl Member {
             .min(self.next_progress)
     }
 
-    /// The header of an answer made now.
+    /// Returns a response header for the current state.
     #[must_use]
     pub fn header(&self) -> Header {
         Header {
@@ -343,38 +339,35 @@ impl Member {
         }
     }
 
-    /// The state, to look at.
     #[must_use]
     pub const fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// Running numbers, for metrics.
     #[must_use]
     pub const fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// How many watch, for metrics.
+    /// Returns the watch hub's metrics.
     #[must_use]
     pub fn watched(&self) -> store_watch::hub::Counts {
         self.hub.counts()
     }
 
-    /// Whether this member leads.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Whether this member does not vote.
+    /// Whether this member is a learner.
     #[must_use]
     pub fn learns(&self) -> bool {
         self.voters.learners.contains(&self.config.id)
     }
 
-    /// Whether a linearizable request would be served: a leader is known and, where it is this
-    /// member, has committed in its term; and nothing is known to be wrong with this member.
+    /// Whether a linearizable request would be served. That requires a known leader, a commit in the current term if
+    /// this member leads, and no failed or pending initial corruption check.
     #[must_use]
     pub fn ready(&self) -> bool {
         self.is_led() && !self.checks.apart()
@@ -383,7 +376,7 @@ impl Member {
     /// Whether a read round may begin.
     pub(crate) fn is_led(&self) -> bool {
         if self.leaving.is_some() {
-            // Those who are left may decide without it.
+            // The remaining members can commit without this one.
             false
         } else if self.leads() {
             self.node.raft.commit_to_current_term()
@@ -400,7 +393,7 @@ impl Member {
         });
     }
 
-    /// Answers whoever has asked.
+    /// Replies to a local client, or to the peer that forwarded the read.
     pub(crate) fn answer(&self, asker: Asker, outcome: Result<Body, Failure>, out: &mut Effects) {
         match asker {
             Asker::Client(token) => self.reply(token, outcome, out),
@@ -419,7 +412,7 @@ impl Member {
         }
     }
 
-    /// Term and leader, as rounds of reads remember them.
+    /// Returns the current term and leader id.
     pub(crate) const fn under(&self) -> (u64, u64) {
         (self.node.raft.r.term, self.node.raft.r.leader_id)
     }
@@ -473,13 +466,13 @@ impl Member {
         self.leads() && self.node.raft.lead_transferee.is_none()
     }
 
-    /// Whether the leader may propose what it wants itself. Before all of earlier terms is applied, it
-    /// does not know the leases for sure.
+    /// Whether the leader may propose its own commands. Its view of the leases is reliable only after all entries of
+    /// earlier terms are applied.
     fn may_decide(&self) -> bool {
         self.may_propose() && self.expiry.is_active() && self.space.has_room()
     }
 
-    /// What the leader itself wants: ends of leases, their checkpoints, the quota alarm.
+    /// Queues the leader's own commands: lease expiries, lease checkpoints and quota changes or alarms.
     fn propose_due(&mut self, now: Moment) {
         if !self.may_decide() {
             return;
@@ -503,7 +496,7 @@ impl Member {
         self.space.spend(bytes);
     }
 
-    /// Hands queued proposals to raft; false when it would not have them now.
+    /// Passes queued proposals to raft. Returns false if raft cannot accept them now.
     fn propose_queued(&mut self) -> bool {
         if !self.may_propose() {
             return false;
@@ -533,7 +526,7 @@ impl Member {
         }
     }
 
-    /// Work that must not hold up a turn: a slice of each.
+    /// Does a bounded amount of each background task, so that the turn stays short.
     fn work_in_slices(&mut self, now: Moment, out: &mut Effects) {
         if self.scrubbing {
             self.scrubbing = !self.machine.scrub(limits::SCRUB_RECORDS_PER_TURN);

@@ -1,6 +1,5 @@
-//! Whether the members may change now: the rules that keep a majority able to decide, as etcd has them
-//! (`--strict-reconfig-check`). Decides from the members as replicated and from what the leader has
-//! heard of them; changes nothing.
+//! Checks that a membership change leaves a working quorum, like etcd's `--strict-reconfig-check`.
+//! Reads the replicated member list and the leader's record of active peers; changes nothing.
 
 use std::collections::BTreeSet;
 
@@ -10,19 +9,17 @@ use store_machine::command::MemberChange;
 use crate::answer::Forbidden;
 use crate::effects::Shortfall;
 
-/// What the leader knows.
+/// The leader's view of the cluster.
 pub(crate) struct View {
-    /// All members.
     pub(crate) members: Vec<MemberRecord>,
-    /// Those heard of lately, this one among them.
+    /// Recently active members, including the leader.
     pub(crate) heard: BTreeSet<u64>,
-    /// Last entry of the leader's log.
+    /// The leader's last log index.
     pub(crate) last: u64,
-    /// Last entry known to be in the log of the member to be promoted.
+    /// Match index of the learner to be promoted.
     pub(crate) matched: u64,
-    /// How many may learn at a time.
     pub(crate) learners_max: usize,
-    /// Look at who has started and who has been heard of.
+    /// Require a quorum of started and active voters.
     pub(crate) strict: bool,
 }
 
@@ -30,7 +27,7 @@ pub(crate) struct View {
 const IN_SYNC_PERCENT: u64 = 90;
 
 impl View {
-    /// Whether a change that the machine would make is safe.
+    /// Checks that a change, already validated by the state machine, is safe.
     pub(crate) fn check(&self, change: &MemberChange) -> Result<(), Forbidden> {
         match change {
             MemberChange::Update { .. } => Ok(()),
@@ -43,10 +40,10 @@ impl View {
                 }
             }
             MemberChange::Add(_) => {
-                // One that has not started yet: it counts for the majority and not towards it.
+                // The new member has not started: it raises the quorum but does not help to reach it.
                 let (voters, started, active) = self.voters(None);
                 if voters == 1 && started == 1 {
-                    // The one way from one to more.
+                    // Without this exception a single-member cluster could not add a voter.
                     return Ok(());
                 }
                 self.majority(voters + 1, started, active)
@@ -71,7 +68,7 @@ impl View {
         }
     }
 
-    /// What a change would leave of the voters, in numbers.
+    /// Returns the voter counts after `change`.
     pub(crate) fn shortfall(&self, change: &MemberChange) -> Shortfall {
         let without = match change {
             MemberChange::Remove { id } => Some(*id),
@@ -105,7 +102,7 @@ impl View {
         }
     }
 
-    /// Whether enough of so many voters are there; of none there never are, asked strictly or not.
+    /// Checks that the started and active voters form a quorum. Zero voters fail even without `strict`.
     fn majority(&self, voters: usize, started: usize, active: usize) -> Result<(), Forbidden> {
         let quorum = voters / 2 + 1;
         if voters == 0 || self.strict && started < quorum {
@@ -117,7 +114,7 @@ impl View {
         }
     }
 
-    /// Voters but for one: all, started, heard of.
+    /// Counts all, started and active voters, excluding `without`.
     fn voters(&self, without: Option<u64>) -> (usize, usize, usize) {
         let voters = self
             .members
@@ -137,7 +134,7 @@ impl View {
 mod tests {
     use super::*;
 
-    /// `v` votes, `l` learns; in upper case it is heard of; `.` before it says it never started.
+    /// `v` is a voter, `l` a learner. Upper case means active; a leading `.` means never started.
     fn view(members: &str) -> View {
         let mut view = View {
             members: Vec::new(),

@@ -1,7 +1,7 @@
-//! What members say to each other. Raft's own messages pass through; the rest lets any member serve
-//! every request: proposals and lease calls go to the leader, answers come back.
+//! Messages between members. Besides raft's own, they let any member serve any request by forwarding proposals and
+//! lease queries to the leader.
 //!
-//! Nothing here is believed to arrive, to arrive once, or in order. The byte form is in `peer/`.
+//! Messages may be lost, duplicated or reordered. The encoding is in `peer/`.
 
 pub mod admission;
 pub mod check;
@@ -21,108 +21,100 @@ use crate::answer::{Body, Failure};
 use crate::input::Read;
 use crate::record::Mark;
 
-/// What members say to each other.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerMessage {
-    /// Raft's own.
     Raft(Box<raft::eraftpb::Message>),
-    /// To the leader: put these into the log.
+    /// Follower to leader: commands to propose.
     Forward(Box<Forward>),
-    /// Back from it: some of them were not put into the log, and will not be.
+    /// Leader to follower: forwarded commands that will not be proposed.
     Declined(Box<Declined>),
-    /// To the leader: a question that only it can answer.
+    /// Follower to leader: a lease query.
     Ask(Box<Ask>),
-    /// Back from it.
+    /// Leader to follower: the response to a lease query.
     Answer(Box<Answer>),
-    /// To a member that lags: a part of a snapshot.
+    /// Leader to a lagging member: one part of a snapshot.
     SnapshotPart(Box<SnapshotPart>),
-    /// Back from it: how much it has.
+    /// Acknowledges snapshot parts.
     SnapshotGot(SnapshotGot),
-    /// To a former member: it is one no more.
+    /// Notifies the recipient that it was removed from the cluster.
     Removed,
-    /// About whether all hold the same.
+    /// A corruption check message.
     Check(CheckMessage),
-    /// About who may take part.
+    /// A startup admission message.
     Admission(AdmissionMessage),
 }
 
-/// Names the life of a member that said something, so that no answer reaches the next one.
+/// A random id for one run of a member's process, so that responses meant for an earlier run are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life(pub u64);
 
-/// Proposals of a follower's clients. Their entries say who forwarded them, so the follower knows
-/// their outcome when it applies them; see `forwarding.rs`.
+/// Proposals forwarded by a follower. Their entries record the origin, so the follower learns each outcome when it
+/// applies the entry; see `forwarding.rs`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Forward {
-    /// Term in which the receiver leads; in no other may it propose them.
+    /// The receiver may propose the commands only as leader of this term.
     pub term: u64,
-    /// Life of the sender.
+    /// The sender's incarnation.
     pub life: Life,
-    /// Number of this message among those the sender forwards in its life. What comes twice is
-    /// known by it.
+    /// Sequence number within the sender's incarnation, used to detect duplicates.
     pub message: u64,
-    /// Number of the first proposal; the others follow.
+    /// Number of the first proposal; the rest are numbered consecutively.
     pub first: u64,
-    /// The proposals.
     pub commands: Vec<Command>,
 }
 
-/// Proposals that were not proposed.
+/// Forwarded proposals that the leader did not propose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Declined {
-    /// Life of the member that forwarded them.
+    /// Incarnation of the forwarding member.
     pub life: Life,
-    /// Which ones, and why.
+    /// Proposal numbers with their failures.
     pub proposals: Vec<(u64, Failure)>,
 }
 
-/// A question for the leader; asking twice does no harm.
+/// An idempotent lease query for the leader.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ask {
-    /// Life of the sender.
+    /// The sender's incarnation.
     pub life: Life,
-    /// Number of the question in it.
+    /// Sequence number within that incarnation.
     pub number: u64,
-    /// What: a keep-alive, a time to live, or all leases.
+    /// A keep-alive, a time-to-live query or a lease listing.
     pub read: Read,
 }
 
-/// The answer to an [`Ask`].
+/// The response to [`Ask`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
-    /// Life of the member that asked.
+    /// Copied from the query.
     pub life: Life,
-    /// Number of its question.
+    /// Copied from the query.
     pub number: u64,
-    /// What came of it.
     pub outcome: Result<Body, Failure>,
 }
 
 /// A part of a snapshot; see `transfer.rs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotPart {
-    /// Names the transfer.
+    /// Random id of the transfer.
     pub transfer: u64,
-    /// What the snapshot stands for.
     pub mark: Mark,
-    /// Length of the whole.
+    /// Total size of the snapshot.
     pub bytes: u64,
-    /// Where this part begins.
     pub offset: u64,
-    /// The part. The whole ends with a checksum of its own.
+    /// Parts have no checksum; the snapshot as a whole ends with one.
     pub content: Bytes,
 }
 
-/// How far a snapshot has come.
+/// Acknowledges the snapshot bytes received so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotGot {
-    /// Which transfer.
     pub transfer: u64,
-    /// Next offset wanted; 0 when nothing is there (any more).
+    /// The next expected offset; 0 if the receiver has no data for this transfer.
     pub next: u64,
 }
 
-/// Who forwarded a proposal; stands in its entry.
+/// Identifies a forwarded proposal. Stored in its log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) member: u64,

@@ -1,4 +1,5 @@
-//! What has been handed to the disk, and what of it is durable: the order of appends as data.
+//! Turns raft's `Ready`s into numbered appends and tracks which of them are durable.
+//! Decides which messages may be sent at once and which must wait for a sync.
 
 use std::collections::VecDeque;
 
@@ -10,32 +11,32 @@ use crate::log;
 use crate::moment::Moment;
 use crate::record::{Entry, EntryKind, Mark, Vote};
 
-/// What raft wants to be sent.
+/// The outgoing messages of one `Ready`.
 pub(crate) struct Messages {
-    /// As soon as the vote that gives it the right to is durable.
+    /// May be sent as soon as the current term and vote are durable.
     pub(crate) at_once: Vec<Message>,
-    /// Once all of this ready is durable.
+    /// May be sent once the whole `Ready` is durable.
     pub(crate) after_sync: Vec<Message>,
 }
 
-/// Appends of one life, by number. Invariant: `synced <= appended`.
+/// Tracks the appends since startup by number. Invariant: `synced <= appended`.
 #[derive(Debug)]
 pub(crate) struct Persist {
-    /// Last one ordered; moves only in `order`.
+    /// The last append submitted; moves only in `order`.
     appended: u64,
-    /// Last one reported durable; moves only in `note_synced`.
+    /// The last append reported durable; moves only in `note_synced`.
     synced: u64,
-    /// Last one that held a vote or a new term.
+    /// The last append that changed the term or vote.
     vote_appended: u64,
-    /// Vote and term as ordered last, with the commit index as known now.
+    /// The last submitted term and vote, with the current commit index.
     vote: Vote,
-    /// Appends that are not durable, and when each was ordered.
+    /// Unsynced appends and their submission times.
     waiting: VecDeque<(u64, Moment)>,
-    /// The commit index that must be on disk soon; `None` once it has been ordered.
+    /// A commit index that must be persisted soon; `None` once it has been submitted.
     commit_wanted: Option<u64>,
-    /// Append that holds it.
+    /// The append that carries that commit index.
     commit_appended: u64,
-    /// A new cluster's first entry, until it is ordered: before all others.
+    /// A new cluster's bootstrap entry. It is written ahead of the first append's entries.
     bootstrap: Option<Founding>,
 }
 
@@ -53,22 +54,22 @@ impl Persist {
         }
     }
 
-    /// The next append is to say that this index is committed. As a rule that is written when something else is.
+    /// Forces a write of the commit index once it reaches `index`. Normally it is written only along with other data.
     pub(crate) const fn record_commit(&mut self, index: u64) {
         self.commit_wanted = Some(index);
     }
 
-    /// Whether what was to be recorded is durable.
+    /// Whether the index passed to [`Persist::record_commit`] is durable.
     pub(crate) const fn is_commit_recorded(&self) -> bool {
         self.commit_wanted.is_none() && self.commit_appended <= self.synced
     }
 
-    /// Whether everything ordered is durable.
+    /// Whether all submitted appends are durable.
     pub(crate) const fn is_idle(&self) -> bool {
         self.synced == self.appended
     }
 
-    /// Since when the oldest append waits for the disk.
+    /// Returns when the oldest unsynced append was submitted.
     pub(crate) fn waits_since(&self) -> Option<Moment> {
         self.waiting.front().map(|(_, at)| *at)
     }
@@ -89,7 +90,7 @@ impl Persist {
         {}
     }
 
-    /// Orders what one of raft's readies has for the disk, and what must wait for it.
+    /// Emits the append for one `Ready`, together with the messages that must wait for it.
     pub(crate) fn order(
         &mut self,
         now: Moment,
@@ -101,7 +102,7 @@ impl Persist {
     ) {
         let current = vote.unwrap_or(self.vote);
         let must_vote = (current.term, current.voted_for) != (self.vote.term, self.vote.voted_for);
-        // Where only the commit index moved, it is worth a record when one is written anyway, or wanted.
+        // A change of only the commit index is written along with other data, or when `record_commit` asks for it.
         self.vote = current;
         let must_commit = self.commit_wanted.take_if(|index| *index <= current.commit);
         if must_commit.is_some() {
@@ -115,13 +116,13 @@ impl Persist {
         if self.vote_appended <= self.synced {
             out.sends.extend(at_once);
         } else {
-            // A sole voter leads before its vote is durable. Were a learner to hear of it, a crash could make
-            // it lead twice in one term, and say two things.
+            // A sole voter becomes leader before its vote is durable. If it replicated to a learner now and then
+            // crashed, it could lead the same term again and send conflicting entries.
             then.extend(at_once);
         }
         for message in messages.after_sync {
-            // A heartbeat's answer promises nothing about the log; it may overtake entries on
-            // their way to the disk, but not a vote.
+            // A heartbeat response acknowledges no entries, so it need not wait for them to be synced. It must still
+            // wait for the term and vote.
             let heartbeat = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
             if heartbeat && self.vote_appended <= self.synced {
                 out.sends.push(Envelope::from(message));
@@ -146,7 +147,7 @@ impl Persist {
                 body,
             }
         });
-        // Messages alone only wait; they give the disk nothing to write.
+        // An append that only holds back messages writes nothing.
         let vote = (must_record || !entries.is_empty()).then_some(self.vote);
         let entries = entries.iter().map(log::to_record);
         out.appends.push(Append {

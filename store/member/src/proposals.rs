@@ -1,13 +1,9 @@
-//! Commands on their way into the log, and who waits for them.
+//! Tracks proposals from the queue until their entries are applied, with their limits and deadlines.
 //!
-//! A proposal is queued, then proposed with all others of its turn, then waits at its index until
-//! the entry there is applied. Owns admission and deadlines; knows nothing of what commands do.
-//!
-//! One that was proposed, here or by the leader it was forwarded to, belongs to that leader's term: a
-//! leader proposes only what came in its term. Terms in a log do not descend (Raft paper 5.3, log
-//! matching), so when the first entry of a later term is applied, what is still without an outcome has
-//! none and will never have one: it is queued anew, and is carried out once all the same. Until then
-//! its clients wait; a change of leaders is no reason to fail.
+//! A local or forwarded proposal is bound to one term, because a leader proposes only what it received in its own term.
+//! Terms in a log never decrease (Raft paper 5.3, log matching). So once an entry of a later term is applied, a
+//! proposal without an outcome can never commit; it is requeued and still executes only once. Clients keep waiting
+//! meanwhile, so a leader change does not fail their requests.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,36 +18,36 @@ use crate::limits::{APPEND_BYTES_MAX, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX, PRO
 use crate::moment::Moment;
 use crate::peer::{Life, Origin};
 
-/// First byte of an entry's body: a command follows, and nothing else.
+/// First byte of an entry body that holds only a command.
 const PLAIN_COMMAND: u8 = 0;
 
-/// The same: the member, life and number of who forwarded it follow (8 bytes each), then the command.
+/// First byte of a forwarded entry's body. Member id, incarnation and proposal number (8 bytes each) precede the
+/// command.
 const FORWARDED_COMMAND: u8 = 1;
 
-/// Bytes before the command then.
+/// Header length of a forwarded entry.
 const FORWARDED_HEAD: usize = 25;
 
-/// Not yet handed to raft.
+/// A proposal not yet passed to raft.
 #[derive(Debug)]
 pub(crate) struct Queued {
-    /// `None` when the member itself, or another, proposes.
+    /// `None` for the member's own commands and for forwarded ones.
     pub(crate) token: Option<Token>,
-    /// Who forwarded it.
     pub(crate) origin: Option<Origin>,
-    /// In which term it was forwarded: in no other may it be proposed. 0 when nobody did.
+    /// The only term in which a forwarded proposal may be proposed; 0 for a local one.
     term: u64,
     deadline: Moment,
-    /// About what it holds on to.
+    /// Approximate memory use.
     bytes: u64,
     pub(crate) command: Command,
 }
 
-/// Handed to raft, not yet applied.
+/// A proposal passed to raft and not yet applied.
 #[derive(Debug)]
 struct InFlight {
     index: u64,
     term: u64,
-    /// `None` when nobody waits, or nobody does any more.
+    /// `None` if no local client waits for it, or the request has timed out.
     token: Option<Token>,
     deadline: Moment,
     bytes: u64,
@@ -59,15 +55,15 @@ struct InFlight {
     command: Command,
 }
 
-/// Handed to the leader, not yet applied here.
+/// A proposal sent to the leader and not yet applied here.
 #[derive(Debug)]
 struct Forwarded {
-    /// In which it leads.
+    /// The term of the leader it was sent to.
     term: u64,
     token: Option<Token>,
     deadline: Moment,
     bytes: u64,
-    /// To be forwarded again when the leader did not propose it.
+    /// Kept for a retry in case it does not commit in that term.
     command: Command,
 }
 
@@ -75,30 +71,29 @@ struct Forwarded {
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     queued: VecDeque<Queued>,
-    /// Those of `queued` that change raft's members.
+    /// Number of configuration changes in `queued`.
     queued_changes: usize,
-    /// On the leader, taken out of `queued`: changes of raft's members, which go one by one.
+    /// Leader only: configuration changes moved out of `queued`, to be proposed one at a time.
     changes: VecDeque<Queued>,
-    /// Ascending by term, then by index; of terms in which this member leads or led.
+    /// Ordered by term, then index. May span several terms that this member led.
     in_flight: VecDeque<InFlight>,
-    /// The first so many of `in_flight` have been given up by deadline.
+    /// Number of timed-out proposals at the front of `in_flight`.
     given_up: usize,
-    /// By number, given out in the order of deadlines; terms do not descend.
+    /// Keyed by proposal number. Deadlines and terms never decrease with the number.
     forwarded: BTreeMap<u64, Forwarded>,
-    /// Number of the next to be forwarded.
     next_forwarded: u64,
-    /// Of all in the three places.
+    /// Total size of all pending proposals.
     bytes: u64,
 }
 
-/// What waited at an index.
+/// The local proposal that belongs to an applied entry.
 pub(crate) struct Arrived {
     pub(crate) token: Option<Token>,
     pub(crate) command: Command,
 }
 
 impl Proposals {
-    /// Whether one more may be taken from a client.
+    /// Whether there is capacity for another client proposal.
     pub(crate) fn admits(&self) -> bool {
         self.pending() < PROPOSALS_MAX && self.bytes < PROPOSAL_BYTES_MAX
     }
@@ -108,17 +103,16 @@ impl Proposals {
         self.queued.len() + self.changes.len() + self.in_flight.len() + self.forwarded.len()
     }
 
-    /// Whether some wait to be proposed.
     pub(crate) fn has_queued(&self) -> bool {
         !self.queued.is_empty()
     }
 
-    /// Takes a proposal. Deadlines must not descend: they are checked from the front.
+    /// Queues a proposal. Deadlines must not decrease, because only the front is checked for timeouts.
     pub(crate) fn queue(&mut self, token: Option<Token>, deadline: Moment, command: Command) {
         self.push(token, None, deadline, command);
     }
 
-    /// Takes a proposal that another member has forwarded in a term in which this one leads.
+    /// Queues a proposal forwarded to this member as leader of `term`.
     pub(crate) fn queue_forwarded(
         &mut self,
         origin: Origin,
@@ -149,8 +143,8 @@ impl Proposals {
         });
     }
 
-    /// Takes what is queued, up to [`MESSAGE_BYTES_MAX`], to be forwarded: the number of the first
-    /// and the commands. They wait from now on until they are applied here, or a later term begins.
+    /// Dequeues about [`MESSAGE_BYTES_MAX`] of commands for forwarding and returns them with the first one's number.
+    /// They stay pending until they are applied here or a later term begins.
     pub(crate) fn forward(&mut self, term: u64) -> Option<(u64, Vec<Command>)> {
         let first = self.next_forwarded;
         let mut commands = Vec::new();
@@ -174,7 +168,7 @@ impl Proposals {
         (!commands.is_empty()).then_some((first, commands))
     }
 
-    /// Sets changes of raft's members apart from the rest: this member leads.
+    /// Leader only: moves configuration changes into their own queue.
     pub(crate) fn sort_changes(&mut self) {
         if self.queued_changes == 0 {
             return;
@@ -189,25 +183,24 @@ impl Proposals {
         }
     }
 
-    /// Whether a change waits to be proposed.
     pub(crate) fn has_changes(&self) -> bool {
         !self.changes.is_empty()
     }
 
-    /// The next change to be proposed; [`Proposals::proposed`] takes it back in.
+    /// Dequeues the next configuration change. Pass it to [`Proposals::proposed`] once raft has accepted it.
     pub(crate) fn take_change(&mut self) -> Option<Queued> {
         let queued = self.changes.pop_front()?;
         self.bytes -= queued.bytes;
         Some(queued)
     }
 
-    /// It could not be proposed yet.
+    /// Requeues a change that could not be proposed yet.
     pub(crate) fn put_back_change(&mut self, queued: Queued) {
         self.bytes += queued.bytes;
         self.changes.push_front(queued);
     }
 
-    /// It was proposed, as the last entry of the log.
+    /// Tracks a change that raft has appended as its last entry.
     pub(crate) fn proposed(&mut self, index: u64, term: u64, queued: Queued) {
         self.bytes += queued.bytes;
         self.in_flight.push_back(InFlight {
@@ -220,15 +213,15 @@ impl Proposals {
         });
     }
 
-    /// A forwarded proposal has an outcome: who waits for it.
+    /// Completes a forwarded proposal and returns the waiting request, if any.
     pub(crate) fn returned(&mut self, number: u64) -> Option<Token> {
         let forwarded = self.forwarded.remove(&number)?;
         self.bytes -= forwarded.bytes;
         forwarded.token
     }
 
-    /// An entry of `term` is being applied, the first of its term: what was proposed in earlier ones and
-    /// has no outcome is queued again, ahead of what came later.
+    /// Called when the first entry of `term` is applied. Moves unresolved proposals of earlier terms to the front of
+    /// the queue.
     pub(crate) fn renew(&mut self, term: u64) {
         let mut again = Vec::new();
         while let Some(dead) = self.in_flight.pop_front_if(|front| front.term < term) {
@@ -245,7 +238,7 @@ impl Proposals {
         again.sort_by_key(|(_, deadline, ..)| *deadline);
         for (token, deadline, bytes, command) in again.into_iter().rev() {
             if token.is_none() {
-                // What a member itself wanted, it wanted as leader; others look after theirs.
+                // The member's own commands were valid only for that term, and peers retry the ones they forwarded.
                 self.bytes -= bytes;
                 continue;
             }
@@ -261,7 +254,8 @@ impl Proposals {
         }
     }
 
-    /// Entries were passed over, and with them any outcome there was. Calls `lost` with each token.
+    /// Drops all proposed and forwarded proposals after a snapshot has made their outcomes unknown. Calls `lost` with
+    /// each token.
     pub(crate) fn lose(&mut self, mut lost: impl FnMut(Token)) {
         let in_flight = self.in_flight.drain(..).map(|it| (it.token, it.bytes));
         let forwarded = std::mem::take(&mut self.forwarded).into_values();
@@ -326,8 +320,8 @@ impl Proposals {
         true
     }
 
-    /// The entry at `index` of `term` is being applied: who waits for it, and what it says. Earlier
-    /// terms have been settled by [`Proposals::renew`].
+    /// Returns the local proposal for the entry being applied, if any. [`Proposals::renew`] has already removed those
+    /// of earlier terms.
     pub(crate) fn arrive(&mut self, index: u64, term: u64) -> Option<Arrived> {
         let front = self.in_flight.front()?;
         if (front.term, front.index) > (term, index) {
@@ -337,7 +331,7 @@ impl Proposals {
         assert_eq!(
             (front.index, front.term),
             (index, term),
-            "a proposal of this member's term was passed over"
+            "a proposal of this member's term was skipped"
         );
         self.given_up = self.given_up.saturating_sub(1);
         self.bytes -= front.bytes;
@@ -347,8 +341,8 @@ impl Proposals {
         })
     }
 
-    /// This member leads in `term`, or in none: drops what others have forwarded in another, which they
-    /// forward again. What leads no more drops its own wishes, too; the rest goes to the next leader.
+    /// Handles a role change; `term` is set if this member now leads. Drops proposals forwarded for another term, which
+    /// their senders retry. A former leader also drops its own commands; client proposals go to the next leader.
     pub(crate) fn note_role(&mut self, led: bool, term: Option<u64>) {
         if led {
             for change in self.changes.drain(..).rev() {
@@ -361,7 +355,7 @@ impl Proposals {
         });
     }
 
-    /// Takes out of the queue what is not to be proposed.
+    /// Removes and returns the queued proposals that match `unwanted`.
     pub(crate) fn take_queued(&mut self, unwanted: impl Fn(&Queued) -> bool) -> Vec<Queued> {
         let (taken, kept) = std::mem::take(&mut self.queued)
             .into_iter()
@@ -373,8 +367,8 @@ impl Proposals {
         taken
     }
 
-    /// Calls `unproposed` and `unknown` with the tokens that have waited long enough: the first
-    /// were never proposed.
+    /// Times out overdue proposals. Calls `unproposed` for those that were still queued, and `unknown` for those that
+    /// may yet commit.
     pub(crate) fn give_up(
         &mut self,
         now: Moment,
@@ -415,7 +409,7 @@ impl Proposals {
         }
     }
 
-    /// When the next one has waited long enough.
+    /// Returns when the next proposal times out.
     pub(crate) fn next_deadline(&self) -> Moment {
         let in_flight = self.in_flight.get(self.given_up).map(|p| p.deadline);
         let queued = self.queued.front().map(|p| p.deadline);
@@ -429,10 +423,10 @@ impl Proposals {
     }
 }
 
-/// About how many bytes a command holds on to: what is large in it, and a little for the rest.
+/// Estimates a command's memory use: its keys and values plus a fixed overhead.
 #[must_use]
 pub fn command_bytes(command: &Command) -> u64 {
-    /// An entry's own bytes, a small command among them.
+    /// Covers the entry itself and a small command.
     const REST: u64 = 64;
     REST + match command.bare() {
         Command::Put(put) => put_bytes(put),
@@ -465,7 +459,7 @@ fn keys_bytes(keys: &KeyRange) -> u64 {
     (keys.start.len() + end) as u64
 }
 
-/// The body of an entry.
+/// Encodes an entry body.
 pub(crate) fn body(origin: Option<Origin>, command: &Command) -> Vec<u8> {
     let mut body = Vec::new();
     begin_body(origin, &mut body);
@@ -490,14 +484,14 @@ pub(crate) fn decode(mut body: Bytes) -> Result<(Option<Origin>, Command), Decod
     Ok((origin, Command::decode(body.split_off(head))?))
 }
 
-/// The bytes of the command in an entry's body, without what a member says about it.
+/// Returns the encoded command in an entry body, without the origin header.
 #[must_use]
 pub fn command_in(body: &Bytes) -> Option<Bytes> {
     let (_, head) = read_head(body).ok()?;
     Some(body.slice(head..))
 }
 
-/// Who forwarded an entry, and where its command begins.
+/// Returns an entry's origin and the offset of its command.
 fn read_head(body: &[u8]) -> Result<(Option<Origin>, usize), DecodeError> {
     match body.first() {
         Some(&PLAIN_COMMAND) => Ok((None, 1)),
@@ -512,7 +506,7 @@ fn read_head(body: &[u8]) -> Result<(Option<Origin>, usize), DecodeError> {
         }
         _ => Err(DecodeError {
             offset: 0,
-            expected: "a command, forwarded or not",
+            expected: "a local or forwarded command",
         }),
     }
 }

@@ -1,4 +1,5 @@
-//! A small generator with a seed: all randomness of a member comes from here.
+//! A small seeded random number generator.
+//! It is a member's only source of randomness, which makes runs reproducible.
 
 /// `SplitMix64` (Steele, Lea, Flood 2014): one multiplication-xorshift chain per number. Not for
 /// secrets.
@@ -18,8 +19,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number in `from..to`; `from` when the range is empty. The bias of the remainder is far
-    /// below what matters for a timeout.
+    /// Returns a number in `from..to`, or `from` if the range is empty. The modulo bias is negligible for timeouts.
     pub(crate) const fn between(&mut self, from: u64, to: u64) -> u64 {
         if to <= from {
             return from;

@@ -1,4 +1,5 @@
-//! Answers to reads: what each kind of read looks at.
+//! Routes and executes each kind of read.
+//! The ReadIndex rounds that make reads linearizable are in `reads.rs`.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::member::Member;
 use crate::moment::Moment;
 
 impl Member {
-    /// Takes a read: answered at once, or after a round.
+    /// Serves a serializable read at once; queues any other for a ReadIndex round or for the leader.
     pub(crate) fn read(
         &mut self,
         now: Moment,
@@ -41,7 +42,7 @@ impl Member {
         }
     }
 
-    /// Answers the reads whose index is applied.
+    /// Serves the reads whose read index has been applied.
     pub(crate) fn answer_ripe_reads(&mut self, now: Moment, out: &mut Effects) {
         while let Some(ripe) = self.reads.ripe(self.machine.applied().0) {
             for waiting in ripe {
@@ -49,8 +50,8 @@ impl Member {
                 if !read.is_of_leader() || self.leads() {
                     self.answer_read(now, asker, read, out);
                 } else if let Asker::Client(token) = asker {
-                    // The round was confirmed by a leader that this member is not. A question of a peer
-                    // is not for this member any more.
+                    // This member is no longer the leader. It forwards its own clients' lease queries and drops those
+                    // of peers, which retry.
                     self.forwarding.add(token, read, waiting.deadline);
                 }
             }
@@ -58,7 +59,7 @@ impl Member {
     }
 
     fn answer_read(&mut self, now: Moment, asker: Asker, read: Read, out: &mut Effects) {
-        // Its state may have turned out to be wrong since this was asked.
+        // This member may have been found corrupt since the read arrived.
         if let Some(failure) = self.refuses()
             && Self::is_of_state(&read)
         {
@@ -132,7 +133,7 @@ impl Member {
                 ))
             }
             Read::Auth => Ok(Body::Auth(Arc::clone(self.machine.auth()))),
-            // No reader of the byte form makes one inside another, nor does any caller.
+            // Neither the decoder nor any caller nests `As`.
             Read::As { .. } => Err(Failure::Refused(Refusal::PermissionDenied)),
             Read::Members => Ok(Body::Members(self.members())),
             Read::Status => Ok(Body::Status(Box::new(self.status()))),

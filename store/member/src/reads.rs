@@ -1,11 +1,9 @@
-//! Linearizable reads by ReadIndex (Raft thesis 6.4): all reads that arrive while a round is out
-//! share the next one.
+//! Linearizable reads by ReadIndex (Raft thesis 6.4). Reads that arrive during a round share the next round.
 //!
-//! A round's context is made here, by the member that runs it, and never used twice: neither a
-//! delayed heartbeat answer nor a repeated request of a follower can confirm a round it was not
-//! meant for (the stale read of etcd issue 20418, repaired there by etcd-io/raft pull request
-//! 397). That is also why a follower's request is not handed to raft as it comes, but joins a round
-//! of the leader's own. A single voter's round is confirmed by raft at once: nobody else can commit.
+//! Each round gets a unique context from the member that runs it, so neither a delayed heartbeat response nor a
+//! follower's retry can confirm the wrong round (the stale read of etcd issue 20418, fixed by etcd-io/raft pull request
+//! 397). For the same reason a follower's request joins one of the leader's rounds instead of going to raft directly.
+//! Raft confirms a sole voter's round at once, because no other member can commit.
 
 use std::collections::VecDeque;
 
@@ -16,7 +14,6 @@ use crate::input::Read;
 use crate::limits::READS_MAX;
 use crate::moment::Moment;
 
-/// A read that waits.
 #[derive(Debug)]
 pub(crate) struct Waiting {
     pub(crate) asker: Asker,
@@ -24,12 +21,11 @@ pub(crate) struct Waiting {
     pub(crate) deadline: Moment,
 }
 
-/// A follower's round that waits for one of ours.
+/// A follower's ReadIndex request, waiting for one of the leader's rounds.
 #[derive(Debug)]
 pub(crate) struct Remote {
-    /// The follower.
     pub(crate) from: u64,
-    /// Its context, handed back to it.
+    /// The follower's context, echoed in the response.
     pub(crate) context: Bytes,
 }
 
@@ -37,7 +33,7 @@ pub(crate) struct Remote {
 #[derive(Debug)]
 struct Round {
     context: [u8; 24],
-    /// Term and leader it was begun under; a change makes it void.
+    /// The term and leader at the start of the round. A change of either invalidates it.
     under: (u64, u64),
     begun: Moment,
     reads: Vec<Waiting>,
@@ -47,9 +43,9 @@ struct Round {
 /// All linearizable reads of a member.
 #[derive(Debug)]
 pub(crate) struct Reads {
-    /// First part of every context: member and life, so that no earlier life's answer fits.
+    /// Context prefix: member id and incarnation, so that responses from before a restart cannot match.
     origin: (u64, u64),
-    /// Last part: number of the round begun last.
+    /// Context suffix: the number of the latest round.
     rounds: u64,
     /// Not in a round yet.
     waiting: Vec<Waiting>,
@@ -57,9 +53,9 @@ pub(crate) struct Reads {
     round: Option<Round>,
     /// Confirmed, waiting for the index to be applied; ascending by index.
     confirmed: VecDeque<(u64, Vec<Waiting>)>,
-    /// Reads in all three places.
+    /// Total reads in `waiting`, `round` and `confirmed`.
     pending: usize,
-    /// No deadline lies before this moment.
+    /// A lower bound on the deadlines of all pending reads.
     earliest: Moment,
 }
 
@@ -77,12 +73,12 @@ impl Reads {
         }
     }
 
-    /// Whether one more may be taken.
+    /// Whether there is capacity for another read.
     pub(crate) const fn admits(&self) -> bool {
         self.pending < READS_MAX
     }
 
-    /// Takes a read into the next round.
+    /// Queues a read for the next round.
     pub(crate) fn add(&mut self, asker: Asker, read: Read, deadline: Moment) {
         self.pending += 1;
         self.earliest = self.earliest.min(deadline);
@@ -93,15 +89,15 @@ impl Reads {
         });
     }
 
-    /// Takes a follower's round into the next one of ours.
+    /// Queues a follower's ReadIndex request for the next round.
     pub(crate) fn add_remote(&mut self, from: u64, context: Bytes) {
         if self.remote_waiting.len() < READS_MAX {
             self.remote_waiting.push(Remote { from, context });
         }
     }
 
-    /// Begins a round, if some read wants one and none is out, and returns its context. `under`
-    /// names term and leader.
+    /// Starts a round if reads are waiting and none is in flight, and returns its context. `under` is the current term
+    /// and leader.
     pub(crate) fn begin(&mut self, now: Moment, under: (u64, u64)) -> Option<Vec<u8>> {
         if self.round.is_some() || (self.waiting.is_empty() && self.remote_waiting.is_empty()) {
             return None;
@@ -121,14 +117,14 @@ impl Reads {
         Some(context.to_vec())
     }
 
-    /// Raft has confirmed a round: its reads may be answered once `index` is applied. Returns the
-    /// followers' rounds that were part of it.
+    /// Marks a round as confirmed; its reads can be served once `index` is applied. Returns the followers' requests
+    /// that were part of it.
     pub(crate) fn confirm(&mut self, context: &[u8], index: u64) -> Vec<Remote> {
         let Some(round) = self.round.take_if(|round| round.context == context) else {
             return Vec::new();
         };
-        // Commit indexes do not descend within a term, but may from one leader's view to the
-        // next; waiting for the higher one is always right.
+        // The commit index never decreases within a term, but a new leader may report a lower one. Waiting for the
+        // higher index is always safe.
         let index = self
             .confirmed
             .back()
@@ -139,7 +135,7 @@ impl Reads {
         round.remote
     }
 
-    /// Reads whose index is applied, to be answered now.
+    /// Removes and returns the next batch of reads whose read index has been applied.
     pub(crate) fn ripe(&mut self, applied: u64) -> Option<Vec<Waiting>> {
         if self.confirmed.front()?.0 > applied {
             return None;
@@ -149,8 +145,7 @@ impl Reads {
         Some(reads)
     }
 
-    /// Voids a round begun under another leader or term, or that has been out for `retry_ms`: its
-    /// reads wait for the next one.
+    /// Cancels the round if the term or leader has changed or `retry_ms` has passed. Its reads join the next round.
     pub(crate) fn check(&mut self, now: Moment, under: (u64, u64), retry_ms: u64) {
         let Some(mut round) = self
             .round
@@ -160,10 +155,10 @@ impl Reads {
         };
         round.reads.append(&mut self.waiting);
         self.waiting = round.reads;
-        // Followers ask again by themselves; only the leader they asked may answer them.
+        // The round's follower requests are dropped: only the leader they addressed may respond, and they retry.
     }
 
-    /// Calls `late` with those that have waited long enough.
+    /// Calls `late` for each read that has timed out.
     pub(crate) fn give_up(&mut self, now: Moment, mut late: impl FnMut(Asker)) {
         if self.earliest > now {
             return;
@@ -190,7 +185,7 @@ impl Reads {
         self.pending -= given_up;
     }
 
-    /// When the next one has waited long enough, or the round out must be repeated.
+    /// Returns the time of the next read timeout or round retry.
     pub(crate) fn next_deadline(&self, retry_ms: u64) -> Moment {
         let retry = self
             .round

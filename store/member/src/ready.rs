@@ -1,5 +1,5 @@
-//! The member's side of raft: what peers and the disk say goes in, what raft has ready is carried
-//! out.
+//! Drives the raft node.
+//! Feeds it peer messages and sync completions, and handles each `Ready` that it produces.
 
 use raft::eraftpb::{Entry as RaftEntry, Message, MessageType};
 
@@ -21,7 +21,6 @@ impl Member {
         self.election.fix_timeout(&mut self.node);
     }
 
-    /// A peer has said something.
     pub(crate) fn peer_said(
         &mut self,
         now: Moment,
@@ -53,7 +52,7 @@ impl Member {
             return;
         }
         match message.get_msg_type() {
-            // See reads.rs: a follower's round joins one of ours.
+            // A follower's request joins one of the leader's rounds; see reads.rs.
             MessageType::MsgReadIndex => {
                 if self.leads()
                     && let [entry] = message.get_entries()
@@ -61,13 +60,12 @@ impl Member {
                     self.reads.add_remote(from, entry.data.clone());
                 }
             }
-            // Raft's own forwarding could propose twice what the network delivers twice. A snapshot
-            // comes in chunks beside raft's messages, not in one of them.
+            // Raft's own forwarding would propose a duplicated message twice. Snapshots arrive in parts outside raft.
             MessageType::MsgPropose | MessageType::MsgSnapshot => {}
-            // They come again; meanwhile the log they would be added to is being replaced.
+            // A snapshot is replacing the log. The leader will resend these entries.
             MessageType::MsgAppend if self.transfers.replacing() => {}
-            // Its commit index is one of entries this member has acknowledged (Raft thesis 10.2.1 has
-            // followers keep what they acknowledge). Without them it must not take part.
+            // A heartbeat's commit index covers only entries that this member acknowledged, and followers must keep
+            // those (Raft thesis 10.2.1). If they are missing, it must not participate.
             MessageType::MsgHeartbeat
                 if message.term >= self.node.raft.term
                     && message.commit > self.node.raft.raft_log.last_index() =>
@@ -86,7 +84,7 @@ impl Member {
             }
             _ => {
                 self.note_promise(&message);
-                // An error means: not for this member, or not now. The peer will try again.
+                // An error means that the message is misdirected or cannot be handled now. The peer will retry.
                 let _ = self.node.step(*message);
                 self.note_passed();
                 self.election.fix_timeout(&mut self.node);
@@ -94,7 +92,7 @@ impl Member {
         }
     }
 
-    /// Takes one ready from raft and carries it out. Returns the bytes of the entries applied.
+    /// Handles one `Ready` and returns the size of the applied entries in bytes.
     pub(crate) fn take_ready(&mut self, now: Moment, out: &mut Effects) -> u64 {
         let mut ready = self.node.ready();
         let number = ready.number();
@@ -120,11 +118,11 @@ impl Member {
         self.snapshots.note_logged(logged);
         self.node.advance_append_async(ready);
         if self.persist.is_idle() {
-            // Nothing is on its way to the disk: this ready held nothing for it.
+            // No write is pending, so this `Ready` had nothing to persist.
             self.node.on_persist_ready(number);
         }
         if snapshot > 0 {
-            // It was durable before raft heard of it.
+            // The snapshot was made durable before it was passed to raft.
             self.node.raft.on_persist_snap(snapshot);
             self.node.advance_apply_to(snapshot);
         }

@@ -1,80 +1,76 @@
-//! What a member keeps on disk, in its own nouns. The shell maps them to the log's records
-//! without copying bodies; `log.rs` maps them to raft's types.
+//! A member's persistent state: entries, hard state and snapshot metadata.
+//! The shell maps these types to WAL records without copying bodies; `log.rs` maps them to raft's types.
 
 use bytes::Bytes;
 use store_machine::MemberRecord;
 
 use crate::founding::Founding;
 
-/// What an entry's body means.
+/// The type of an entry's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// A command of the machine, or nothing (raft's own entry at the start of a term).
+    /// A state machine command, or empty for the no-op entry at the start of a term.
     Normal,
     /// A change of the voter set (raft's `ConfChange`).
     Members,
     /// A change by joint consensus (raft's `ConfChangeV2`).
     MembersJoint,
-    /// The first entry of a log, written when its cluster is made and never replicated: the first
-    /// voter set, and where its members are.
+    /// The first entry of a log: the initial voters and their URLs. Written locally when the cluster is created and
+    /// never replicated.
     Bootstrap,
 }
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Position. Consecutive; an entry at a position already written replaces it and all after it.
+    /// Indexes are consecutive. Writing at an existing index first truncates the log from there.
     pub index: u64,
     /// Term of the leader that made it.
     pub term: u64,
-    /// How to read the body.
     pub kind: EntryKind,
     /// Opaque to the log.
     pub body: Bytes,
 }
 
-/// What raft must remember beside its entries (Raft paper, figure 2, "persistent state").
+/// Raft's hard state (Raft paper, figure 2, "persistent state").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vote {
     /// Latest term seen.
     pub term: u64,
-    /// Who got this member's vote in that term; 0 = nobody.
+    /// The candidate that received this member's vote in `term`; 0 if none.
     pub voted_for: u64,
     /// Highest index known to be committed when this was written. A hint: it only spares work
     /// after a restart.
     pub commit: u64,
 }
 
-/// Who takes part in decisions, at one position of the log.
+/// The cluster configuration at one log index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters {
-    /// Members that vote.
     pub voters: Vec<u64>,
-    /// Members that only follow.
     pub learners: Vec<u64>,
-    /// While a change by joint consensus is under way: the voters of the old set.
+    /// During joint consensus: the voters of the old configuration.
     pub voters_outgoing: Vec<u64>,
     /// Voters of the old set that become learners when the change is complete.
     pub learners_next: Vec<u64>,
-    /// The change completes by itself.
+    /// Raft leaves the joint configuration automatically.
     pub auto_leave: bool,
 }
 
-/// The position a snapshot stands for.
+/// Snapshot metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
-    /// Last entry contained.
+    /// Index of the last included entry.
     pub index: u64,
-    /// Its term.
+    /// Term of the last included entry.
     pub term: u64,
-    /// The voter set there.
+    /// The configuration as of `index`.
     pub voters: Voters,
 }
 
 impl Mark {
-    /// Where the log of a new cluster begins: entry 1 of term 1 is the same on all its first
-    /// members, because it says who they are. A member that joins later has nothing there, so it is
-    /// sent a snapshot, and with it the voters.
+    /// The start of a new cluster's log. Entry 1 of term 1 lists the initial members and is identical on all of them. A
+    /// member that joins later lacks it, so it receives a snapshot, which includes the voters.
     #[must_use]
     pub const fn bootstrap(voters: Voters) -> Self {
         Self {
@@ -85,10 +81,10 @@ impl Mark {
     }
 }
 
-/// What the shell found on disk. A first start finds nothing: [`Default`], with an empty machine.
+/// The state recovered from disk. On a first start this is [`Default`], with an empty state machine.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// The newest complete snapshot; the machine handed over beside it holds exactly its state.
+    /// The newest complete snapshot. The accompanying state machine must hold exactly its state.
     pub mark: Option<Mark>,
     /// The last vote record.
     pub vote: Vote,
@@ -97,8 +93,7 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// The position the log begins at, by the snapshot or by its first entry; `None` when there is
-    /// nothing yet.
+    /// Returns the start of the log, from the snapshot or the bootstrap entry; `None` if there is neither.
     pub(crate) fn start(&self) -> Option<Mark> {
         if self.mark.is_some() {
             return self.mark.clone();
@@ -107,7 +102,7 @@ impl Recovered {
             .map(|founding| Mark::bootstrap(founding.voters))
     }
 
-    /// The first members, where the log begins with them and no snapshot knows better.
+    /// Returns the initial members from the bootstrap entry, unless a snapshot supersedes it.
     pub(crate) fn founders(&self) -> Option<Vec<MemberRecord>> {
         if self.mark.is_some() {
             return None;
@@ -125,8 +120,8 @@ impl Recovered {
 const VOTERS_VERSION: u8 = 1;
 
 impl Voters {
-    /// The byte form kept beside a snapshot: version, flags, then four lists, each a count (4 bytes)
-    /// and that many ids (8 bytes), big endian.
+    /// Encodes the voters for storage with a snapshot: version, flags, then four lists. Each list is a count (4 bytes)
+    /// and that many ids (8 bytes each), big endian.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VOTERS_VERSION, u8::from(self.auto_leave)];
@@ -144,7 +139,7 @@ impl Voters {
         out
     }
 
-    /// Reads the byte form; `None` when these bytes are none.
+    /// Returns `None` if `bytes` is not a valid encoding.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (&[version, auto_leave], mut rest) = bytes.split_first_chunk()?;

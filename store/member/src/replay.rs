@@ -1,5 +1,5 @@
-//! What a member that is stopped holds: its snapshot and all entries behind it, as one machine. For those who copy or
-//! read a folder without a member on it; a member that starts knows more, from the others and from its votes.
+//! Rebuilds a stopped member's state from its snapshot and all later entries, for offline tools.
+//! A starting member does not use this: it learns what is committed from its hard state and its peers.
 
 use store_machine::Machine;
 use store_machine::command::Command;
@@ -9,7 +9,7 @@ use crate::apply::clock_term;
 use crate::proposals::command_in;
 use crate::record::{Entry, EntryKind, Recovered};
 
-/// An entry is none that a member has written.
+/// A log entry could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("read entry {index} of the log: expected {expected}")]
 pub struct ReplayError {
@@ -17,13 +17,10 @@ pub struct ReplayError {
     expected: &'static str,
 }
 
-/// Applies to `machine`, which holds the state of `recovered.mark`, all entries behind that.
+/// Applies all entries after `recovered.mark` to `machine`, which must hold the state at that mark.
 ///
-/// Those that nobody may have known to be committed too: every write that was answered is in a log, and of one that was
-/// under way nobody can say whether it was done.
-///
-/// # Errors
-/// An entry that cannot be read.
+/// This includes entries not known to be committed. Every acknowledged write is in a log, and for a write that was
+/// still in flight either outcome is valid.
 pub fn replay(machine: &mut Machine, recovered: &Recovered) -> Result<(), ReplayError> {
     if let Some(members) = recovered.founders() {
         machine.found(members);
@@ -34,7 +31,7 @@ pub fn replay(machine: &mut Machine, recovered: &Recovered) -> Result<(), Replay
         }
         let index = Index(entry.index);
         match command_of(entry)? {
-            // Decided in another reign than the one whose log it came into: no member believes it.
+            // Like a running member, skip a lease decision that was made in one term and logged in another.
             Some(command) if clock_term(&command).is_none_or(|term| term == entry.term) => {
                 let _ = machine.apply(index, command);
             }
@@ -44,7 +41,6 @@ pub fn replay(machine: &mut Machine, recovered: &Recovered) -> Result<(), Replay
     Ok(())
 }
 
-/// What an entry has the machine do, if anything.
 fn command_of(entry: &Entry) -> Result<Option<Command>, ReplayError> {
     let damaged = |expected| ReplayError {
         index: entry.index,

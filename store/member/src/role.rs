@@ -1,4 +1,5 @@
-//! Whom the member follows, and what a change of leader or term means for requests under way.
+//! Tracks the current term and leader.
+//! On a change, updates pending requests and leader-only state, and emits a notice.
 
 use raft::StateRole;
 
@@ -6,17 +7,16 @@ use crate::answer::Failure;
 use crate::effects::{Effects, Notice};
 use crate::member::Member;
 
-/// Whom this member follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Role {
     term: u64,
-    /// 0 = nobody.
+    /// 0 if no leader is known.
     leader: u64,
     leads: bool,
 }
 
 impl Member {
-    /// Notices a change of leader or term, with what follows from it.
+    /// Detects and handles a change of leader or term.
     pub(crate) fn note_role(&mut self, out: &mut Effects) {
         let raft = &self.node.raft;
         let role = Role {

@@ -1,5 +1,5 @@
-//! When a snapshot is due, and what becomes of the log after it. Its content is a value the shell
-//! takes away and writes at its own pace; the log is cut only when the whole is durable.
+//! Decides when to take a snapshot and when to compact the log.
+//! The shell writes the snapshot at its own pace; the log on disk is purged only after the snapshot is durable.
 
 use raft::Storage;
 
@@ -12,18 +12,17 @@ use crate::member::Member;
 use crate::moment::Moment;
 use crate::record::Mark;
 
-/// Snapshots of one member.
 #[derive(Debug)]
 pub(crate) struct Snapshots {
-    /// Index of the newest one, durable or not: the next is counted from here.
+    /// Index of the newest snapshot, durable or not.
     last: u64,
-    /// Bytes of log since then.
+    /// Bytes appended to the log since that snapshot.
     log_bytes: u64,
-    /// Size of that one; 0 when not known.
+    /// Size of that snapshot; 0 if unknown.
     last_bytes: u64,
-    /// The one being written.
+    /// Index of the snapshot being written.
     writing: Option<u64>,
-    /// While the disk is full: when one may be tried again.
+    /// Earliest time of the next attempt while the disk is full.
     rescue_at: Moment,
 }
 
@@ -38,51 +37,50 @@ impl Snapshots {
         }
     }
 
-    /// The log has grown.
     pub(crate) const fn note_logged(&mut self, bytes: u64) {
         self.log_bytes += bytes;
     }
 
-    /// A snapshot writes the whole state, so it waits until the log has grown by as much as the last
-    /// one took: at worst everything is written three times. It is due after `count` entries, or
-    /// before that when they are large.
+    /// A snapshot is due after `count` entries, or earlier if they are large. Because it writes the whole state, it
+    /// also waits until the log has grown by the size of the previous snapshot. That limits write amplification to
+    /// three.
     const fn due(&self, applied: u64, count: u64) -> bool {
         self.log_bytes >= self.last_bytes
             && (applied - self.last >= count || self.log_bytes >= LOG_BYTES_BEFORE_SNAPSHOT)
     }
 
-    /// Whether one is being written.
+    /// Whether a snapshot is being written.
     pub(crate) const fn busy(&self) -> bool {
         self.writing.is_some()
     }
 
-    /// One that was received is being written.
+    /// Marks a snapshot from the leader as being written.
     pub(crate) const fn begin_received(&mut self, index: u64) {
         self.writing = Some(index);
     }
 
-    /// The state is now that of a snapshot of this size.
+    /// Records that a snapshot from the leader was installed.
     pub(crate) const fn received(&mut self, index: u64, bytes: u64) {
         self.last = index;
         self.log_bytes = 0;
         self.last_bytes = bytes;
     }
 
-    /// The one under way came to nothing; the next comes when it is due again.
+    /// Abandons a failed snapshot. The next attempt happens when one is due again.
     pub(crate) const fn abandon(&mut self) {
         self.writing = None;
     }
 }
 
 impl Member {
-    /// Orders a snapshot if one is due and none is being written.
+    /// Starts a snapshot if one is due and none is being written.
     pub(crate) fn begin_snapshot(&mut self, now: Moment, out: &mut Effects) {
         let applied = self.machine.applied().0;
         if self.snapshots.busy() || self.transfers.replacing() || applied == self.snapshots.last {
             return;
         }
         if self.space.disk_full() {
-            // Nothing else gives room back to the disk. It may fit by now, or not yet.
+            // Disk space is freed only by purging the log after a snapshot, so keep trying until one fits.
             if now < self.snapshots.rescue_at {
                 return;
             }
@@ -108,7 +106,7 @@ impl Member {
         });
     }
 
-    /// The snapshot is durable: the log behind it can go, but for what a member that lags may need.
+    /// Purges the log up to the now durable snapshot, except for the entries kept for lagging members.
     pub(crate) fn snapshot_synced(&mut self, out: &mut Effects) {
         if let Some(index) = self.snapshots.writing.take() {
             self.transfers.written(index);
@@ -116,8 +114,8 @@ impl Member {
         }
     }
 
-    /// Forgets applied entries that no other member is likely to ask for. Memory, not disk: a member
-    /// that lags further behind is sent a snapshot.
+    /// Drops applied entries from memory that peers are unlikely to need. A member that lags further receives a
+    /// snapshot.
     pub(crate) fn trim_log(&mut self) {
         let keep = if leads_alone(&self.node) {
             0
@@ -130,7 +128,7 @@ impl Member {
             .oldest()
             .map_or(applied, |oldest| oldest.min(applied));
         let log = self.node.mut_store();
-        // Only now and then, so that a turn does not touch the far end of the log each time.
+        // Trim in batches, so that most turns do not touch the old end of the log.
         if needless.saturating_sub(log.start()) > keep + TRIM_ENTRIES
             || log.bytes() > CATCH_UP_BYTES_MAX
         {

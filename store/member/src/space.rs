@@ -1,8 +1,8 @@
-//! Room to write: the quota of the state (alarm NOSPACE, replicated) and of the disk (this member
-//! alone). Decides when to raise and take back the alarm; admission asks here first.
+//! Space limits: the replicated quota with its NOSPACE alarm, and this member's disk. Decides when to raise and clear
+//! the alarm, and whether there is space for a proposal.
 //!
-//! A full disk stops what makes the state grow. What makes it smaller goes on for a while, into the
-//! room that the log has set aside, so that a snapshot fits and the log behind it can go.
+//! On a full disk, commands that grow the state are refused. Commands that shrink it may use the log's reserve, so that
+//! a snapshot eventually fits and the log can be purged.
 
 use store_machine::Machine;
 use store_machine::alarm::AlarmKind;
@@ -14,29 +14,27 @@ use crate::limits::{RESCUE_BYTES_MAX, SPACE_FREE_MS, SPACE_FREE_PERCENT, SPACE_W
 use crate::moment::Moment;
 use crate::proposals::command_bytes;
 
-/// What is known about room.
 #[derive(Debug)]
 pub(crate) struct Space {
-    /// The shell says the disk has no room for more log.
+    /// The shell has reported that the disk is full.
     disk_full: bool,
-    /// Bytes of log that may yet be taken while that lasts.
+    /// Log bytes that may still be written while the disk is full.
     rescue_left: u64,
-    /// The machine refused something for its quota since the alarm was last looked at.
+    /// A command exceeded the quota since the alarm was last evaluated.
     refused: bool,
-    /// Least free bytes of the quota with which something was refused since the alarm was last taken back;
-    /// `u64::MAX` when nothing was. The alarm stays until there is more, however far below the quota that was: a value
-    /// of a megabyte is refused by a quota of eight long before it is used up.
+    /// The lowest free quota at which a command was refused since the alarm was last cleared; `u64::MAX` if none was.
+    /// The alarm stays until more than this is free, even well below the quota: a 1 MB value is refused long before an
+    /// 8 MB quota is exhausted.
     free_when_refused: u64,
-    /// Since when there has been enough room to take the alarm back; `None` while there is not, or no alarm.
+    /// Since when enough space has been free to clear the alarm; `None` if it is not, or there is no alarm.
     free_since: Option<Moment>,
-    /// A command of this member about room is on its way.
+    /// A `Command::Space` from this member is in flight.
     proposing: bool,
-    /// Share of the quota, in percent, that has been said to be used; 0 = none of the warnings.
+    /// The warning threshold currently reached, in percent; 0 if none.
     warned: u64,
 }
 
 impl Space {
-    /// For a member that starts with this state.
     pub(crate) fn of(machine: &Machine) -> Self {
         let mut space = Self {
             disk_full: false,
@@ -51,12 +49,10 @@ impl Space {
         space
     }
 
-    /// Whether the disk has no room for more log.
     pub(crate) const fn disk_full(&self) -> bool {
         self.disk_full
     }
 
-    /// The shell says whether it has.
     pub(crate) const fn note_disk(&mut self, full: bool) {
         if full && !self.disk_full {
             self.rescue_left = RESCUE_BYTES_MAX;
@@ -64,8 +60,8 @@ impl Space {
         self.disk_full = full;
     }
 
-    /// Whether the disk has room for this command: any while it is not full, and some of those that give
-    /// room back while it is.
+    /// Whether there is disk space for `command`. A full disk accepts only space-freeing commands and charges them to
+    /// the reserve.
     pub(crate) fn takes(&mut self, command: &Command) -> bool {
         if !self.disk_full {
             return true;
@@ -78,19 +74,19 @@ impl Space {
         taken
     }
 
-    /// Whether the leader may put into the log what it wants itself.
+    /// Whether there is disk space for the leader's own commands.
     pub(crate) const fn has_room(&self) -> bool {
         !self.disk_full || self.rescue_left > 0
     }
 
-    /// It has done so with these bytes.
+    /// Charges the leader's own commands to the reserve if the disk is full.
     pub(crate) const fn spend(&mut self, bytes: u64) {
         if self.disk_full {
             self.rescue_left = self.rescue_left.saturating_sub(bytes);
         }
     }
 
-    /// The alarms, or the quota, have changed.
+    /// Called after the alarms or the quota have changed.
     pub(crate) fn note_alarms(&mut self, machine: &Machine) {
         self.refused = false;
         self.proposing = false;
@@ -101,20 +97,20 @@ impl Space {
         };
     }
 
-    /// The machine refused a command for its quota.
+    /// Called after a command was refused for exceeding the quota.
     pub(crate) fn note_refusal(&mut self, machine: &Machine) {
         self.refused = true;
         self.free_when_refused = self.free_when_refused.min(free_bytes(machine));
     }
 
-    /// Commands under way are lost with the leadership.
+    /// Resets leader-only state, because in-flight commands are dropped when leadership is lost.
     pub(crate) const fn forget(&mut self) {
         self.proposing = false;
         self.refused = false;
         self.free_since = None;
     }
 
-    /// Notes since when there has been room again; whether [`Space::wants`] has something to propose.
+    /// Updates `free_since` and returns whether [`Space::wants`] has a command to propose.
     pub(crate) fn is_due(&mut self, now: Moment, machine: &Machine, quota_bytes: u64) -> bool {
         let wanted = self.wanted(0, machine, quota_bytes);
         if wanted != Some(SpaceChange::Free) {
@@ -125,14 +121,14 @@ impl Space {
         self.next_free() <= now
     }
 
-    /// When the alarm is to be taken back.
+    /// Returns when the alarm can be cleared.
     pub(crate) fn next_free(&self) -> Moment {
         let since = self.free_since;
         since.map_or(Moment::NEVER, |since| since.plus_ms(SPACE_FREE_MS))
     }
 
-    /// What the leader should propose now: its quota where another is in force, the alarm when the quota
-    /// was hit, its end when enough of it has been free for a while.
+    /// Returns the command that the leader should propose: set its quota if the replicated one differs, raise the alarm
+    /// after a refusal, or clear it once enough space has stayed free.
     pub(crate) fn wants(
         &mut self,
         now: Moment,
@@ -167,8 +163,8 @@ impl Space {
         (self.refused && !raised).then_some(SpaceChange::Full { member })
     }
 
-    /// What a person should hear of how much of the quota is used: once per bound, and again only after
-    /// it has been well below.
+    /// Returns a warning when usage reaches a threshold. The warning repeats only after usage has dropped well below
+    /// it.
     pub(crate) fn warning(&mut self, machine: &Machine) -> Option<Notice> {
         let (bytes, quota_bytes) = (machine.size_bytes(), machine.quota_bytes());
         // Per mille, so that the hysteresis is not lost to rounding; a quota that is off is never reached.
@@ -197,12 +193,11 @@ impl Space {
     }
 }
 
-/// What is left of the quota in force.
 fn free_bytes(machine: &Machine) -> u64 {
     machine.quota_bytes().saturating_sub(machine.size_bytes())
 }
 
-/// Whether a command makes the state smaller, or lets somebody do so.
+/// Whether `command` shrinks the state or may be needed to do so.
 pub(crate) fn gives_room(command: &Command) -> bool {
     match command.bare() {
         Command::Delete(_)
@@ -319,7 +314,7 @@ mod tests {
         assert_eq!(raise, Command::Space(SpaceChange::Full { member: 1 }));
         apply(&mut machine, raise).expect("raised");
         space.note_alarms(&machine);
-        // So does that of a member that starts with the alarm.
+        // The alarm also stays on a member that starts while it is raised.
         let mut spaces = [space, Space::of(&machine)];
         for space in &mut spaces {
             assert_eq!(space.wants(NOW, 1, &machine, quota_bytes), None, "it stays");
@@ -335,7 +330,7 @@ mod tests {
         let revision = machine.revision();
         apply(&mut machine, Command::Compact { revision }).expect("compacted");
         for space in &mut spaces {
-            // An operator who follows etcd's recipe compacts, defragments and then takes the alarm back.
+            // An operator who follows etcd's procedure compacts, defragments and then disarms the alarm.
             assert!(!space.is_due(NOW, &machine, quota_bytes));
             assert_eq!(space.next_free(), NOW.plus_ms(SPACE_FREE_MS));
             let early = NOW.plus_ms(SPACE_FREE_MS - 1);
@@ -346,7 +341,7 @@ mod tests {
         }
     }
 
-    /// A larger quota is room as well.
+    /// Raising the quota also frees space.
     #[test]
     fn a_larger_quota_takes_the_alarm_back() {
         let mut machine = used(990);
@@ -379,7 +374,7 @@ mod tests {
         let mut taken = 0;
         while space.takes(&compact) {
             taken += 1;
-            // Said again, it is no other disk.
+            // A repeated report must not refill the reserve.
             space.note_disk(true);
         }
         assert_eq!(taken, RESCUE_BYTES_MAX / command_bytes(&compact));

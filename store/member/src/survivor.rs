@@ -1,7 +1,7 @@
-//! A member that goes on without the others, who are lost: what its log must say for that.
+//! Builds the log entries that let one member continue alone after all others are lost.
 //!
-//! The entries stand behind all there is, so what no majority may have known to be committed becomes committed too: every
-//! write that was answered is in some log, and the one log that is left is all there is to go by.
+//! They are appended after the whole log, which also commits entries that may never have reached a majority. Every
+//! acknowledged write is in some log, and the surviving log is the only evidence left.
 
 use bytes::Bytes;
 use raft::eraftpb::ConfChangeType;
@@ -12,9 +12,10 @@ use crate::changes::conf_body;
 use crate::proposals;
 use crate::record::{Entry, EntryKind, Recovered, Vote};
 
-/// The log as it has to be written so that `own` is the only voter: entries behind the last one, and the vote that commits
-/// them. `last` is the machine after all entries of `recovered`, see [`crate::replay`]. Nothing when it is alone already;
-/// `None` when it is no member at all.
+/// Returns the entries that make `own` the only voter, and the hard state that commits them. `last` is the state
+/// machine after all entries of `recovered`; see [`crate::replay`].
+///
+/// The list is empty if `own` is already alone. Returns `None` if it is not a member.
 #[must_use]
 pub fn survivor(own: u64, last: &Machine, recovered: &Recovered) -> Option<(Vec<Entry>, Vote)> {
     let record = last.member(own)?;

@@ -1,12 +1,9 @@
-//! Snapshots on their way to members that lag behind the log, or have just joined.
+//! Sends snapshots to lagging or new members, outside raft's messages.
 //!
-//! They travel beside raft's messages, in parts that are numbered by their offset and acknowledged
-//! by the next offset wanted: few under way at once, those lost sent again. The receiver builds a
-//! machine from them, has its shell write that as a snapshot of its own, and only when that is
-//! durable tells raft: a snapshot without content, which raft answers as it would any append. From
-//! then on the log goes on from there.
-//!
-//! A receiver needs no leader for the last steps: what it has been given is committed, whoever leads.
+//! Parts are identified by offset and acknowledged with the next expected offset; a few are in flight, and lost ones
+//! are resent. The receiver builds a state machine and persists it as a local snapshot. That needs no leader, because
+//! the data is committed. Only then does it pass raft a metadata-only snapshot, which raft acknowledges like an append,
+//! and replication resumes from that index.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,16 +26,16 @@ use crate::record::Mark;
 /// A snapshot that is being sent.
 #[derive(Debug)]
 struct Outgoing {
-    /// Names it towards the receiver.
+    /// Random id of the transfer.
     transfer: u64,
     mark: Mark,
     content: SnapshotCursor,
     bytes: u64,
     /// Sent and not acknowledged, by offset, without gaps.
     window: VecDeque<(u64, Bytes)>,
-    /// Everything below has been acknowledged.
+    /// All bytes before this offset have been acknowledged.
     acknowledged: u64,
-    /// When what is in the window is sent again.
+    /// When to resend the window.
     again: Moment,
 }
 
@@ -48,7 +45,7 @@ struct Incoming {
     transfer: u64,
     mark: Mark,
     bytes: u64,
-    /// Next offset wanted.
+    /// The next expected offset.
     next: u64,
     stage: Stage,
 }
@@ -56,31 +53,31 @@ struct Incoming {
 enum Stage {
     /// Parts are missing.
     Arriving(Box<Restore>),
-    /// To be ordered from the shell, once it is not busy with another.
+    /// Waiting until the shell is free to write it.
     Complete(Box<Machine>),
-    /// The shell writes it.
+    /// The shell is writing it.
     Writing(Box<Machine>),
-    /// On disk; to be told to raft.
+    /// On disk, not yet passed to raft.
     Durable(Box<Machine>),
-    /// Raft has been told, and takes it from here.
+    /// Passed to raft; the next `Ready` installs it.
     Told(Box<Machine>),
 }
 
-/// All snapshots between this member and others.
+/// The snapshot transfers in progress.
 #[derive(Default)]
 pub(crate) struct Transfers {
-    /// By receiver.
+    /// Keyed by the receiver's id.
     outgoing: BTreeMap<u64, Outgoing>,
     incoming: Option<Incoming>,
 }
 
 impl Transfers {
-    /// The log above this index is needed for those who are being sent a snapshot.
+    /// Returns the lowest index of an outgoing snapshot. Its receiver will need the entries after it.
     pub(crate) fn oldest(&self) -> Option<u64> {
         self.outgoing.values().map(|out| out.mark.index).min()
     }
 
-    /// When something must be sent again.
+    /// Returns the time of the next retransmission.
     pub(crate) fn next_deadline(&self) -> Moment {
         let again = self.outgoing.values().map(|out| out.again).min();
         again.unwrap_or(Moment::NEVER)
@@ -97,7 +94,7 @@ impl Transfers {
         )
     }
 
-    /// The shell could not write it.
+    /// Discards the incoming snapshot if its write has failed.
     pub(crate) fn write_failed(&mut self) {
         self.incoming
             .take_if(|incoming| matches!(incoming.stage, Stage::Writing(_)));
@@ -114,7 +111,7 @@ impl Transfers {
         }
     }
 
-    /// Raft takes the snapshot at `index` into its log: the machine and where it stands.
+    /// Removes the snapshot at `index` that raft has accepted; returns its state machine, metadata and size.
     fn take_told(&mut self, index: u64) -> Option<(Machine, Mark, u64)> {
         let incoming = self.incoming.take_if(|incoming| {
             matches!(incoming.stage, Stage::Told(_)) && incoming.mark.index == index
@@ -137,7 +134,7 @@ impl Outgoing {
         }
     }
 
-    /// The next part, if there is one and it may be on its way.
+    /// Returns the next part, unless the window is full or everything has been sent.
     fn next_part(&mut self, bytes_max: usize) -> Option<SnapshotPart> {
         if self.window.len() >= SNAPSHOT_PARTS_IN_FLIGHT {
             return None;
@@ -148,8 +145,8 @@ impl Outgoing {
         Some(self.part(offset, content))
     }
 
-    /// What is sent when nothing has been heard for a while. An empty part at the end asks whether
-    /// the receiver still has what it has acknowledged.
+    /// Returns the parts to resend after a timeout. If the window is empty, an empty part probes whether the receiver
+    /// still has the data it acknowledged.
     fn parts_again(&self) -> Vec<SnapshotPart> {
         if self.window.is_empty() {
             return vec![self.part(self.acknowledged, Bytes::new())];
@@ -162,8 +159,7 @@ impl Outgoing {
 }
 
 impl Member {
-    /// Begins, goes on with and ends what is being sent; one part per receiver and turn, so that
-    /// nothing else waits for longer than that takes.
+    /// Starts, advances and finishes outgoing transfers. Sends one new part per receiver and turn, to keep turns short.
     pub(crate) fn send_snapshots(&mut self, now: Moment, out: &mut Effects) {
         let asked = self.node.mut_store().take_asked();
         if !self.leads() {
@@ -197,7 +193,7 @@ impl Member {
         }
     }
 
-    /// Raft lacks entries for a member.
+    /// Starts a transfer to a member that needs entries which were compacted away.
     fn begin_transfer(&mut self, now: Moment, to: u64) {
         let outgoing = &self.transfers.outgoing;
         if outgoing.contains_key(&to) || outgoing.len() >= SNAPSHOTS_OUT_MAX {
@@ -224,7 +220,7 @@ impl Member {
         self.transfers.outgoing.insert(to, outgoing);
     }
 
-    /// A receiver says how far it is.
+    /// Handles a receiver's acknowledgement.
     pub(crate) fn snapshot_got(&mut self, now: Moment, from: u64, got: SnapshotGot) {
         let again = now.plus_ms(self.config.election_ms);
         let Some(outgoing) = self.transfers.outgoing.get_mut(&from) else {
@@ -234,7 +230,7 @@ impl Member {
             return;
         }
         if got.next == 0 && outgoing.acknowledged > 0 {
-            // It has lost what it had: raft will ask for another.
+            // The receiver lost its data. Raft will request a new snapshot.
             self.transfers.outgoing.remove(&from);
             return;
         }
@@ -250,10 +246,11 @@ impl Member {
         }
     }
 
-    /// A part of a snapshot has come.
+    /// Handles a received part and acknowledges it.
     pub(crate) fn snapshot_part(&mut self, from: u64, part: &SnapshotPart, out: &mut Effects) {
         let next = if part.mark.index <= self.machine.applied().0 {
-            // Its leader does not know: what it was told is lost, or this member ended before it told.
+            // The snapshot is already applied, but the leader does not know: the acknowledgement was lost, or this
+            // member restarted before sending it.
             if self.may_tell_raft() && self.node.raft.leader_id == from {
                 self.tell_raft(&part.mark);
             }
@@ -270,7 +267,7 @@ impl Member {
         });
     }
 
-    /// Adds a part to what has arrived; the next offset wanted.
+    /// Adds a part to the incoming snapshot and returns the next expected offset.
     fn take_part(&mut self, from: u64, part: &SnapshotPart) -> u64 {
         let known = |incoming: &Incoming| {
             incoming.from == from
@@ -280,7 +277,7 @@ impl Member {
         };
         match &self.transfers.incoming {
             Some(incoming) if known(incoming) => {}
-            // One that is complete goes its way; the log from there on is all that will be missing.
+            // Finish installing a complete snapshot first; only later entries will be missing then.
             Some(incoming) if !matches!(incoming.stage, Stage::Arriving(_)) => return 0,
             _ if part.offset > 0 => return 0,
             _ => {
@@ -327,13 +324,13 @@ impl Member {
         0
     }
 
-    /// Takes what has been received a step further: to the disk, then to raft.
+    /// Advances a received snapshot by one stage: first to the disk, then to raft.
     pub(crate) fn advance_incoming(&mut self, out: &mut Effects) {
         let Some(mut incoming) = self.transfers.incoming.take() else {
             return;
         };
         incoming.stage = match incoming.stage {
-            // The log has come after all.
+            // The log has caught up meanwhile, so the snapshot is not needed.
             Stage::Arriving(_) | Stage::Complete(_)
                 if incoming.mark.index <= self.node.raft.raft_log.committed =>
             {
@@ -356,7 +353,7 @@ impl Member {
                     ..incoming
                 });
                 if !self.tell_raft(&mark) {
-                    // The log has it already, or this member is not among its members.
+                    // The log already contains that entry, or this member is not in the snapshot's configuration.
                     self.transfers.incoming = None;
                 }
                 return;
@@ -366,14 +363,14 @@ impl Member {
         self.transfers.incoming = Some(incoming);
     }
 
-    /// Raft takes a snapshot as a follower of a known leader, to whom it answers.
+    /// Raft accepts a snapshot only as a follower with a known leader to respond to.
     fn may_tell_raft(&self) -> bool {
         let raft = &self.node.raft;
         raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID
     }
 
-    /// Tells raft of a snapshot that is durable; true when it takes it in place of its log. In either case it
-    /// answers its leader up to where the two agree.
+    /// Passes a durable snapshot's metadata to raft. Returns true if raft replaces its log with it. Either way, raft
+    /// reports its match index to the leader.
     fn tell_raft(&mut self, mark: &Mark) -> bool {
         let mut snapshot = RaftSnapshot::default();
         let metadata = snapshot.mut_metadata();
@@ -389,12 +386,15 @@ impl Member {
         self.node.step(message).is_ok() && self.node.snap().is_some()
     }
 
-    /// Raft has taken a snapshot in place of its log; it is durable already.
+    /// Installs the already durable snapshot that raft has accepted.
     pub(crate) fn install(&mut self, snapshot: &RaftSnapshot, out: &mut Effects) {
         let index = snapshot.get_metadata().index;
         let Some((machine, mark, bytes)) = self.transfers.take_told(index) else {
-            // Raft is told of no other.
-            debug_assert!(false, "a snapshot at {index} that was not received");
+            // Raft gets snapshots only from `tell_raft`.
+            debug_assert!(
+                false,
+                "raft accepted a snapshot at index {index} that was never received"
+            );
             return;
         };
         self.node.mut_store().restart(mark.index, mark.term);
@@ -402,7 +402,7 @@ impl Member {
         self.machine = machine;
         self.voters = mark.voters;
         self.former = Former::new(self.machine.removed().collect());
-        // It may hold what clients of this member wait for, and nobody can tell.
+        // The snapshot may or may not include pending proposals, so their outcome is unknown.
         let mut lost = Vec::new();
         self.proposals.lose(|token| lost.push(token));
         self.counts.proposals_failed += lost.len() as u64;

@@ -1,5 +1,5 @@
-//! Which members differ, by what each said of itself at the same index. A pure rule: the majority of
-//! the voters that were heard is right; where there is none, nobody is known to be.
+//! Decides which members have diverged, from their reports for the same log index.
+//! The majority of the reporting voters is taken as correct. Without a majority, all members are suspect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,14 @@ use store_machine::sum_bounds;
 
 use crate::peer::check::CheckPoint;
 
-/// In what a state differs from that of the others.
+/// The part of the state that differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Aspect {
-    /// In the running checksum: other changes were applied.
+    /// The running checksum: different changes were applied.
     Changes,
-    /// In what lies in memory, although the changes were the same.
+    /// The data in memory, although the same changes were applied.
     Contents,
-    /// In leases, alarms, members, revision, compaction or sizes.
+    /// Leases, alarms, members, revision, compaction or sizes.
     Rest,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct Finding {
     pub(crate) aspect: Aspect,
 }
 
-/// All findings, a member's weightiest first.
+/// Returns all findings, each member's most severe first.
 pub(crate) fn judge(
     reports: &BTreeMap<u64, CheckPoint>,
     voters: &BTreeSet<u64>,
@@ -63,8 +63,8 @@ pub(crate) fn judge(
     findings.collect()
 }
 
-/// The origin that most trails have; the earlier one where two are even. Trails of another are not
-/// compared.
+/// Returns the most common start revision of the running checksums, the earliest on a tie. Checksums with another start
+/// are not comparable.
 fn common_origin(reports: &BTreeMap<u64, CheckPoint>) -> Option<Revision> {
     let mut counts: BTreeMap<Revision, usize> = BTreeMap::new();
     for point in reports.values() {
@@ -77,7 +77,7 @@ fn common_origin(reports: &BTreeMap<u64, CheckPoint>) -> Option<Revision> {
         .map(|(origin, _)| origin)
 }
 
-/// The members whose value is not that of the majority of voters; all of them where there is none.
+/// Returns the members that disagree with the majority of voters, or all members if there is no majority.
 fn minority<V: Ord>(
     values: impl Iterator<Item = (u64, V)>,
     voters: &BTreeSet<u64>,
@@ -98,8 +98,7 @@ fn minority<V: Ord>(
         .collect()
 }
 
-/// The revisions among which the first of differing contents is, by the sums of two audits of
-/// `from..=to`.
+/// Compares two audits of `from..=to` and returns the revision range that contains the first difference.
 pub(crate) fn first_differing(
     (from, to): (Revision, Revision),
     one: &[u64],
@@ -152,7 +151,7 @@ mod tests {
         let (held, lost) = (point(1, &[5], 0), point(1, &[6], 0));
         let lease = point(1, &[], 7);
         let both = point(2, &[6], 0);
-        // What was reported, how many of them vote, who is found.
+        // Reports, number of voters, expected findings.
         type Row<'a> = (Vec<&'a CheckPoint>, u64, Vec<(u64, Aspect)>);
         let table: Vec<Row<'_>> = vec![
             (vec![&a], 1, vec![]),
@@ -165,11 +164,11 @@ mod tests {
                 3,
                 vec![(1, Changes), (2, Changes), (3, Changes)],
             ),
-            // Learners have no say, but may be wrong.
+            // Learners do not count towards the majority, but can be found corrupt.
             (vec![&a, &b], 1, vec![(2, Changes)]),
             (vec![&a, &a, &b, &b], 3, vec![(3, Changes), (4, Changes)]),
             (vec![&a, &b, &b], 1, vec![(2, Changes), (3, Changes)]),
-            // Of four voters two and two.
+            // Four voters split two against two.
             (
                 vec![&a, &a, &b, &b],
                 4,
@@ -182,7 +181,7 @@ mod tests {
                 vec![(3, Changes), (3, Contents)],
             ),
             (vec![&a, &a, &lease], 3, vec![(3, Rest)]),
-            // One that was not audited says nothing about contents.
+            // A member that was not audited is left out of the contents comparison.
             (vec![&held, &held, &a], 3, vec![]),
         ];
         for (points, voters, expected) in table {

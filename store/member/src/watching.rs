@@ -1,4 +1,5 @@
-//! The member's side of the watch hub: stream events in, batches out.
+//! Connects the member to the watch hub.
+//! Passes stream events to the hub and collects its response batches.
 
 use store_watch::batch::StreamId;
 
@@ -20,7 +21,7 @@ impl Member {
         }
     }
 
-    /// Moves what streams with credit can be shown into `out`.
+    /// Moves pending responses of streams that have credit into `out`.
     pub(crate) fn feed_watchers(&mut self, now: Moment, out: &mut Effects) {
         if self.checks.apart() {
             out.end_streams |= std::mem::take(&mut self.watch_dirty);

@@ -1,5 +1,5 @@
-//! Since which revision a member differs: by what is kept of running checksums, or by looking ever
-//! closer at contents.
+//! Finds the first revision at which a member diverged.
+//! Uses the retained marks of the running checksum, or contents rounds over shrinking revision ranges.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use crate::peer::check::{CheckMessage, Difference};
 use crate::verdict::{Aspect, first_differing};
 
 impl Member {
-    /// Asks for what tells since when a running checksum differs from this member's own; where that
-    /// is the wrong one, somebody else's is the measure.
+    /// Requests the checksum marks that show where `member` diverged from the leader. If the leader itself diverged,
+    /// another member is the reference.
     pub(super) fn trace(
         &mut self,
         now: Moment,
@@ -44,8 +44,8 @@ impl Member {
         send(from, CheckMessage::MarksWanted { round }, out);
     }
 
-    /// Looks closer at where the contents of two members differ, or says so when that is known. The
-    /// range is said at once, unless that has been done.
+    /// Schedules a narrower round for a contents mismatch, or reports the exact revision once it is known. Also reports
+    /// the current range unless the mismatch has been reported before.
     pub(super) fn narrow(
         &mut self,
         round: &Round,
@@ -84,7 +84,7 @@ impl Member {
         }
     }
 
-    /// Says what differs, here and where it does.
+    /// Logs the difference here and on the affected member.
     pub(super) fn announce(&self, difference: Difference, out: &mut Effects) {
         out.notices.push(Notice::Differs(difference));
         if difference.member != self.config.id {

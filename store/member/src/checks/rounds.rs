@@ -1,4 +1,5 @@
-//! The leader's part: rounds of comparisons, from the order to the alarm.
+//! The leader's side of corruption checks.
+//! Starts rounds, collects the members' reports and raises CORRUPT alarms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use crate::peer::check::{CheckMessage, CheckOrder, CheckPoint, Difference};
 use crate::verdict::{Aspect, judge};
 
 impl Member {
-    /// Begins and ends rounds; to be called once per turn, before its entries go to the others.
+    /// Starts and finishes rounds. Call once per turn, before the turn's entries are sent to peers.
     pub(crate) fn check_members(&mut self, now: Moment, out: &mut Effects) {
         if self.checks.corrupt.is_none() {
             self.note_corrupt(out);
@@ -53,7 +54,7 @@ impl Member {
         }
     }
 
-    /// Asks again who has not answered; whoever has gone is not waited for.
+    /// Resends the request to members that have not reported, and stops waiting for inactive ones.
     fn remind(&mut self, now: Moment, out: &mut Effects) {
         let Some(mut round) = self.checks.round.take() else {
             return;
@@ -93,7 +94,7 @@ impl Member {
                 (due || self.checks.unproven_until.is_some()).then_some(everything)
             }
         };
-        // Unlike that of any other life: no report is taken for one to another order.
+        // Round numbers differ between incarnations, so a late report cannot match the wrong round.
         self.checks.rounds += 1;
         let life = self.forwarding.life();
         let order = CheckOrder {
@@ -144,7 +145,7 @@ impl Member {
         }
     }
 
-    /// Compares what the members have said.
+    /// Compares the reports and raises alarms for the members that differ.
     fn conclude_round(&mut self, now: Moment, round: &Round, out: &mut Effects) {
         let voters: BTreeSet<u64> = self.voters.voters.iter().copied().collect();
         let reports = &round.reports;
@@ -169,7 +170,7 @@ impl Member {
         self.counts.checks_differing += u64::from(!findings.is_empty());
         let mut told = BTreeSet::new();
         for finding in findings {
-            // The weightiest comes first.
+            // Only a member's first finding, the most severe one, is handled.
             if !told.insert(finding.member) {
                 continue;
             }

@@ -1,7 +1,7 @@
-//! What members say to each other about who may take part; see `admission.rs` of the crate. Owns the byte form of it.
+//! Messages of the startup admission check (the crate's `admission.rs`) and their encoding.
 //!
-//! It travels as the context of a proposal of raft's. A member never takes a proposal from a peer in that form, and
-//! members of earlier versions pass over it; a kind of message that they do not know would end their stream.
+//! They travel in the context of a raft `MsgPropose`. Members never accept that message from a peer, so older versions
+//! ignore it, whereas an unknown message kind would close their stream.
 
 use bytes::Bytes;
 use protobuf::Message as _;
@@ -9,44 +9,42 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::Life;
 
-/// One of these messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdmissionMessage {
-    /// Where do you stand, and what have I promised you?
+    /// Requests the peer's admission state and the latest promise it holds from the sender.
     Ask {
-        /// Life of the sender.
+        /// The sender's incarnation.
         life: Life,
     },
-    /// The answer.
     Tell {
-        /// Life of the member that asked.
+        /// Copied from the request.
         life: Life,
-        /// Of the sender.
+        /// The responder's admission state.
         standing: Standing,
-        /// The latest it had from the member that asked.
+        /// The latest promise that the responder holds from the requester.
         promise: Promise,
-        /// Last entry the sender has applied.
+        /// The responder's applied index.
         applied: u64,
-        /// Members that have served by then.
+        /// Members that had served as of `applied`.
         started: Vec<u64>,
     },
 }
 
-/// How far a member is.
+/// A member's admission state, as reported to peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Its disk is empty.
+    /// The member's disk is empty.
     Empty,
-    /// It is a first member, and has on disk that it may take part once all of them may.
+    /// An initial member that has persisted its readiness and waits for the others.
     Ready,
-    /// It votes and acknowledges.
+    /// The member votes and acknowledges entries.
     TakesPart,
 }
 
-/// A vote in a term, or an acknowledgement of the log of that term's leader up to an entry. A later one is greater.
+/// A vote in a term, or an acknowledgement of that term's log up to an index. Later promises compare greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Promise {
-    /// 0 = there was none.
+    /// 0 if there is no promise.
     pub term: u64,
     /// Last entry acknowledged; 0 for a vote.
     pub index: u64,
@@ -55,12 +53,12 @@ pub struct Promise {
 /// First byte. The second is the kind; numbers of eight bytes follow, big endian.
 const VERSION: u8 = 1;
 
-/// Kinds of these messages, by their second byte: a question, or the answer of one that stands there.
+/// The kind byte of a request. A response uses 1 plus the position of its state in the array below.
 const ASK: u8 = 0;
 const STANDINGS: [Standing; 3] = [Standing::Empty, Standing::Ready, Standing::TakesPart];
 
 impl AdmissionMessage {
-    /// The raft message that carries it.
+    /// Wraps the message in a raft `MsgPropose`.
     pub(super) fn wrap(&self) -> Message {
         let (kind, numbers) = match self {
             Self::Ask { life } => (ASK, vec![life.0]),
@@ -88,7 +86,7 @@ impl AdmissionMessage {
         message
     }
 
-    /// What a raft message carries; `None` when it is one of raft's own.
+    /// Extracts the admission message; `None` for an ordinary raft message.
     pub(super) fn unwrap(message: &Message) -> Option<Self> {
         let [VERSION, kind, numbers @ ..] = message.context.as_ref() else {
             return None;
@@ -109,7 +107,7 @@ impl AdmissionMessage {
             },
             _ => return None,
         };
-        // Nothing else may be in it: what is read is written again as it was.
+        // Accept only the canonical form, so that decoding and encoding round-trip.
         (found.wrap() == *message).then_some(found)
     }
 

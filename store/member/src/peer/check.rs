@@ -1,4 +1,5 @@
-//! What members say to each other to compare their states; see `checks.rs`. Owns the byte form of it.
+//! Corruption check messages and their encoding.
+//! The protocol is described in `checks.rs`.
 
 use store_machine::checksum::{Span, TrailMark, TrailPoint};
 use store_machine::revision::Revision;
@@ -7,78 +8,68 @@ use super::decode::{Decoded, Reader};
 use super::encode::{put_i64, put_len, put_u64};
 use crate::verdict::Aspect;
 
-/// One of these messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckMessage {
-    /// To the leader: compare soon, since this member has just started. With contents if it must not
-    /// serve before they are known to be right.
+    /// To the leader: the sender has just started and requests a check round.
     Wanted {
-        /// Contents too.
+        /// Also compare contents. Set if the sender must not serve before that check passes.
         contents: bool,
     },
-    /// From the leader: say how your state is after this entry.
+    /// From the leader: requests a report of the state at a log index.
     Order(CheckOrder),
-    /// Back to it.
+    /// To the leader: the requested report.
     Report {
-        /// Which round it answers.
         round: u64,
-        /// `None`: the entry had been passed, or a compaction came between.
+        /// `None` if the member had already applied later entries, or a compaction interrupted the audit.
         point: Option<Box<CheckPoint>>,
     },
-    /// From the leader, to one whose running checksum is not its own: send what you keep of it.
-    MarksWanted {
-        /// Of this round.
-        round: u64,
-    },
-    /// Back to it.
+    /// From the leader, after a running checksum mismatch: requests the member's checksum marks.
+    MarksWanted { round: u64 },
+    /// To the leader: the requested marks.
     Marks {
-        /// Which round it answers.
         round: u64,
-        /// Ascending.
+        /// In ascending order of revision.
         marks: Vec<TrailMark>,
     },
-    /// From the leader: contents were compared, and yours are those of the majority.
+    /// From the leader: the recipient's contents match the majority's.
     Sound,
-    /// From the leader: yours differ.
+    /// From the leader: the recipient's state differs.
     Differs(Difference),
 }
 
-/// What a round wants of every member.
+/// The request sent to every member in a check round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckOrder {
-    /// Its number, unlike that of any other round of any life.
+    /// Unique across rounds and incarnations.
     pub round: u64,
     /// The entry after which the states are compared.
     pub index: u64,
-    /// Hash what is kept of these revisions as well.
+    /// Also hash the retained versions in this revision range.
     pub contents: Option<(Revision, Revision)>,
 }
 
-/// What is compared.
+/// The summary of a member's state that the leader compares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckPoint {
-    /// The running checksum, and with it the revision.
+    /// The running checksum and its revision.
     pub trail: TrailPoint,
-    /// Last compaction.
     pub compacted: Revision,
     /// Checksum of leases, alarms, members and sizes.
     pub rest: u64,
-    /// Sums of the audit; empty if none was ordered.
+    /// The audit's hashes; empty if contents were not requested.
     pub sums: Vec<u64>,
 }
 
-/// A state differs from that of the others.
+/// Describes how a member's state differs from its peers'.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Whose.
     pub member: u64,
-    /// In what.
     pub aspect: Aspect,
-    /// Since when, as far as it is known.
+    /// The revision range that contains the first difference, if known.
     pub since: Option<Span>,
 }
 
-/// Kinds of these messages. Never reused.
+/// Message tags. Never reuse a number.
 mod tag {
     pub(super) const WANTED: u8 = 1;
     pub(super) const ORDER: u8 = 2;
@@ -89,11 +80,11 @@ mod tag {
     pub(super) const DIFFERS: u8 = 7;
 }
 
-/// Aspects by number; only ever appended to.
+/// An aspect is encoded as its position here. Append only.
 const ASPECTS: [Aspect; 3] = [Aspect::Changes, Aspect::Contents, Aspect::Rest];
 
 impl CheckMessage {
-    /// About its size.
+    /// Returns the approximate size in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
@@ -216,7 +207,7 @@ fn take_point(reader: &mut Reader) -> Decoded<CheckPoint> {
     })
 }
 
-/// Two revisions, or none: a byte, and then both.
+/// Encodes an optional revision range: a presence byte, then both revisions.
 fn put_span(span: Option<(Revision, Revision)>, out: &mut Vec<u8>) {
     out.push(u8::from(span.is_some()));
     if let Some((from, to)) = span {

@@ -1,4 +1,5 @@
-//! Reading the byte form: any bytes give a message or an error, never a panic.
+//! Decodes peer messages and defines their tags.
+//! Malformed input returns an error and never panics.
 
 use bytes::Bytes;
 use store_machine::auth::Actor;
@@ -14,7 +15,7 @@ use crate::answer::{Body, Failure, Forbidden, LeaseLife};
 use crate::input::Read;
 use crate::record::{Mark, Voters};
 
-/// Kinds of messages. Never reused.
+/// Message tags. Never reuse a number.
 pub(super) mod kind {
     pub(in super::super) const RAFT: u8 = 1;
     pub(in super::super) const FORWARD: u8 = 2;
@@ -27,17 +28,17 @@ pub(super) mod kind {
     pub(in super::super) const CHECK: u8 = 9;
 }
 
-/// Kinds of questions. Never reused.
+/// Lease query tags. Never reuse a number.
 pub(super) mod read {
     pub(in super::super) const KEEP_ALIVE: u8 = 1;
     pub(in super::super) const LEASE_LIFE: u8 = 2;
     pub(in super::super) const LEASE_LIFE_KEYS: u8 = 3;
     pub(in super::super) const LEASES: u8 = 4;
-    /// Who asks comes first.
+    /// Followed by the actor, then the query.
     pub(in super::super) const AS: u8 = 5;
 }
 
-/// Kinds of answers. Never reused.
+/// Response tags. Never reuse a number.
 pub(super) mod outcome {
     pub(in super::super) const FAILURE: u8 = 0;
     pub(in super::super) const KEEP_ALIVE: u8 = 1;
@@ -46,7 +47,7 @@ pub(super) mod outcome {
     pub(in super::super) const LEASES: u8 = 4;
 }
 
-/// Failures; from [`REFUSED`](failure_tag::REFUSED) on, refusals by their place in [`REFUSALS`].
+/// Failure tags. A refusal is [`REFUSED`](failure_tag::REFUSED) plus its position in [`REFUSALS`].
 pub(super) mod failure_tag {
     pub(in super::super) const NO_LEADER: u8 = 1;
     pub(in super::super) const LEADER_CHANGED: u8 = 2;
@@ -62,7 +63,7 @@ pub(super) mod failure_tag {
     pub(in super::super) const REFUSED: u8 = 100;
 }
 
-/// All refusals, by number; only ever appended to.
+/// A refusal is encoded by its position here. Append only.
 pub(super) const REFUSALS: &[Refusal] = &[
     Refusal::Compacted,
     Refusal::FutureRevision,
@@ -91,21 +92,17 @@ pub(super) const REFUSALS: &[Refusal] = &[
     Refusal::AuthOldRevision,
 ];
 
-/// Bytes that are no message of a known version.
+/// The input is not a valid message of a known version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("decode peer message: expected {expected} at byte {offset}")]
 pub struct PeerDecodeError {
     /// Byte offset at which reading stopped.
     pub offset: usize,
-    /// What was expected there.
     pub expected: &'static str,
 }
 
 impl PeerMessage {
-    /// Reads a byte form; commands and entries share `bytes`.
-    ///
-    /// # Errors
-    /// When the bytes are not a message of this version; never panics.
+    /// Decodes a message. Commands and entries share the `bytes` buffer.
     pub fn decode(bytes: Bytes) -> Result<Self, PeerDecodeError> {
         let mut reader = Reader {
             whole: bytes.len(),
@@ -130,7 +127,7 @@ impl PeerMessage {
             _ => return Err(reader.error_before("a kind of message")),
         };
         if !reader.rest.is_empty() {
-            return Err(reader.error("the end"));
+            return Err(reader.error("the end of the message"));
         }
         Ok(message)
     }
@@ -141,7 +138,7 @@ pub(super) type Decoded<T> = Result<T, PeerDecodeError>;
 pub(super) struct Reader {
     /// Length of the message.
     whole: usize,
-    /// What has not been read.
+    /// The unread bytes.
     rest: Bytes,
 }
 
@@ -179,11 +176,11 @@ impl Reader {
         Ok(Ask {
             life: Life(self.u64()?),
             number: self.u64()?,
-            read: match self.u8("a question")? {
+            read: match self.u8("a query type")? {
                 read::AS => {
                     let actor = Actor::decode(self.bytes()?);
                     let actor = actor.ok_or_else(|| self.error_before("an actor"))?;
-                    let kind = self.u8("a question")?;
+                    let kind = self.u8("a query type")?;
                     self.read(kind)?.by(Some(actor))
                 }
                 kind => self.read(kind)?,
@@ -203,7 +200,7 @@ impl Reader {
                 keys: true,
             },
             read::LEASES => Read::Leases,
-            _ => return Err(self.error_before("a question")),
+            _ => return Err(self.error_before("a query type")),
         })
     }
 
@@ -270,7 +267,7 @@ impl Reader {
         self.i64().map(LeaseId)
     }
 
-    /// A count and that many items; grows as they are found, a count alone is not believed.
+    /// Reads a count-prefixed list. Does not preallocate, because the count is untrusted.
     pub(super) fn list<T>(
         &mut self,
         mut item: impl FnMut(&mut Self) -> Decoded<T>,
@@ -286,7 +283,7 @@ impl Reader {
     fn bytes(&mut self) -> Decoded<Bytes> {
         let len = usize::try_from(self.u32()?).unwrap_or(usize::MAX);
         if len > self.rest.len() {
-            return Err(self.error("as many bytes as were announced"));
+            return Err(self.error("as many bytes as the length prefix gives"));
         }
         Ok(self.rest.split_to(len))
     }
@@ -301,10 +298,10 @@ impl Reader {
 
     /// A byte that is 0 or 1.
     pub(super) fn flag(&mut self) -> Decoded<bool> {
-        match self.u8("yes or no")? {
+        match self.u8("a boolean (0 or 1)")? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(self.error_before("yes or no")),
+            _ => Err(self.error_before("a boolean (0 or 1)")),
         }
     }
 
@@ -331,7 +328,7 @@ impl Reader {
         }
     }
 
-    /// As [`Reader::error`], for what has just been read.
+    /// Like [`Reader::error`], but points at the last byte read.
     pub(super) fn error_before(&self, expected: &'static str) -> PeerDecodeError {
         let mut error = self.error(expected);
         error.offset = error.offset.saturating_sub(1);

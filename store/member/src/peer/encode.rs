@@ -1,5 +1,5 @@
-//! Writing the byte form: version, kind, then fields. Numbers are big endian and of fixed length,
-//! byte strings and lists begin with their length in four bytes.
+//! Encodes peer messages: version, kind, then fields.
+//! Numbers are fixed-width big endian; byte strings and lists have a four-byte length prefix.
 
 use protobuf::Message as _;
 use store_machine::error::Refusal;
@@ -9,12 +9,10 @@ use super::{Answer, Ask, Declined, Forward, PeerMessage, SnapshotPart};
 use crate::answer::{Body, Failure, Forbidden};
 use crate::input::Read;
 
-/// First byte; a change of any layout gets the next number. Members of two versions refuse each
-/// other's messages rather than guess.
+/// The first byte; increment it for any layout change. Members reject messages of another version.
 pub(super) const VERSION: u8 = 1;
 
 impl PeerMessage {
-    /// The byte form.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
@@ -70,7 +68,7 @@ fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
     }
     put_len(forward.commands.len(), out);
     for command in &forward.commands {
-        // Its length is known only behind it.
+        // Write a placeholder length and patch it after encoding.
         let at = out.len();
         put_len(0, out);
         command.encode(out);
@@ -115,8 +113,8 @@ fn put_ask(ask: &Ask, out: &mut Vec<u8>) {
             put_i64(id.0, out);
         }
         Read::Leases => out.push(read::LEASES),
-        // Every member answers these by itself; see `Read::is_of_leader`.
-        other => debug_assert!(false, "asked the leader for {other:?}"),
+        // Other reads are served locally; see `Read::is_of_leader`.
+        other => debug_assert!(false, "not a lease query: {other:?}"),
     }
 }
 
@@ -145,7 +143,7 @@ fn put_answer(answer: &Answer, out: &mut Vec<u8>) {
                 put_i64(lease.0, out);
             }
         }
-        Ok(other) => debug_assert!(false, "nobody asks a peer for {other:?}"),
+        Ok(other) => debug_assert!(false, "not a response to a lease query: {other:?}"),
         Err(failure) => {
             out.push(outcome::FAILURE);
             put_failure(*failure, out);
@@ -192,7 +190,7 @@ fn refusal_number(refusal: Refusal) -> u8 {
     let place = super::decode::REFUSALS
         .iter()
         .position(|known| *known == refusal);
-    // A test holds the list against the enum.
+    // A test checks that the list covers the enum.
     u8::try_from(place.unwrap_or_default()).unwrap_or_default()
 }
 
@@ -204,7 +202,7 @@ pub(super) fn put_i64(number: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&number.to_be_bytes());
 }
 
-/// A length; everything that has one is bounded far below four GiB.
+/// Writes a length prefix. All lengths are bounded far below 4 GiB.
 pub(super) fn put_len(len: usize, out: &mut Vec<u8>) {
     let len = u32::try_from(len).unwrap_or(u32::MAX);
     out.extend_from_slice(&len.to_be_bytes());
