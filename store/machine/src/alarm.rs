@@ -1,8 +1,8 @@
-//! Raised alarms: facts about a member that every member must know.
+//! The replicated NOSPACE and CORRUPT alarms.
+//! Tracks which NOSPACE alarms were raised automatically, because only those are cleared automatically.
 
 use std::collections::BTreeSet;
 
-/// What is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AlarmKind {
     /// The quota is used up.
@@ -14,9 +14,7 @@ pub enum AlarmKind {
 /// An alarm raised for one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Alarm {
-    /// The member it concerns.
     pub member: u64,
-    /// What is wrong.
     pub kind: AlarmKind,
 }
 
@@ -24,12 +22,12 @@ pub struct Alarm {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Alarms {
     raised: BTreeSet<Alarm>,
-    /// Members whose NOSPACE the store has raised, and takes back, by itself.
+    /// Members whose NOSPACE alarm was raised automatically and will be cleared automatically.
     full: BTreeSet<u64>,
 }
 
 impl Alarms {
-    /// Raises it; raising twice is once.
+    /// Raises an alarm that stays until it is cleared explicitly. Idempotent.
     pub(crate) fn raise(&mut self, alarm: Alarm) {
         if alarm.kind == AlarmKind::NoSpace {
             self.full.remove(&alarm.member);
@@ -37,7 +35,7 @@ impl Alarms {
         self.raised.insert(alarm);
     }
 
-    /// The store itself is out of room. A person's alarm stays a person's.
+    /// Raises an automatic NOSPACE alarm. An existing manual alarm stays manual.
     pub(crate) fn fill(&mut self, member: u64) {
         let kind = AlarmKind::NoSpace;
         if self.raised.insert(Alarm { member, kind }) {
@@ -45,7 +43,7 @@ impl Alarms {
         }
     }
 
-    /// Takes back what [`Alarms::fill`] raised.
+    /// Clears all automatic NOSPACE alarms.
     pub(crate) fn free(&mut self) {
         let kind = AlarmKind::NoSpace;
         for member in std::mem::take(&mut self.full) {
@@ -53,12 +51,12 @@ impl Alarms {
         }
     }
 
-    /// The members whose NOSPACE the store has raised by itself.
+    /// Returns the members with an automatic NOSPACE alarm.
     pub(crate) const fn full(&self) -> &BTreeSet<u64> {
         &self.full
     }
 
-    /// Takes it back; false when it was not raised.
+    /// Returns false if the alarm was not raised.
     pub(crate) fn clear(&mut self, alarm: Alarm) -> bool {
         if alarm.kind == AlarmKind::NoSpace {
             self.full.remove(&alarm.member);
@@ -81,7 +79,7 @@ impl Alarms {
         raised.map(|alarm| alarm.member)
     }
 
-    /// A member is one no more: nothing is wrong with it now.
+    /// Clears the alarms of a removed member.
     pub(crate) fn forget(&mut self, member: u64) {
         self.raised.retain(|alarm| alarm.member != member);
         self.full.remove(&member);

@@ -1,7 +1,7 @@
-//! Applying commands: what each does to keyspace, leases, alarms and members.
+//! Applies commands to the keyspace, leases, alarms and members.
 //!
-//! Control flow of a command is here: refuse or do, end the revision, answer. How things are stored
-//! is `mvcc`'s, what a transaction means is `txn`'s.
+//! Each command is validated, executed, committed as a revision if it changed keys, and answered here. Storage is in
+//! `mvcc`; transaction semantics are in `txn`.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::request::{DeleteRequest, KeyRange, PutRequest, TxnRequest};
 use crate::revision::{Index, LeaseId, Revision};
 use crate::txn;
 
-/// The parts a write touches, and the events it makes.
+/// The state that a write modifies, and the events it produces.
 pub(crate) struct Writes<'a> {
     pub(crate) keyspace: &'a mut Keyspace,
     pub(crate) leases: &'a mut Leases,
@@ -26,7 +26,7 @@ pub(crate) struct Writes<'a> {
 }
 
 impl Writes<'_> {
-    /// Puts; that it may has been checked.
+    /// Executes a put that has already been validated.
     pub(crate) fn put(&mut self, put: &PutRequest) -> PutReply {
         let current = (put.ignore_value || put.ignore_lease)
             .then(|| self.keyspace.get(&put.key))
@@ -51,7 +51,6 @@ impl Writes<'_> {
         PutReply { prev }
     }
 
-    /// Deletes what there is.
     pub(crate) fn delete(&mut self, delete: &DeleteRequest) -> DeleteReply {
         let events = self.keyspace.delete(&delete.keys);
         for prev in events.iter().filter_map(|event| event.prev.as_ref()) {
@@ -75,7 +74,7 @@ impl Machine {
     /// Applies the command at `index`.
     ///
     /// # Panics
-    /// When `index` does not lie above [`Machine::applied`]: an entry applied twice is damage.
+    /// If `index` is not above [`Machine::applied`]. Applying an entry twice would corrupt the state.
     pub fn apply(&mut self, index: Index, command: Command) -> Applied {
         self.pass(index);
         let mut events = Vec::new();
@@ -91,7 +90,7 @@ impl Machine {
         }
     }
 
-    /// Runs it if whoever is behind it may.
+    /// Authorizes the command's actor, then runs the command.
     fn judge(&mut self, command: Command, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
         let (actor, command) = match command {
             Command::As { actor, command } => (Some(actor), *command),
@@ -103,7 +102,7 @@ impl Machine {
 
     fn run(&mut self, command: Command, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
         match command {
-            // No log holds one inside another.
+            // A log never contains a nested `As`.
             Command::As { command, .. } => self.run(*command, events),
             Command::Put(put) => self.put(&put, events),
             Command::Delete(delete) => self.delete(&delete, events),
@@ -163,7 +162,7 @@ impl Machine {
     fn put(&mut self, put: &PutRequest, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
         self.check_sound()?;
         self.check_space(quota::put_cost(put))?;
-        // The lease before the key, as etcd has it; within a transaction it is the other way round.
+        // Like etcd, check the lease before the key. Inside a transaction the order is reversed.
         self.leases.check(put.lease)?;
         if (put.ignore_value || put.ignore_lease) && !self.keyspace.exists(&put.key) {
             return Err(Refusal::KeyNotFound);
@@ -243,7 +242,7 @@ impl Machine {
         }
     }
 
-    /// Refuses when nobody can say what is right: see [`Machine::unsound`].
+    /// Fails while CORRUPT alarms stop the whole cluster; see [`Machine::unsound`].
     pub(crate) fn check_sound(&self) -> Result<(), Refusal> {
         if self.unsound() {
             Err(Refusal::Corrupt)
@@ -252,7 +251,7 @@ impl Machine {
         }
     }
 
-    /// Refuses what grows a full store.
+    /// Fails if a NOSPACE alarm is raised or `cost` more bytes would reach the quota.
     fn check_space(&self, cost: u64) -> Result<(), Refusal> {
         let full = self.alarms.any(AlarmKind::NoSpace)
             || (self.quota_bytes != u64::MAX

@@ -1,8 +1,7 @@
-//! Who may do what: users, roles, permissions, and whether anybody asks.
+//! The replicated authentication state: users, roles, permissions and the enabled flag.
 //!
-//! Owns the replicated state and the changes to it. What a command or a read needs is in `needs.rs`,
-//! whether somebody has it in `judge.rs`, how ranges add up in `permission.rs`, bytes in `form.rs`.
-//! Never sees a password, only its hash; how tokens are made and checked is the server's.
+//! `needs.rs` lists the permissions that a request requires, `judge.rs` checks them, `permission.rs` merges key ranges
+//! and `form.rs` holds the encodings. This module sees only password hashes; the server issues and verifies tokens.
 
 mod change;
 mod form;
@@ -23,33 +22,29 @@ pub use permission::{Permission, PermissionKind};
 
 use crate::auth::permission::Ranges;
 
-/// The user that must exist before authentication is enabled, and the role it must have. Whoever has
-/// the role may do everything.
+/// Name of the user and of the role that are required to enable authentication. The role permits everything.
 pub const ROOT: &str = "root";
 
-/// Revision of a store whose users and roles never changed.
+/// The auth revision of a store whose users and roles have never changed.
 const FIRST_REVISION: u64 = 1;
 
 /// Bytes of the key that signs simple tokens.
 pub const TOKEN_KEY_BYTES: usize = 32;
 
-/// A user.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
-    /// Hash of the password in bcrypt's text form; `None` = comes in by certificate only.
+    /// The bcrypt hash; `None` if the user authenticates only by certificate.
     pub password: Option<String>,
-    /// Names of its roles.
     pub roles: BTreeSet<String>,
-    /// Revision of the change that made the user or set its password: what was proven with an
-    /// earlier one proves nothing any more.
+    /// The auth revision at which the user was created or its password last set. Earlier logins are invalid.
     pub generation: u64,
-    /// What the roles add up to; follows from them.
+    /// Derived from `roles`.
     grants: Arc<Grants>,
 }
 
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A hash is not shown: it can be guessed at offline.
+        // The hash is omitted because it allows offline password guessing.
         f.debug_struct("User")
             .field("roles", &self.roles)
             .field("generation", &self.generation)
@@ -57,7 +52,7 @@ impl fmt::Debug for User {
     }
 }
 
-/// What the roles of a user allow together.
+/// The combined permissions of a user's roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Grants {
     root: bool,
@@ -69,12 +64,12 @@ struct Grants {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Auth {
     enabled: bool,
-    /// Counts changes; tokens and commands say which one they were made at.
+    /// Incremented by each change. Tokens and commands record the revision at which they were created.
     revision: u64,
     users: BTreeMap<String, User>,
-    /// Permissions by role, in the order of their first keys.
+    /// Each role's permissions, sorted by start key.
     roles: BTreeMap<String, Vec<Permission>>,
-    /// Signs simple tokens; made anew each time authentication is enabled.
+    /// Signs simple tokens. Regenerated each time authentication is enabled.
     token_key: [u8; TOKEN_KEY_BYTES],
 }
 
@@ -102,8 +97,8 @@ impl fmt::Debug for Auth {
 }
 
 impl Auth {
-    /// The state of another store: its roles with their permissions, its users with password and roles.
-    /// Whatever was proven there proves nothing here, unless the key is the same.
+    /// Builds the state from roles and users imported from another store. That store's tokens stay valid only if
+    /// `token_key` is the same.
     #[must_use]
     pub fn of_parts(
         (enabled, revision): (bool, u64),
@@ -116,7 +111,7 @@ impl Auth {
         }
         let mut auth = Self {
             enabled,
-            // Above the first, at which there is nobody.
+            // The first revision is reserved for a state without users.
             revision: revision.max(FIRST_REVISION + 1),
             users: BTreeMap::new(),
             roles,
@@ -134,19 +129,17 @@ impl Auth {
         auth
     }
 
-    /// Whether requests are judged at all.
     #[must_use]
     pub const fn enabled(&self) -> bool {
         self.enabled
     }
 
-    /// Number of changes, the first state being 1.
+    /// Returns the auth revision, which starts at 1 and increases with each change.
     #[must_use]
     pub const fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// One user.
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.get(name)
@@ -174,12 +167,12 @@ impl Auth {
         &self.token_key
     }
 
-    /// Whether anything differs from a store that never heard of users.
+    /// Whether the authentication state has never been changed.
     fn is_pristine(&self) -> bool {
         self.revision == FIRST_REVISION && !self.enabled
     }
 
-    /// Adds up what the roles of a user allow.
+    /// Merges the permissions of `roles`.
     fn grants(&self, roles: &BTreeSet<String>) -> Arc<Grants> {
         let mut grants = Grants {
             root: roles.contains(ROOT),
@@ -200,7 +193,7 @@ impl Auth {
         Arc::new(grants)
     }
 
-    /// Adds up anew for everybody who has the role.
+    /// Recomputes the grants of every user that has `role`.
     fn refresh_role(&mut self, role: &str) {
         let mut users = std::mem::take(&mut self.users);
         for user in users.values_mut().filter(|user| user.roles.contains(role)) {

@@ -1,9 +1,8 @@
-//! The trail: a running checksum of everything watchers have ever been shown, revision by revision.
+//! The trail: a running checksum over all key events, updated at each revision.
 //!
-//! Two members that applied the same changes have the same digest after the same revision, and once
-//! they differ they differ for good. Which revision was the first is told by what is kept of the
-//! past: each of the last revisions, and every so many before that. It costs one pass over the bytes
-//! of a change. What lies in memory may rot all the same; that is for `audit.rs` to find.
+//! Members that applied the same changes have the same digest, and diverged digests stay different. The digests of all
+//! recent revisions and a sample of older ones are kept to locate the first difference. The cost is one pass over each
+//! change. Later corruption in memory is not detected here; see `mvcc/audit.rs`.
 
 use std::collections::VecDeque;
 
@@ -13,46 +12,42 @@ use crate::reply::{Event, EventKind};
 use crate::revision::Revision;
 use crate::varint::{Reader, put_i64, put_u64};
 
-/// Revisions of which each is kept, counted from the last: 32 KiB, and a second of writes or more
-/// under most loads.
+/// Number of recent digests kept: 32 KiB, which covers at least a second of writes under most loads.
 const RECENT_MAX: usize = if cfg!(test) { 8 } else { 4_096 };
 
-/// Below them, one revision in so many is kept.
+/// Sampling interval for older digests, in revisions.
 const STRIDE: i64 = if cfg!(test) { 4 } else { 4_096 };
 
-/// So many of those: 8 KiB for four million revisions.
+/// Number of sampled digests kept: 8 KiB for four million revisions.
 const SPARSE_MAX: usize = if cfg!(test) { 4 } else { 1_024 };
 
 /// Digest at the origin.
 const SEED: u64 = 0;
 
-/// Where a trail stands; what members compare.
+/// The current value of a running checksum, which members compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrailPoint {
-    /// Revision at which the trail began: the first, or that of a snapshot that knew none. Trails of
-    /// different origins say nothing about each other.
+    /// The revision at which the checksum started: the first revision, or that of a snapshot without a checksum.
+    /// Checksums with different origins are not comparable.
     pub origin: Revision,
-    /// Revision it has come to.
     pub revision: Revision,
-    /// Checksum of all changes in between.
+    /// Checksum of all changes after `origin`, up to `revision`.
     pub digest: u64,
 }
 
 /// The digest after one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrailMark {
-    /// The revision.
     pub revision: Revision,
-    /// The digest after it.
     pub digest: u64,
 }
 
-/// Revisions among which the first differing one is: above `after`, at most `until`.
+/// The revision range `(after, until]` that contains the first difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// Last one known to be the same.
+    /// The last revision known to match.
     pub after: Revision,
-    /// First one known to differ.
+    /// The first revision known to differ.
     pub until: Revision,
 }
 
@@ -68,7 +63,7 @@ impl Span {
     }
 }
 
-/// See the module.
+/// A running checksum with its retained past digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Trail {
     point: TrailPoint,
@@ -95,7 +90,7 @@ impl Trail {
         self.point
     }
 
-    /// Takes the events of the next revision.
+    /// Adds the events of the next revision to the checksum.
     pub(crate) fn note(&mut self, revision: Revision, events: &[Event]) {
         let digest = events.iter().fold(self.point.digest, fold);
         let digest = mix(digest ^ revision.0.cast_unsigned());
@@ -119,7 +114,7 @@ impl Trail {
         }
     }
 
-    /// What is kept of the past, ascending.
+    /// Returns the retained digests in revision order.
     pub(crate) fn marks(&self) -> Vec<TrailMark> {
         let first = self.point.revision.0 - self.recent.len() as i64 + 1;
         let recent = (first..).zip(&self.recent);
@@ -130,8 +125,8 @@ impl Trail {
         self.sparse.iter().copied().chain(recent).collect()
     }
 
-    /// The byte form in snapshots: origin, revision, digest, then the marks with each revision
-    /// counted from the one before.
+    /// Encodes the checksum for a snapshot: origin, revision, digest, both counts, the sampled revisions, then all
+    /// retained digests.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let marks = self.marks();
         let mut out = Vec::with_capacity(32 + 12 * marks.len());
@@ -149,14 +144,14 @@ impl Trail {
         out
     }
 
-    /// Reads the byte form; `None` when these bytes are none.
+    /// Returns `None` if `bytes` is not a valid encoding.
     pub(crate) fn decode(bytes: Bytes) -> Option<Self> {
         let reader = &mut Reader::new(bytes);
         let origin = Revision(reader.i64()?);
         let revision = Revision(reader.i64()?);
         let digest = read_digest(reader)?;
         let (recent, sparse) = (reader.u64()?, reader.u64()?);
-        // Counts are believed only as far as the bytes go.
+        // Do not preallocate: the counts are untrusted.
         let revisions = (0..sparse).map(|_| reader.i64().map(Revision));
         let revisions: Vec<Revision> = revisions.collect::<Option<_>>()?;
         let marks = revisions.into_iter().map(|revision| {
@@ -193,8 +188,8 @@ fn read_digest(reader: &mut Reader) -> Option<u64> {
     bytes.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
-/// Where two trails of the same origin part, by what is kept of both; `None` when nothing kept says
-/// that they do.
+/// Locates the first difference between two checksums with the same origin. Returns `None` if all revisions retained by
+/// both match.
 #[must_use]
 pub fn first_difference(origin: Revision, one: &[TrailMark], other: &[TrailMark]) -> Option<Span> {
     let mut after = origin;
@@ -218,7 +213,7 @@ pub fn first_difference(origin: Revision, one: &[TrailMark], other: &[TrailMark]
     None
 }
 
-/// A checksum of numbers in their order.
+/// An order-sensitive checksum over numbers.
 #[derive(Debug, Default)]
 pub(crate) struct Checksum(u64);
 
@@ -232,7 +227,7 @@ impl Checksum {
     }
 }
 
-/// Adds an event. The numbers are part of it: they follow from what this member holds of the key.
+/// Adds an event to the digest. Its metadata is included because it reflects this member's earlier state of the key.
 fn fold(digest: u64, event: &Event) -> u64 {
     let kv = &event.kv;
     let mut head = [0; 33];
@@ -252,8 +247,7 @@ fn fold(digest: u64, event: &Event) -> u64 {
     mix(digest.wrapping_add(u64::from(crc) + 1))
 }
 
-/// Spreads a number over all bits, one to one (the finisher of `SplitMix64`; Steele, Lea, Flood
-/// 2014): different digests stay different.
+/// The `SplitMix64` finalizer (Steele, Lea, Flood 2014). It is a bijection, so different digests stay different.
 pub(crate) const fn mix(number: u64) -> u64 {
     let z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -265,7 +259,7 @@ pub(crate) const fn mix(number: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// A trail of digests that say nothing, with the revision from which they differ.
+    /// Builds a trail of dummy digests that diverge at `differs_from`.
     fn trail(revisions: i64, differs_from: i64) -> Trail {
         let mut trail = Trail::new(Revision::FIRST);
         for revision in 2..=revisions {
@@ -277,7 +271,7 @@ mod tests {
 
     #[test]
     fn the_first_difference_is_exact_in_the_window_and_a_range_below() {
-        // Of 60 revisions 53..=60 are kept each, and 40, 44, 48 and 52 below.
+        // Of 60 revisions, 53..=60 are recent and 40, 44, 48 and 52 are sampled.
         for (differs_from, after, until) in [
             (60, 59, 60),
             (54, 53, 54),
@@ -302,7 +296,7 @@ mod tests {
         }
         let same = trail(60, 1_000).marks();
         assert_eq!(first_difference(Revision::FIRST, &same, &same), None);
-        // The other one has not come as far.
+        // The other trail ends earlier.
         let behind = trail(55, 54).marks();
         let span = first_difference(Revision::FIRST, &same, &behind);
         assert_eq!(span.and_then(Span::exact), Some(Revision(54)));

@@ -1,6 +1,6 @@
-//! Replicated commands; their byte form is in the children `encode` and `decode`.
+//! Replicated commands. Their encoding is in the `encode` and `decode` submodules.
 //!
-//! A command says everything its effect depends on: applying it reads no clock and no randomness.
+//! A command carries all of its inputs, so applying it needs no clock and no randomness.
 
 mod decode;
 mod encode;
@@ -17,33 +17,28 @@ use crate::auth::{Actor, AuthChange};
 use crate::request::{DeleteRequest, PutRequest, TxnRequest};
 use crate::revision::{LeaseId, Revision};
 
-/// Something every member does at the same index of the log.
+/// An operation that every member applies at the same log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Write a pair.
     Put(PutRequest),
-    /// Remove keys.
     Delete(DeleteRequest),
-    /// Run a transaction.
     Txn(TxnRequest),
-    /// Forget what was overwritten at or below this revision.
+    /// Discard the versions superseded at or before `revision`.
     Compact {
-        /// The last revision that stays readable.
+        /// The oldest revision that stays readable.
         revision: Revision,
     },
     /// Create a lease. The proposer has already picked the id and raised the TTL to the minimum.
     LeaseGrant {
-        /// Its id, not zero.
+        /// Never zero.
         id: LeaseId,
-        /// Seconds.
         ttl_seconds: i64,
     },
     /// Remove a lease and, in one revision, all its keys in key order.
     LeaseRevoke {
-        /// Which lease.
         id: LeaseId,
-        /// Raft term of the leader whose clock decided; 0 when a client asked. A term older than
-        /// one already seen revokes nothing (etcd issue 15247).
+        /// The term of the leader that found the lease expired; 0 for a client's request. The revoke is refused if a
+        /// later term has been seen (etcd issue 15247).
         term: u64,
     },
     /// Record how long leases still had to live, so that a new leader does not reset them.
@@ -53,47 +48,35 @@ pub enum Command {
         /// As in `LeaseRevoke`.
         term: u64,
     },
-    /// Raise an alarm.
     AlarmRaise {
-        /// The member concerned.
         member: u64,
-        /// What is wrong.
         kind: AlarmKind,
     },
-    /// Take an alarm back.
     AlarmClear {
-        /// The member concerned.
         member: u64,
-        /// Which.
         kind: AlarmKind,
     },
-    /// What the leader decides on room.
     Space(SpaceChange),
-    /// A member announces, after its start, how clients call and reach it.
+    /// Record a member's name and client URLs after it has started.
     MemberPublish {
-        /// The member.
         id: u64,
-        /// Its name.
         name: String,
-        /// Where clients reach it.
         client_urls: Vec<String>,
     },
-    /// Somebody joins, leaves or moves. That a majority stays is the proposer's business.
+    /// Change the membership. The proposer must check that a quorum remains.
     Members(MemberChange),
-    /// Users, roles or permissions change.
     Auth(AuthChange),
-    /// The command inside, on behalf of somebody. One outside of it is nobody's, and refused while
-    /// authentication is on unless no client can ask for such a thing.
+    /// Run `command` on behalf of `actor`. While authentication is enabled, a client command without this wrapper is
+    /// refused.
     As {
-        /// On whose.
         actor: Actor,
-        /// Not itself one of these.
+        /// Never another `As`.
         command: Box<Command>,
     },
 }
 
 impl Command {
-    /// The command on behalf of somebody, or of nobody.
+    /// Wraps the command in [`Command::As`] if there is an actor.
     #[must_use]
     pub fn by(self, actor: Option<Actor>) -> Self {
         match actor {
@@ -105,7 +88,7 @@ impl Command {
         }
     }
 
-    /// The command, whoever is behind it.
+    /// Returns the command without its [`Command::As`] wrapper.
     #[must_use]
     pub fn bare(&self) -> &Self {
         match self {
@@ -115,57 +98,44 @@ impl Command {
     }
 }
 
-/// What the leader decides on the room there is.
+/// The leader's decisions about the quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpaceChange {
-    /// The quota from now on, on all members: they must refuse the same commands.
+    /// Set the quota. It is replicated so that all members refuse the same commands.
     Quota {
-        /// Bytes; `u64::MAX` = off.
+        /// `u64::MAX` disables the quota.
         bytes: u64,
     },
-    /// The quota is used up: NOSPACE.
+    /// Raise an automatic NOSPACE alarm.
     Full {
-        /// The member in whose name.
+        /// The member that the alarm names.
         member: u64,
     },
-    /// Enough of it is free again. Takes back what `Full` raised, and no alarm of a person's hand.
+    /// Clear the alarms raised by `Full`. Manually raised alarms stay.
     Free,
 }
 
-/// A change of the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// One more, to vote or to learn; its name and client addresses come when it has started.
+    /// Add a voter or learner. It publishes its name and client URLs once it has started.
     Add(MemberRecord),
-    /// One less; its id never comes back.
-    Remove {
-        /// Which.
-        id: u64,
-    },
-    /// One moves.
-    Update {
-        /// Which.
-        id: u64,
-        /// Where peers reach it from now on.
-        peer_urls: Vec<String>,
-    },
-    /// A learner votes from now on.
-    Promote {
-        /// Which.
-        id: u64,
-    },
+    /// Remove a member. Its id can never be reused.
+    Remove { id: u64 },
+    /// Replace a member's peer URLs.
+    Update { id: u64, peer_urls: Vec<String> },
+    /// Promote a learner to voter.
+    Promote { id: u64 },
 }
 
-/// First byte of the form written today; a change of any layout gets the next number, and `decode`
-/// goes on reading all former ones: they stand in logs.
+/// The format version, written as the first byte. Increment it for any layout change; `decode` must keep reading older
+/// formats, because existing logs contain them.
 const FORMAT: u8 = 1;
 
-/// A byte form that no version of this program has written.
+/// The input is not a valid command in any known format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeError {
     /// Byte offset at which decoding stopped.
     pub offset: usize,
-    /// What was expected there.
     pub expected: &'static str,
 }
 
@@ -181,7 +151,7 @@ impl fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-/// Numbers of the command kinds in the byte form. Never reused.
+/// Command tags. Never reuse a number.
 mod tag {
     pub(super) const PUT: u8 = 1;
     pub(super) const DELETE: u8 = 2;
@@ -204,7 +174,7 @@ mod tag {
     pub(super) const AUTH: u8 = 21;
 }
 
-/// Numbers of the operations of a transaction. Never reused.
+/// Transaction operation tags. Never reuse a number.
 mod op_tag {
     pub(super) const RANGE: u8 = 1;
     pub(super) const PUT: u8 = 2;

@@ -1,46 +1,39 @@
-//! Why the machine refuses something. A refusal is a value: it changes nothing and every member
-//! reaches the same one. The texts and codes clients see are in `store/server/src/clients/grpc/errors.rs`.
+//! The state machine's errors. A refused request changes nothing and is refused identically on every member.
+//! The texts and codes sent to clients are in `store/server/src/clients/grpc/errors.rs`.
 
 use std::fmt;
 
 /// Reason for a refusal; the names follow etcd's error table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The revision asked for lies below the last compaction.
+    /// The requested revision is below the last compaction.
     Compacted,
-    /// The revision asked for lies above the store's.
+    /// The requested revision is above the current one.
     FutureRevision,
     /// `ignore_value` or `ignore_lease` on a key that does not exist.
     KeyNotFound,
-    /// No lease of that id.
     LeaseNotFound,
-    /// A lease of that id exists already.
     LeaseExists,
     /// The quota is used up and the command would grow the store.
     NoSpace,
     /// The store was found to differ between members.
     Corrupt,
-    /// A lease command of a leader that has been followed by another; no client ever sees it.
+    /// A lease command from a deposed leader. Never sent to clients.
     StaleTerm,
-    /// No member of that id, or not any more.
     MemberNotFound,
-    /// A member of that id exists, or has existed.
+    /// The id belongs to a current or removed member.
     MemberExists,
     /// Another member has one of these peer addresses.
     PeerUrlExists,
-    /// The member votes already.
+    /// The member to promote is already a voter.
     NotLearner,
-    /// Nobody asks, or a user without a name is to be made.
+    /// The request is unauthenticated, or the new user's name is empty.
     UserEmpty,
-    /// A role without a name is to be made.
+    /// The new role's name is empty.
     RoleEmpty,
-    /// A user of that name exists.
     UserExists,
-    /// No user of that name.
     UserNotFound,
-    /// A role of that name exists.
     RoleExists,
-    /// No role of that name.
     RoleNotFound,
     /// The user has no such role.
     RoleNotGranted,
@@ -48,13 +41,12 @@ pub enum Refusal {
     PermissionNotGranted,
     /// Authentication cannot be enabled without a user `root`.
     RootUserMissing,
-    /// Nor when it has not the role `root`.
+    /// Authentication cannot be enabled unless the user `root` has the role `root`.
     RootRoleMissing,
-    /// It would lock everybody out, or names no keys.
+    /// The change would remove root access, or the permission's range is empty.
     InvalidAuthManagement,
-    /// Whoever asks may not.
     PermissionDenied,
-    /// Users or roles have changed since it was proven who asks.
+    /// Users or roles have changed since the client was authenticated.
     AuthOldRevision,
 }
 

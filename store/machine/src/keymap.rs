@@ -1,8 +1,8 @@
-//! An ordered map from byte strings, made for millions of short keys: a B+ tree whose nodes hold
-//! their keys packed and whose inner nodes know the weight below each child.
+//! An ordered map for millions of short byte-string keys: a B+ tree with packed keys, whose inner nodes store the total
+//! weight of each subtree.
 //!
-//! The weight makes counting a range a matter of two descents instead of a walk (etcd issues 11057,
-//! 16510). Knows nothing of revisions; `mvcc` uses it as key index, `lease` for attached keys.
+//! With the weights, counting a range takes two descents instead of a scan (etcd issues 11057, 16510). `mvcc` uses the
+//! map as its key index and `lease` for attached keys; it knows nothing about revisions.
 
 mod packed;
 #[cfg(test)]
@@ -12,21 +12,20 @@ use std::ops::ControlFlow;
 
 use packed::PackedKeys;
 
-/// Entries of a leaf, children of an inner node. 64: a leaf of short keys is a few KiB, which an
-/// insertion moves within the cost of the cache misses that found it, and a million keys are four
-/// levels.
+/// Maximum entries per leaf and children per inner node. A leaf of 64 short keys is a few KiB, so shifting it on insert
+/// costs no more than the lookup's cache misses. A million keys need four levels.
 const FANOUT_MAX: usize = 64;
 
-/// A node that has fallen below this is joined with a neighbour if they fit. A quarter: far enough
-/// from a half that a node just split or joined is not soon joined or split again.
+/// A node smaller than this is merged with a neighbour if both fit. A quarter is far enough from half to avoid
+/// alternating splits and merges.
 const FANOUT_LOW: usize = FANOUT_MAX / 4;
 
-/// Spare room taken when the values of a node are full; see `packed`.
+/// Capacity increment for a leaf's values; see `packed`.
 const VALUES_STEP: usize = 16;
 
-/// What an entry counts for in [`KeyMap::weight_below`].
+/// An entry's contribution to [`KeyMap::weight_below`].
 pub(crate) trait Weigh {
-    /// Its weight, 0 or 1.
+    /// Returns 0 or 1.
     fn weight(&self) -> u64;
 }
 
@@ -36,7 +35,7 @@ impl Weigh for () {
     }
 }
 
-/// The map. `V::default()` only fills the place of a value while it is being changed.
+/// `V::default()` serves only as a placeholder while a value is being updated.
 #[derive(Clone)]
 pub(crate) struct KeyMap<V> {
     root: Node<V>,
@@ -57,7 +56,7 @@ struct Leaf<V> {
 
 #[derive(Clone)]
 struct Inner<V> {
-    /// The smallest key that may stand in each child but the first.
+    /// The lower key bound of each child except the first.
     bounds: PackedKeys,
     children: Vec<Child<V>>,
 }
@@ -65,11 +64,11 @@ struct Inner<V> {
 #[derive(Clone)]
 struct Child<V> {
     node: Node<V>,
-    /// Sum of the weights below.
+    /// Total weight of the subtree.
     weight: u64,
 }
 
-/// A node that became too large gives its upper part to a new right neighbour.
+/// The result of splitting a full node: the new right sibling and its lower bound.
 struct Split<V> {
     bound: Vec<u8>,
     right: Child<V>,
@@ -104,8 +103,8 @@ impl<V: Weigh + Default> KeyMap<V> {
         }
     }
 
-    /// Changes, adds or removes the entry of `key`: `change` sees what is there and leaves what
-    /// shall be there.
+    /// Inserts, updates or removes the entry for `key`. `change` receives the current value and modifies it in place;
+    /// `None` means absent.
     pub(crate) fn update<R>(&mut self, key: &[u8], change: impl FnOnce(&mut Option<V>) -> R) -> R {
         let (result, split) = self.root.update(key, true, &mut self.weight, change);
         if let Some(split) = split {
@@ -125,7 +124,7 @@ impl<V: Weigh + Default> KeyMap<V> {
         result
     }
 
-    /// Takes away inner nodes at the top that hold a single child, or none.
+    /// Collapses the root while it has at most one child.
     fn flatten(&mut self) {
         while let Node::Inner(inner) = &mut self.root
             && inner.children.len() <= 1
@@ -137,7 +136,7 @@ impl<V: Weigh + Default> KeyMap<V> {
         }
     }
 
-    /// Visits the entries from `from` on in order, until told to stop.
+    /// Visits the entries in key order, starting at `from`, until `visit` breaks.
     pub(crate) fn walk(&self, from: &[u8], mut visit: impl FnMut(&[u8], &V) -> ControlFlow<()>) {
         let _ = self.root.walk(from, &mut Vec::new(), &mut visit);
     }
@@ -184,7 +183,7 @@ impl<V: Weigh + Default> KeyMap<V> {
 }
 
 impl<V: Weigh + Default> Node<V> {
-    /// Entries or children.
+    /// Returns the number of entries or children.
     fn len(&self) -> usize {
         match self {
             Self::Leaf(leaf) => leaf.values.len(),
@@ -192,8 +191,7 @@ impl<V: Weigh + Default> Node<V> {
         }
     }
 
-    /// `rightmost`: no key of the map sorts behind this node's. Keeps `weight`, which is the
-    /// node's, right.
+    /// `rightmost` is set for the last node of its level. `weight` is this node's weight and is updated.
     fn update<R>(
         &mut self,
         key: &[u8],
@@ -207,7 +205,7 @@ impl<V: Weigh + Default> Node<V> {
         }
     }
 
-    /// As [`KeyMap::walk`]; `key` is where keys are put together.
+    /// Like [`KeyMap::walk`]; `key` is a scratch buffer for assembling keys.
     fn walk(
         &self,
         from: &[u8],
@@ -281,7 +279,7 @@ impl<V: Weigh + Default> Node<V> {
         ControlFlow::Continue(())
     }
 
-    /// Takes over everything of the right neighbour, whose keys start at `bound`.
+    /// Merges in the right sibling, whose keys start at `bound`.
     fn join(&mut self, bound: &[u8], right: Self) {
         match (self, right) {
             (Self::Leaf(left), Self::Leaf(right)) => {
@@ -296,7 +294,7 @@ impl<V: Weigh + Default> Node<V> {
             }
             // All leaves are equally deep, so neighbours are of one kind.
             (Self::Leaf(_), Self::Inner(_)) | (Self::Inner(_), Self::Leaf(_)) => {
-                debug_assert!(false, "a leaf beside an inner node");
+                debug_assert!(false, "a leaf and an inner node are siblings");
             }
         }
     }
@@ -352,8 +350,8 @@ impl<V: Weigh + Default> Leaf<V> {
         self.values.insert(position, value);
     }
 
-    /// Splits a full leaf around a new entry: in the middle, or, when keys arrive in order at the
-    /// end of the map, behind everything, which leaves full leaves behind.
+    /// Splits a full leaf and inserts an entry. An append to the end of the map splits after the last entry instead of
+    /// in the middle, so that sequential inserts produce full leaves.
     fn split_insert(&mut self, position: usize, key: &[u8], value: V, rightmost: bool) -> Split<V> {
         let len = self.values.len();
         let middle = if rightmost && position == len {
@@ -384,7 +382,7 @@ impl<V: Weigh + Default> Leaf<V> {
 }
 
 impl<V: Weigh + Default> Inner<V> {
-    /// Which child `key` belongs to.
+    /// Returns the position of the child that covers `key`.
     fn child_of(&self, key: &[u8]) -> usize {
         match self.bounds.search(key) {
             Ok(position) => position + 1,
@@ -422,7 +420,7 @@ impl<V: Weigh + Default> Inner<V> {
     }
 
     fn split(&mut self, rightmost: bool) -> Split<V> {
-        // As with leaves; two children at least, because one alone would need no inner node.
+        // Split as for leaves, but give the new inner node at least two children.
         let middle = if rightmost {
             self.children.len() - 2
         } else {
@@ -450,8 +448,8 @@ impl<V: Weigh + Default> Inner<V> {
         }
     }
 
-    /// Joins the child at `position`, grown small, with its right or left neighbour; keeps a
-    /// quarter of the room free, so that the next insertions do not split again.
+    /// Merges the undersized child at `position` with a sibling, if a quarter of the capacity stays free. The margin
+    /// keeps the next inserts from splitting it again.
     fn join_small(&mut self, position: usize) {
         let fits = |left: usize| {
             left + 1 < self.children.len()

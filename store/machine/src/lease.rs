@@ -1,5 +1,5 @@
-//! Leases as recorded facts: what was granted, what the last checkpoint said, which keys hang on
-//! which lease. Never deadlines: those are the leader's, in `store/member`.
+//! The replicated lease state: granted TTLs, checkpoints and attached keys.
+//! Deadlines are not stored here; the leader tracks them in `store/member`.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -11,14 +11,12 @@ use crate::keymap::KeyMap;
 use crate::quota;
 use crate::revision::LeaseId;
 
-/// A lease as recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRecord {
-    /// Its id.
     pub id: LeaseId,
-    /// Seconds it was granted for.
+    /// The granted TTL.
     pub ttl_seconds: i64,
-    /// Seconds it still had at the last checkpoint; 0 = no checkpoint since grant or renewal.
+    /// The remaining TTL at the last checkpoint; 0 if there was none since the grant or renewal.
     pub remaining_seconds: i64,
 }
 
@@ -26,10 +24,10 @@ pub struct LeaseRecord {
 #[derive(Clone)]
 pub(crate) struct Leases {
     records: BTreeMap<LeaseId, LeaseRecord>,
-    /// Which key hangs on which lease: lease id in eight bytes, key. Invariant: equal to the lease
-    /// fields of the current pairs.
+    /// Index of attached keys: the eight-byte lease id followed by the key. Invariant: matches the lease fields of the
+    /// live keys.
     attached: KeyMap<()>,
-    /// Highest term a lease command carried. A command of an older one decides nothing.
+    /// The highest term in any lease command. Commands with an older term are refused.
     term: u64,
 }
 
@@ -50,17 +48,16 @@ impl Leases {
         self.records.values()
     }
 
-    /// Bytes all leases account for.
+    /// Returns the bytes that leases count against the quota.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.records.len() as u64 * quota::LEASE_BYTES
     }
 
-    /// Highest term seen.
     pub(crate) fn term(&self) -> u64 {
         self.term
     }
 
-    /// Takes over what a snapshot says; keys are attached as their records arrive.
+    /// Loads the leases of a snapshot. Keys are attached later, as their records are restored.
     pub(crate) fn restore(&mut self, term: u64, records: Vec<LeaseRecord>) {
         self.term = term;
         self.records = records
@@ -69,7 +66,7 @@ impl Leases {
             .collect();
     }
 
-    /// Whether there is no key on a lease that does not exist.
+    /// Whether every attached key refers to an existing lease.
     pub(crate) fn all_attached_exist(&self) -> bool {
         let mut exist = true;
         let mut last = LeaseId::NONE;
@@ -88,7 +85,7 @@ impl Leases {
         exist
     }
 
-    /// Refuses a put that names a lease nobody granted.
+    /// Checks that `id` is an existing lease or [`LeaseId::NONE`].
     pub(crate) fn check(&self, id: LeaseId) -> Result<(), Refusal> {
         if id == LeaseId::NONE || self.records.contains_key(&id) {
             Ok(())
@@ -115,7 +112,7 @@ impl Leases {
         Ok(())
     }
 
-    /// Refuses what a former leader decided, and remembers the term of the present one.
+    /// Refuses a command from a deposed leader and records the highest term.
     pub(crate) fn check_term(&mut self, term: u64) -> Result<(), Refusal> {
         if term != 0 && term < self.term {
             return Err(Refusal::StaleTerm);
@@ -124,7 +121,7 @@ impl Leases {
         Ok(())
     }
 
-    /// Forgets the lease; its keys must be gone.
+    /// Removes the lease. Its keys must already be deleted.
     pub(crate) fn remove(&mut self, id: LeaseId) {
         self.records.remove(&id);
     }

@@ -1,7 +1,7 @@
-//! The replicated state: the same commands in the same order give the same bytes on every member.
+//! The replicated state machine: the same commands in the same order produce the same state on every member.
 //!
-//! Pure: no time, no randomness, no files, no sockets, no raft and no wire types. Deadlines of
-//! leases belong to `store/member`, who has been shown what to `store/watch`.
+//! Uses no clock, randomness, files, sockets, raft types or wire types. Lease deadlines are in `store/member`, and
+//! watcher positions in `store/watch`.
 
 pub mod alarm;
 mod apply;
@@ -43,16 +43,16 @@ use crate::reply::{Event, RangeReply, TxnReply};
 use crate::request::{RangeRequest, TxnRequest};
 use crate::revision::{Index, LeaseId, Revision};
 
-/// Bounds a machine begins with; equal on all members, or they would refuse different commands. Those of
-/// a snapshot come with it.
+/// A state machine's initial limits. They must be equal on all members, or members would refuse different commands.
+/// Limits stored in a snapshot take precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes the state may account for before `NoSpace`; `u64::MAX` = off.
+    /// The state size at which writes fail with `NoSpace`; `u64::MAX` disables the quota.
     pub quota_bytes: u64,
 }
 
 impl Limits {
-    /// None: what a machine begins with whose leader says the rest.
+    /// No limits until the leader replicates its quota.
     pub const NONE: Self = Self {
         quota_bytes: u64::MAX,
     };
@@ -61,15 +61,14 @@ impl Limits {
 /// The replicated state of one store.
 #[derive(Clone)]
 pub struct Machine {
-    /// Bytes the state may account for before `NoSpace`; `u64::MAX` = off. Replicated.
+    /// The replicated quota; see [`Limits::quota_bytes`].
     quota_bytes: u64,
-    /// Last index applied or passed.
     applied: Index,
     keyspace: Keyspace,
     leases: Leases,
     alarms: Alarms,
     members: Members,
-    /// Copied when it changes, so that others may hold on to it.
+    /// Copy-on-write, so that readers can keep a reference.
     auth: Arc<Auth>,
     trail: Trail,
 }
@@ -90,32 +89,31 @@ impl Machine {
         }
     }
 
-    /// Notes that the entry at `index` was passed: raft's own, without a command.
+    /// Advances the applied index over an entry that has no command to run.
     ///
     /// # Panics
-    /// When `index` does not lie above [`Machine::applied`].
+    /// If `index` is not above [`Machine::applied`].
     pub fn pass(&mut self, index: Index) {
         assert!(
             index > self.applied,
-            "entry {index} after entry {}",
+            "cannot apply entry {index} after entry {}",
             self.applied
         );
         self.applied = index;
     }
 
-    /// Last index applied or passed; 0 before the first.
+    /// Returns the index of the last applied or skipped entry; initially 0.
     #[must_use]
     pub fn applied(&self) -> Index {
         self.applied
     }
 
-    /// Current revision.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.keyspace.revision()
     }
 
-    /// Last compaction; reads at it still work. `Revision(0)` before the first.
+    /// Returns the last compacted revision, which is still readable; 0 if there is none.
     #[must_use]
     pub fn compacted(&self) -> Revision {
         self.keyspace.compacted()
@@ -144,10 +142,8 @@ impl Machine {
         Ok(reply)
     }
 
-    /// Calls `visit` with the events of each revision in `from..=to`, oldest first and each
-    /// revision whole, until it returns false. `from` may be the last compaction itself: what was
-    /// written or deleted exactly there is kept (etcd issues 18089, 19179), only without the
-    /// former pairs.
+    /// Calls `visit` with all events of each revision in `from..=to`, oldest first, until it returns false. `from` may
+    /// equal the compacted revision: its events are kept, but without previous values (etcd issues 18089, 19179).
     ///
     /// # Errors
     /// `Compacted` when `from` lies below the last compaction.
@@ -160,14 +156,12 @@ impl Machine {
         self.keyspace.events(from, to, visit)
     }
 
-    /// Goes on removing what the last compaction made unreachable, for about `records_max` keys and
-    /// versions (a microsecond each). True when nothing is left to do; after a restore there
-    /// may be something. Answers do not change by it.
+    /// Frees about `records_max` keys and versions (a microsecond each) that compaction made unreachable. Returns true
+    /// when done. Work may also be pending after a restore. Does not affect any response.
     pub fn scrub(&mut self, records_max: usize) -> bool {
         self.keyspace.scrub(records_max)
     }
 
-    /// One lease.
     #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<LeaseRecord> {
         self.leases.get(id)
@@ -191,9 +185,9 @@ impl Machine {
         self.alarms.iter().copied().collect()
     }
 
-    /// Whether CORRUPT alarms stop everything, on all members. Where a majority of the voters agrees,
-    /// only the named members must not be asked, and the others go on; where none does, or the alarm
-    /// is about somebody who is no member, nobody knows what is right (etcd stops in both cases).
+    /// Whether CORRUPT alarms stop the whole cluster. If a majority of the voters has no alarm, only the named members
+    /// stop. Otherwise, or if an alarm names an unknown member, no state can be trusted. etcd stops the cluster in
+    /// either case.
     #[must_use]
     pub fn unsound(&self) -> bool {
         let mut corrupt = self.alarms.of(AlarmKind::Corrupt).peekable();
@@ -211,7 +205,7 @@ impl Machine {
         voters_corrupt * 2 >= voters.count()
     }
 
-    /// Whether this member is named by a CORRUPT alarm, and must answer nobody.
+    /// Whether a CORRUPT alarm names `member`, which must then not serve clients.
     #[must_use]
     pub fn is_corrupt(&self, member: u64) -> bool {
         self.alarms.of(AlarmKind::Corrupt).any(|id| id == member)
@@ -223,29 +217,27 @@ impl Machine {
         self.members.iter().cloned().collect()
     }
 
-    /// One member.
     #[must_use]
     pub fn member(&self, id: u64) -> Option<&MemberRecord> {
         self.members.get(id)
     }
 
-    /// Whether this id was a member's once, and is not any more.
     #[must_use]
     pub fn is_removed(&self, id: u64) -> bool {
         self.members.removed().contains(&id)
     }
 
-    /// All ids that were members' once.
+    /// Returns the ids of all removed members.
     pub fn removed(&self) -> impl Iterator<Item = u64> + '_ {
         self.members.removed().iter().copied()
     }
 
-    /// The first members of a new cluster, as its first entry names them.
+    /// Sets the initial members from a new cluster's bootstrap entry.
     pub fn found(&mut self, members: Vec<MemberRecord>) {
         self.members.restore(members, Vec::new());
     }
 
-    /// Whether a change of the members would be made.
+    /// Validates a membership change without applying it.
     ///
     /// # Errors
     /// `MemberNotFound`, `MemberExists`, `PeerUrlExists`, `NotLearner`.
@@ -253,20 +245,19 @@ impl Machine {
         self.members.check(change)
     }
 
-    /// Users, roles and permissions, as they are now.
     #[must_use]
     pub const fn auth(&self) -> &Arc<Auth> {
         &self.auth
     }
 
-    /// Keys that exist now.
+    /// Returns the number of live keys.
     #[must_use]
     pub fn keys(&self) -> u64 {
         self.keyspace.keys()
     }
 
-    /// Bytes the state accounts for, as compared with the quota. Equal on all members at the same
-    /// index, however far each has scrubbed.
+    /// Returns the size counted against the quota. It is equal on all members at the same index, regardless of scrub
+    /// progress.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.keyspace.size_bytes() + self.leases.size_bytes()
@@ -278,7 +269,7 @@ impl Machine {
         self.quota_bytes
     }
 
-    /// Whether the store has raised NOSPACE by itself, and will take it back so.
+    /// Whether an automatic NOSPACE alarm is raised.
     #[must_use]
     pub fn is_full(&self) -> bool {
         !self.alarms.full().is_empty()
@@ -290,9 +281,9 @@ impl Machine {
         self.keyspace.size_in_use_bytes() + self.leases.size_bytes()
     }
 
-    /// Checksum of all versions that a compaction at `revision` (0 = the current one) would keep:
-    /// (checksum, last compaction, revision hashed). Equal on all members at the same revision, whatever
-    /// was compacted before and however far each has scrubbed. Takes time in proportion to the store.
+    /// Hashes all versions that a compaction at `revision` (0 = current) would keep. Returns the checksum, the last
+    /// compacted revision and the hashed revision. The checksum is independent of earlier compactions and scrub
+    /// progress, so it is equal on all members. Takes time linear in the store's size.
     ///
     /// # Errors
     /// `Compacted` or `FutureRevision`.
@@ -312,16 +303,14 @@ impl Machine {
         self.trail.point()
     }
 
-    /// What is kept of it for the past, ascending.
+    /// Returns the retained past digests of the running checksum, in revision order.
     #[must_use]
     pub fn trail_marks(&self) -> Vec<TrailMark> {
         self.trail.marks()
     }
 
-    /// Checksum of what is not in the keyspace: leases, alarms, users and roles, who is a member; and of
-    /// the sizes.
-    /// Takes time in proportion to the leases, some nanoseconds each. Names and addresses of members
-    /// do not count, as logs of early versions did not hold them.
+    /// Returns a checksum of the state outside the keyspace: leases, alarms, auth, membership and sizes. Takes a few
+    /// nanoseconds per lease. Member names and URLs are excluded, because logs of early versions lack them.
     #[must_use]
     pub fn rest_checksum(&self) -> u64 {
         let mut sum = Checksum::default();
@@ -359,16 +348,14 @@ impl Machine {
         sum.value()
     }
 
-    /// Begins to hash the versions of `from..=to` that are kept now, from memory and up to the
-    /// present revision; [`Machine::audit`] goes on with it.
+    /// Starts hashing the currently retained versions in `from..=to`. Continue with [`Machine::audit`].
     #[must_use]
     pub fn audit_begin(&self, from: Revision, to: Revision) -> Audit {
         self.keyspace.audit_begin(from, to)
     }
 
-    /// Goes on with an audit, for about `records_max` keys and versions or `bytes_max` bytes. The sums
-    /// are equal on members that began at the same index, whatever was written since and however far
-    /// each has scrubbed.
+    /// Hashes about `records_max` more keys and versions, or `bytes_max` bytes. Members that started at the same index
+    /// get equal sums, regardless of later writes and scrub progress.
     pub fn audit(&self, audit: &mut Audit, records_max: usize, bytes_max: usize) -> AuditStep {
         self.keyspace.audit(audit, records_max, bytes_max)
     }

@@ -1,23 +1,18 @@
-//! The members as the replicated state knows them. Who votes is raft's business; this is what
-//! clients are told.
+//! The replicated member list that clients see.
+//! Raft keeps its own configuration for voting.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::MemberChange;
 use crate::error::Refusal;
 
-/// One member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberRecord {
-    /// Its id.
     pub id: u64,
-    /// Its name; empty until it has started once.
+    /// Empty until the member has started once.
     pub name: String,
-    /// Where peers reach it.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
     pub client_urls: Vec<String>,
-    /// It does not vote.
     pub learner: bool,
 }
 
@@ -25,8 +20,8 @@ pub struct MemberRecord {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Members {
     records: BTreeMap<u64, MemberRecord>,
-    /// Ids that were members once. Kept for ever: a member that was away when it was removed must be
-    /// told, and must not be let in again.
+    /// Ids of removed members. Kept forever, so that a member that was down during its removal is notified and cannot
+    /// rejoin.
     removed: BTreeSet<u64>,
 }
 
@@ -43,7 +38,7 @@ impl Members {
         &self.removed
     }
 
-    /// Takes over what a snapshot, or the first entry of a cluster, says.
+    /// Loads the members from a snapshot or the bootstrap entry.
     pub(crate) fn restore(&mut self, records: Vec<MemberRecord>, removed: Vec<u64>) {
         self.records = records
             .into_iter()
@@ -52,7 +47,7 @@ impl Members {
         self.removed = removed.into_iter().collect();
     }
 
-    /// Records name and client addresses; a member not heard of before gets a record.
+    /// Records a member's name and client URLs. Creates a record if the id is unknown.
     pub(crate) fn publish(
         &mut self,
         id: u64,
@@ -71,7 +66,7 @@ impl Members {
         Ok(())
     }
 
-    /// Whether a change can be made.
+    /// Validates a change without applying it.
     pub(crate) fn check(&self, change: &MemberChange) -> Result<(), Refusal> {
         let known = |id: &u64| self.records.get(id).ok_or(Refusal::MemberNotFound);
         match change {
@@ -91,7 +86,7 @@ impl Members {
         }
     }
 
-    /// Nobody else may have these addresses.
+    /// Checks that no other member uses any of `urls`.
     fn check_urls(&self, id: u64, urls: &[String]) -> Result<(), Refusal> {
         let mut others = self.records.values().filter(|record| record.id != id);
         if others.any(|other| other.peer_urls.iter().any(|url| urls.contains(url))) {
@@ -100,7 +95,6 @@ impl Members {
         Ok(())
     }
 
-    /// Makes a change.
     pub(crate) fn change(&mut self, change: MemberChange) -> Result<(), Refusal> {
         self.check(&change)?;
         match change {

@@ -1,8 +1,7 @@
-//! The keyspace: every pair in every version that has not been compacted.
+//! The multi-version keyspace: all uncompacted versions of all keys.
 //!
-//! `index` knows the versions of each key, `history` holds their records in the order of revisions.
-//! Writes gather under the next revision until [`Keyspace::commit`]. Never leases' keys, quota or
-//! transactions.
+//! `index` maps each key to its versions; `history` stores their records in revision order. Writes accumulate under the
+//! next revision until [`Keyspace::commit`]. Lease attachments, the quota and transactions are handled by the callers.
 
 mod account;
 mod audit;
@@ -33,12 +32,11 @@ use index::{Version, Versions};
 pub(crate) use record::Record;
 pub(crate) use segment::Segment;
 
-/// See the module.
 #[derive(Clone)]
 pub(crate) struct Keyspace {
     /// Last finished revision.
     revision: Revision,
-    /// The next revision has begun.
+    /// There are uncommitted writes at the next revision.
     dirty: bool,
     /// Last compaction; -1 before the first, so that compacting 0 works once.
     compacted: i64,
@@ -70,7 +68,7 @@ impl Keyspace {
         Revision(self.compacted.max(0))
     }
 
-    /// Keys that exist now.
+    /// Returns the number of live keys.
     pub(crate) fn keys(&self) -> u64 {
         self.index.weight()
     }
@@ -79,7 +77,7 @@ impl Keyspace {
         self.account.kept()
     }
 
-    /// Packed bytes really held, dropped ones that still stand among others included.
+    /// Returns the packed bytes in memory, including dropped records that are not yet freed.
     #[cfg(test)]
     pub(crate) fn held_bytes(&self) -> usize {
         self.history.held_bytes()
@@ -96,7 +94,7 @@ impl Keyspace {
         count
     }
 
-    /// Segment numbers ever in use at once.
+    /// Returns the peak number of segments.
     #[cfg(test)]
     pub(crate) fn segments(&self) -> usize {
         self.history.segments()
@@ -195,7 +193,7 @@ impl Keyspace {
         })
     }
 
-    /// All records as they are now, in the order they were written; see [`History::freeze`].
+    /// Returns an immutable view of all records in write order; see [`History::freeze`].
     pub(crate) fn freeze(&self) -> Vec<Arc<Segment>> {
         self.history.freeze()
     }
@@ -208,14 +206,14 @@ impl Keyspace {
     /// Prepares an empty keyspace for [`Keyspace::restore`].
     pub(crate) fn restore_begin(&mut self, compacted: i64) {
         self.compacted = compacted;
-        // The snapshot holds what its member had not scrubbed yet.
+        // The snapshot may contain versions that its source had not scrubbed yet.
         self.scrub = (compacted >= 0).then(Scrub::start);
     }
 
-    /// Adds a record of a snapshot, and returns the lease of the pair that was current before it.
+    /// Adds a record from a snapshot and returns the key's previous lease.
     pub(crate) fn restore(&mut self, mut record: Record) -> LeaseId {
         if history::shares(&record) {
-            // Unlike a log entry, the piece of snapshot it came in holds much else.
+            // Copy the value: sharing it would pin a snapshot chunk that holds much other data.
             record.value = Bytes::copy_from_slice(&record.value);
         }
         let key = record.key.clone();
@@ -223,14 +221,14 @@ impl Keyspace {
         prev.map_or(LeaseId::NONE, |prev| prev.lease)
     }
 
-    /// All records have arrived.
+    /// Finishes a restore after the last record.
     pub(crate) fn restore_end(&mut self, revision: Revision) {
         self.revision = revision;
         self.dirty = false;
         self.account.compact(self.compacted);
     }
 
-    /// Ends the revision under which writes have gathered, if there were any.
+    /// Advances the revision if there are uncommitted writes.
     pub(crate) fn commit(&mut self) {
         if std::mem::take(&mut self.dirty) {
             self.revision = self.revision.next();

@@ -1,17 +1,15 @@
-//! What commands are taken to cost, and what a full store refuses.
+//! Estimates the bytes that a command adds, for the quota check.
 //!
-//! The check is part of applying a command, so it looks only at replicated numbers: the accounted
-//! size does not depend on how far this member's scrub has come.
+//! The check runs during apply, so it uses only replicated numbers and does not depend on this member's scrub progress.
 
 use crate::request::{PutRequest, TxnOp};
 
-/// What a put costs beside key and value: etcd's estimate of its bookkeeping.
+/// Overhead of a put beyond key and value, as etcd estimates it.
 const PUT_BYTES: u64 = 256;
 
-/// What a lease costs.
+/// Bytes charged per lease.
 pub(crate) const LEASE_BYTES: u64 = 64;
 
-/// Cost of a put.
 pub(crate) fn put_cost(put: &PutRequest) -> u64 {
     PUT_BYTES + (put.key.len() + put.value.len()) as u64
 }

@@ -1,6 +1,6 @@
-//! What the machine answers and what it tells the watchers.
+//! The state machine's outputs: replies, watch events and [`Applied`].
 //!
-//! Owns replies, events and [`Applied`]. Headers (cluster, member, term) are added by the server.
+//! The server adds the response headers (cluster, member, term).
 
 use bytes::Bytes;
 
@@ -10,9 +10,8 @@ use crate::revision::{LeaseId, Revision};
 /// One pair as stored. The fields are etcd's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue {
-    /// The key.
     pub key: Bytes,
-    /// Revision at which the key last came into being.
+    /// Revision at which the key was last created.
     pub create_revision: Revision,
     /// Revision of the last put (in a delete event: of the delete).
     pub mod_revision: Revision,
@@ -24,7 +23,6 @@ pub struct KeyValue {
     pub lease: LeaseId,
 }
 
-/// What happened to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
     /// The key was created or overwritten.
@@ -36,34 +34,30 @@ pub enum EventKind {
 /// One change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Put or delete.
     pub kind: EventKind,
     /// The pair after the change.
     pub kv: KeyValue,
-    /// The pair before the change, where there was one (and, in history, it is not compacted).
-    /// Always filled by the machine; whether a watcher sees it is the watcher's choice.
+    /// The previous pair, if it existed and has not been compacted. Always filled in here; watchers choose whether to
+    /// receive it.
     pub prev: Option<KeyValue>,
 }
 
-/// Answer to a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeReply {
-    /// The pairs, in the asked order; empty with `count_only`.
+    /// In the requested order; empty with `count_only`.
     pub kvs: Vec<KeyValue>,
-    /// The limit cut the result.
+    /// The result was truncated by the limit.
     pub more: bool,
-    /// Keys in the range at that revision, whatever limit and filters say.
+    /// Number of keys in the range, regardless of limit and filters.
     pub count: u64,
 }
 
-/// Answer to a put.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PutReply {
-    /// The former pair, if asked for and there was one.
+    /// The previous pair, if it existed and was requested.
     pub prev: Option<KeyValue>,
 }
 
-/// Answer to a delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteReply {
     /// How many keys were removed.
@@ -72,10 +66,9 @@ pub struct DeleteReply {
     pub prev: Vec<KeyValue>,
 }
 
-/// Answer to a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnReply {
-    /// The compares held.
+    /// All compares were true.
     pub succeeded: bool,
     /// One answer per operation of the branch that ran.
     pub replies: Vec<TxnOpReply>,
@@ -83,60 +76,43 @@ pub struct TxnReply {
     pub revision: Revision,
 }
 
-/// Answer to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnOpReply {
-    /// Of a range.
     Range(RangeReply),
-    /// Of a put.
     Put(PutReply),
-    /// Of a delete.
     Delete(DeleteReply),
-    /// Of a nested transaction.
     Txn(TxnReply),
 }
 
-/// Answer to a command.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Of a put.
     Put(PutReply),
-    /// Of a delete.
     Delete(DeleteReply),
-    /// Of a transaction.
     Txn(TxnReply),
-    /// The compaction is recorded; scrubbing goes on by [`crate::Machine::scrub`].
+    /// The compaction is recorded; [`crate::Machine::scrub`] frees the memory later.
     Compact,
-    /// The lease exists, with this id and granted time to live.
     LeaseGrant {
-        /// Its id.
         id: LeaseId,
-        /// Seconds.
         ttl_seconds: i64,
     },
-    /// The lease and its keys are gone.
     LeaseRevoke,
-    /// Coarse remaining times are recorded.
     LeaseCheckpoint,
-    /// The alarm the command raised (or found raised) or took back; empty when there was none to
-    /// take back.
+    /// The alarm that was raised or cleared; empty if there was none to clear. For `Command::Space`, all raised alarms.
     Alarm(Vec<crate::alarm::Alarm>),
-    /// The member's name and addresses are recorded.
     MemberPublish,
     /// The members after the change, by id.
     Members(Vec<crate::MemberRecord>),
-    /// Users, roles or permissions have changed.
     Auth,
 }
 
-/// What one command did.
+/// The outcome of applying one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The store's revision after the command.
     pub revision: Revision,
     /// The answer, or why the command was refused. A refused command changes nothing.
     pub reply: Result<Reply, Refusal>,
-    /// What watchers are to be shown: every event has `mod_revision == revision`. Empty when the
-    /// command changed no key.
+    /// Events for watchers, each with `mod_revision == revision`. Empty if no key changed.
     pub events: Vec<Event>,
 }

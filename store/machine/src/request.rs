@@ -1,23 +1,19 @@
-//! What can be asked of the keyspace, in the machine's own words.
+//! Keyspace requests: range, put, delete, transaction and compare.
 //!
-//! Owns the request nouns (range, put, delete, transaction, compare). The wire forms live in
-//! `store/proto` and are translated in `store/server`; the replicated byte form is `command.rs`.
+//! The wire types are in `store/proto` and are converted in `store/server`. The log encoding is in `command.rs`.
 
 use bytes::Bytes;
 
 use crate::revision::{LeaseId, Revision};
 
-/// A set of neighbouring keys, `start` included, `end` excluded.
+/// A range of keys with an inclusive start and an exclusive end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
-    /// First key of the set.
     pub start: Bytes,
-    /// Where the set ends.
     pub end: RangeEnd,
 }
 
 impl KeyRange {
-    /// Exactly one key.
     #[must_use]
     pub const fn single(key: Bytes) -> Self {
         Self {
@@ -26,7 +22,6 @@ impl KeyRange {
         }
     }
 
-    /// Whether `key` belongs to the set.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         match &self.end {
@@ -37,7 +32,7 @@ impl KeyRange {
     }
 }
 
-/// Where a [`KeyRange`] ends. On the wire: empty, one zero byte, anything else.
+/// The end of a [`KeyRange`]. On the wire, `Single` is empty, `Open` is one zero byte and `Before` is any other key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeEnd {
     /// The set is exactly the start key.
@@ -49,7 +44,7 @@ pub enum RangeEnd {
     Before(Bytes),
 }
 
-/// What to sort the result of a range by.
+/// The field by which a range result is sorted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortTarget {
     /// The key itself; the natural order.
@@ -68,27 +63,21 @@ pub enum SortTarget {
 /// Direction of the sort. `None` with a target other than the key behaves as ascending.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
-    /// No order asked for.
     #[default]
     None,
-    /// Smallest first.
     Ascend,
-    /// Largest first.
     Descend,
 }
 
 /// Read of a [`KeyRange`]. Filters are off at zero; a limit of zero means no limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeRequest {
-    /// Which keys.
     pub keys: KeyRange,
     /// Most pairs to return, applied after sort and filters; 0 = all.
     pub limit: u64,
     /// Revision to read at; 0 or below = the latest.
     pub revision: Revision,
-    /// See [`SortOrder`].
     pub sort_order: SortOrder,
-    /// See [`SortTarget`].
     pub sort_target: SortTarget,
     /// Leave values empty.
     pub keys_only: bool,
@@ -102,8 +91,8 @@ pub struct RangeRequest {
     pub create_revision_min: i64,
     /// Drop pairs created after this revision.
     pub create_revision_max: i64,
-    /// The count is of no interest: it may be that of the pairs found. What goes on with a range at a past revision
-    /// asks for this, as counting walks over all of it. Never part of a command.
+    /// The caller does not need an exact count. Set for later pages of a read at a past revision, where counting scans
+    /// the whole range. Never encoded in a command.
     pub uncounted: bool,
 }
 
@@ -128,7 +117,6 @@ impl RangeRequest {
     }
 }
 
-/// Write of one pair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutRequest {
     /// The key; never empty (the server refuses that before it proposes).
@@ -137,7 +125,7 @@ pub struct PutRequest {
     pub value: Bytes,
     /// Lease to attach to; [`LeaseId::NONE`] detaches.
     pub lease: LeaseId,
-    /// Answer with the pair that stood there before.
+    /// Return the previous pair.
     pub prev_kv: bool,
     /// Keep the current value; the key must exist.
     pub ignore_value: bool,
@@ -145,12 +133,11 @@ pub struct PutRequest {
     pub ignore_lease: bool,
 }
 
-/// Removal of every key of a range.
+/// Deletes every key in a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteRequest {
-    /// Which keys.
     pub keys: KeyRange,
-    /// Answer with the removed pairs, in key order.
+    /// Return the deleted pairs, in key order.
     pub prev_kv: bool,
 }
 
@@ -170,8 +157,8 @@ pub struct TxnRequest {
 pub const TXN_DEPTH_MAX: usize = 128;
 
 impl TxnRequest {
-    /// Whether any branch, however deep, holds a put or a delete. A transaction without runs on
-    /// [`crate::Machine::read_txn`] and needs no log entry.
+    /// Whether any branch, at any depth, has a put or delete. Otherwise the transaction can run in
+    /// [`crate::Machine::read_txn`] without a log entry.
     #[must_use]
     pub fn writes(&self) -> bool {
         self.ops().any(|op| match op {
@@ -191,7 +178,7 @@ impl TxnRequest {
         1 + nested.max().unwrap_or(0)
     }
 
-    /// Operations of both branches, nested ones not unfolded.
+    /// Returns the operations of both branches, without descending into nested transactions.
     pub(crate) fn ops(&self) -> impl Iterator<Item = &TxnOp> {
         self.success.iter().chain(&self.failure)
     }
@@ -202,9 +189,7 @@ impl TxnRequest {
 pub enum TxnOp {
     /// Sees the writes of earlier operations of the same transaction.
     Range(RangeRequest),
-    /// See [`PutRequest`].
     Put(PutRequest),
-    /// See [`DeleteRequest`].
     Delete(DeleteRequest),
     /// Its compares see the state before the outermost transaction.
     Txn(TxnRequest),
@@ -217,7 +202,6 @@ pub struct Compare {
     pub keys: KeyRange,
     /// The relation that must hold between what is stored and `target`.
     pub relation: Relation,
-    /// What is compared, and with what.
     pub target: CompareTarget,
 }
 
@@ -234,8 +218,8 @@ pub enum Relation {
     NotEqual,
 }
 
-/// What a [`Compare`] looks at, with the given side. On a missing key `Value` never holds and the
-/// numbers are 0.
+/// The field that a [`Compare`] tests and the value to compare it with. For a missing key, a `Value` compare is false
+/// and numeric fields are 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CompareTarget {
     /// Puts since creation.

@@ -1,6 +1,5 @@
-//! The three numbers that order everything the machine knows, as types that cannot be swapped.
-//!
-//! Owns [`Revision`], [`Index`] and [`LeaseId`]. Knows nothing of how they are stored or sent.
+//! [`Revision`], [`Index`] and [`LeaseId`].
+//! They are distinct types so that the three integers cannot be mixed up.
 
 use std::fmt;
 
@@ -11,7 +10,7 @@ use std::fmt;
 pub struct Revision(pub i64);
 
 impl Revision {
-    /// What a store without any write reports.
+    /// The revision of an empty store.
     pub const FIRST: Self = Self(1);
 
     /// The revision the next write will get.

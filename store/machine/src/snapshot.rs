@@ -1,8 +1,7 @@
-//! A consistent copy of the state in chunks, while writes go on.
+//! Streams a consistent snapshot in chunks while writes continue.
 //!
-//! The cursor shares the segments of history as they are when it begins; what is written, compacted
-//! or scrubbed later does not reach it, so nothing has to be held back for its sake. Everything else
-//! (leases, alarms, members) is small and copied at the beginning.
+//! The cursor shares the history segments as of its creation. Later writes, compactions and scrubs do not affect it, so
+//! none has to wait. The remaining state (leases, alarms, members) is small and copied up front.
 //!
 //! ```text
 //! "muster-s" | version | frame … | end
@@ -34,10 +33,10 @@ pub use state::State;
 /// First bytes of every snapshot.
 const MAGIC: &[u8; 8] = b"muster-s";
 
-/// Written behind the magic; the next layout gets the next number.
+/// The format version, written after the magic. Increment it for any layout change.
 const VERSION: u8 = 2;
 
-/// The oldest that is still read.
+/// The oldest readable format version.
 const VERSION_MIN: u8 = 1;
 
 /// Magic and version.
@@ -56,18 +55,18 @@ mod kind {
     pub(super) const TRAIL: u8 = 4;
 }
 
-/// A snapshot on its way out. Owns all it needs: it may move to another thread, and dropping it
-/// ends the snapshot. Until then it keeps alive what has been compacted since it began.
+/// A snapshot being read out. It owns its data, so it can move to another thread. Until it is dropped, it keeps
+/// versions in memory that were compacted since it began.
 #[derive(Clone, Debug)]
 pub struct SnapshotCursor {
     applied: Index,
     revision: Revision,
     /// Content of the state frame.
     state: Bytes,
-    /// What comes next, bytes shared with the machine where possible.
+    /// The next output buffers, shared with the state machine where possible.
     pieces: VecDeque<Bytes>,
     segments: std::vec::IntoIter<Arc<Segment>>,
-    /// Of everything handed out so far.
+    /// CRC-32C of the output so far.
     checksum: u32,
     bytes_left: u64,
     ended: bool,
@@ -107,7 +106,7 @@ impl Machine {
 }
 
 impl SnapshotCursor {
-    /// The next chunk, of `bytes_max` bytes but for the last; `None` after that.
+    /// Returns the next chunk, or `None` at the end. Every chunk except the last has `bytes_max` bytes.
     pub fn chunk(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
         let bytes_max = bytes_max.max(1);
         let expected = usize::try_from(self.bytes_left)
@@ -133,7 +132,7 @@ impl SnapshotCursor {
         (!chunk.is_empty()).then_some(chunk)
     }
 
-    /// Makes the pieces of the next frame, when all before have been handed out; false at the end.
+    /// Queues the next frame once `pieces` is drained. Returns false at the end.
     fn next_frame(&mut self) -> bool {
         if let Some(segment) = self.segments.next() {
             self.pieces
@@ -156,13 +155,11 @@ impl SnapshotCursor {
         self.applied
     }
 
-    /// Revision of the snapshot.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Bytes not yet handed out.
     #[must_use]
     pub fn bytes_left(&self) -> u64 {
         self.bytes_left
@@ -170,7 +167,7 @@ impl SnapshotCursor {
 }
 
 fn frame_head(kind: u8, len: usize) -> Bytes {
-    // A frame is a segment or smaller than what requests may hold, far from four GiB.
+    // A frame is at most one segment or about the size of a request, far below 4 GiB.
     let len = u32::try_from(len).expect("a frame below four GiB");
     let [a, b, c, d] = len.to_le_bytes();
     Bytes::copy_from_slice(&[kind, a, b, c, d])

@@ -1,7 +1,7 @@
-//! Transactions: which branches run, whether they may, and running them.
+//! Evaluates and executes transactions.
 //!
-//! Three passes, so that a refused transaction changes nothing and needs no undoing: choose every
-//! branch on the state before the transaction, check every operation that can refuse, then run.
+//! There are three passes, so that a refused transaction needs no rollback: choose all branches against the initial
+//! state, validate every operation, then execute.
 
 use std::ops::ControlFlow;
 
@@ -13,7 +13,7 @@ use crate::reply::{KeyValue, TxnOpReply, TxnReply};
 use crate::request::{Compare, CompareTarget, PutRequest, RangeEnd, Relation, TxnOp, TxnRequest};
 use crate::revision::Revision;
 
-/// The branch of one transaction, and those of the transactions nested in it.
+/// The selected branch of a transaction and of each transaction nested in it.
 pub(crate) struct Chosen<'a> {
     succeeded: bool,
     pub(crate) ops: &'a [TxnOp],
@@ -62,7 +62,7 @@ fn holds(compare: &Compare, keyspace: &Keyspace) -> bool {
     if found { all } else { holds_for(compare, None) }
 }
 
-/// A missing key has no value, so nothing can be said of it; its numbers are 0.
+/// For a missing key, every value compare is false and the numeric fields are 0.
 fn holds_for(compare: &Compare, kv: Option<&KeyValue>) -> bool {
     let number = |of: fn(&KeyValue) -> i64| kv.map_or(0, of);
     let ordering = match &compare.target {
@@ -83,8 +83,8 @@ fn holds_for(compare: &Compare, kv: Option<&KeyValue>) -> bool {
     }
 }
 
-/// Finds the first operation that would be refused. Reads at an explicit revision are judged by
-/// the state before the transaction: applying must not find out half way (etcd issues 18667, 21432).
+/// Returns the first error that the chosen operations would cause. Reads at an explicit revision are validated against
+/// the initial state, because execution must not fail halfway (etcd issues 18667, 21432).
 pub(crate) fn check(
     chosen: &Chosen<'_>,
     keyspace: &Keyspace,
@@ -99,7 +99,7 @@ pub(crate) fn check(
     ranges(chosen, keyspace)
 }
 
-/// The reads of a transaction, judged after its writes: where both would be refused, etcd names the write.
+/// Validates the reads. Runs after the writes are validated, because etcd reports the write's error if both fail.
 fn ranges(chosen: &Chosen<'_>, keyspace: &Keyspace) -> Result<(), Refusal> {
     let mut nested = chosen.nested.iter();
     for op in chosen.ops {
@@ -153,7 +153,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Whether the key is there when its turn comes.
+    /// Whether the key will exist when `put` executes.
     fn exists(&self, put: &PutRequest) -> bool {
         let touched = self.written.iter().rev().find_map(|op| match op {
             TxnOp::Put(earlier) => (earlier.key == put.key).then_some(true),

@@ -1,7 +1,5 @@
-//! Numbers in few bytes: LEB128 varints, and a reader that shares the buffer it reads.
-//!
-//! Owns the byte form of integers and of length-prefixed byte strings for commands, records and
-//! snapshots. Knows nothing of what they mean.
+//! LEB128 varints, length-prefixed byte strings and a zero-copy reader.
+//! Commands, records and snapshots all use these encodings.
 
 use bytes::Bytes;
 
@@ -34,8 +32,8 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Reads a number at `*at` and moves `at` behind it; `None` (with `at` unmoved) when it is cut off
-/// or too long. Only the shortest form is a number, so that equal bytes mean equal values and back.
+/// Reads a varint at `*at` and advances `at`. Returns `None`, leaving `at` unchanged, if it is truncated or too long.
+/// Only the shortest encoding is accepted, so each value has exactly one.
 pub(crate) fn read_u64(bytes: &[u8], at: &mut usize) -> Option<u64> {
     let rest = bytes.get(*at..)?;
     let mut value = 0u64;
@@ -56,7 +54,7 @@ pub(crate) fn read_u64(bytes: &[u8], at: &mut usize) -> Option<u64> {
     None
 }
 
-/// Reads through a shared buffer; slices it hands out share it.
+/// A cursor over a shared buffer. Returned slices are not copied.
 pub(crate) struct Reader {
     bytes: Bytes,
     at: usize,
@@ -101,7 +99,7 @@ impl Reader {
         Some(taken)
     }
 
-    /// A length and that many bytes.
+    /// Reads a length-prefixed byte string.
     pub(crate) fn bytes(&mut self) -> Option<Bytes> {
         let start = self.at;
         let taken = self

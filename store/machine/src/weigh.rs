@@ -1,7 +1,7 @@
-//! What the answer to a transaction would weigh, found without making it.
+//! Estimates the size of a transaction's response without building it.
 //!
-//! Whoever has a bound on what answers may take asks this before the transaction goes into the log: once it is applied
-//! it has an answer, whatever that takes, and every member must come to the same one.
+//! A response size limit must be enforced before the transaction is proposed. Once committed, it must produce the same
+//! result on every member, however large.
 
 use std::ops::ControlFlow;
 
@@ -10,10 +10,10 @@ use crate::mvcc::Keyspace;
 use crate::reply::KeyValue;
 use crate::request::{RangeRequest, TxnOp, TxnRequest};
 
-/// What a pair weighs beside its key and value: its place in the answer, and in the list that is made from.
+/// Overhead per pair: its slot in the response and in the list that the response is built from.
 pub const PAIR_BYTES: u64 = 256;
 
-/// Adds up pairs, until there are enough.
+/// Sums the sizes of pairs until the total reaches `enough`.
 pub(crate) struct Scale {
     bytes: u64,
     enough: u64,
@@ -35,7 +35,7 @@ impl Scale {
 }
 
 impl KeyValue {
-    /// What it weighs in an answer, in bytes.
+    /// Returns the bytes that this pair occupies in a response.
     #[must_use]
     pub fn weight(&self) -> u64 {
         (self.key.len() + self.value.len()) as u64 + PAIR_BYTES
@@ -43,9 +43,9 @@ impl KeyValue {
 }
 
 impl Machine {
-    /// What the pairs in the answer to a transaction would weigh as things are now, of two branches the heavier, in
-    /// bytes. Looks no further than to `enough` of them. Pairs that a sort or a filter takes away count too, as they are
-    /// in memory before it does; of what the transaction itself writes nothing is known here.
+    /// Estimates the bytes of the pairs in the response to `txn`, for the larger branch and the current state. Stops
+    /// counting at `enough`. Includes pairs that a sort or filter later removes, because they are loaded first. Ignores
+    /// the transaction's own writes.
     #[must_use]
     pub fn weigh_txn(&self, txn: &TxnRequest, enough: u64) -> u64 {
         weigh(&self.keyspace, txn, enough)

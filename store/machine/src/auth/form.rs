@@ -1,5 +1,5 @@
-//! The byte forms of changes, actors and the state. Kinds are never reused; what is not understood to
-//! the last byte is no form at all.
+//! Encodings of auth changes, actors and the auth state.
+//! Tags are never reused. Unknown tags and trailing bytes make the input invalid.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,6 @@ mod kind {
 }
 
 impl Actor {
-    /// Appends the byte form.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Store => out.push(kind::ACTOR_STORE),
@@ -58,7 +57,7 @@ impl Actor {
         })
     }
 
-    /// Reads a byte form that fills `bytes`.
+    /// Returns `None` unless `bytes` is exactly one encoded actor.
     #[must_use]
     pub fn decode(bytes: bytes::Bytes) -> Option<Self> {
         let mut reader = Reader::new(bytes);
@@ -144,7 +143,8 @@ impl AuthChange {
 }
 
 impl Auth {
-    /// Appends the state; nothing for one that never changed, as before there were users.
+    /// Appends the encoded state. A pristine state writes nothing, which matches the format from before authentication
+    /// existed.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         if self.is_pristine() {
             return;
@@ -238,7 +238,7 @@ fn text(reader: &mut Reader) -> Option<String> {
     String::from_utf8(reader.bytes()?.to_vec()).ok()
 }
 
-/// A user, what its roles allow not yet added up.
+/// Decodes a user. The caller computes its grants.
 fn user(reader: &mut Reader) -> Option<User> {
     Some(User {
         password: password(reader)?,
@@ -293,7 +293,7 @@ fn keys(reader: &mut Reader) -> Option<KeyRange> {
 }
 
 fn list<T>(reader: &mut Reader, item: impl Fn(&mut Reader) -> Option<T>) -> Option<Vec<T>> {
-    // Grows as items are found: a count is believed only as far as the bytes go.
+    // Do not preallocate: the count is untrusted.
     (0..reader.u64()?).map(|_| item(reader)).collect()
 }
 
@@ -304,6 +304,6 @@ fn named<T>(
     let items = list(reader, |reader| Some((text(reader)?, item(reader)?)))?;
     let count = items.len();
     let map: BTreeMap<_, _> = items.into_iter().collect();
-    // A name twice is not what was written.
+    // Duplicate names are invalid.
     (map.len() == count).then_some(map)
 }

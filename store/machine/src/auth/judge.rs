@@ -1,4 +1,5 @@
-//! Whether somebody may: the one place where a request is let pass or refused.
+//! Authorization: checks an actor against the permissions that a request needs.
+//! Every decision to allow or deny a request is made here.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,40 +9,38 @@ use crate::auth::needs::{Access, Need};
 use crate::auth::{Auth, User};
 use crate::error::Refusal;
 
-/// Whose request it is. A request without an actor is nobody's.
+/// The identity behind a request. A request without an actor is unauthenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Actor {
-    /// The store's own: what no client has asked for.
+    /// An internal request of the store.
     Store,
-    /// A user's.
     User {
-        /// Its name, as proven to the member that took the request.
+        /// The name authenticated by the member that received the request.
         name: Arc<str>,
-        /// [`Auth::revision`] at which it was proven.
+        /// The [`Auth::revision`] at the time of authentication.
         revision: u64,
     },
-    /// Somebody's whose right the member that took the request has judged itself, because the request reads and writes
-    /// more than whoever asks needs a permission for. It stands as long as users and roles do.
+    /// The receiving member has already authorized the request, because it touches more keys than the client needs
+    /// permission for. Valid until users or roles change.
     Judged {
-        /// [`Auth::revision`] by which it was judged.
+        /// The [`Auth::revision`] at the time of authorization.
         revision: u64,
     },
 }
 
 impl Auth {
-    /// Whether the actor has what is needed.
+    /// Checks that `actor` satisfies `need`.
     ///
     /// # Errors
-    /// `UserEmpty` for nobody, `AuthOldRevision` when users or roles changed since it was proven who
-    /// asks, else `PermissionDenied`; `UserNotFound` where a user that is none wants to administer.
+    /// - `UserEmpty` if there is no actor.
+    /// - `AuthOldRevision` if users or roles have changed since the actor was authenticated.
+    /// - `UserNotFound` if an unknown user needs the root role.
+    /// - `PermissionDenied` otherwise.
     pub fn check(&self, actor: Option<&Actor>, need: &Need<'_>) -> Result<(), Refusal> {
         self.check_with(actor, need, &mut |_, _| Ok(()))
     }
 
-    /// Whether a role by itself has what is needed to read or write keys: for those who come without a name.
-    ///
-    /// # Errors
-    /// `PermissionDenied`.
+    /// Checks a key read or write against a single role's permissions. Used for anonymous clients.
     pub fn check_role(&self, role: &str, need: &Need<'_>) -> Result<(), Refusal> {
         let grants = self.grants(&BTreeSet::from([role.to_owned()]));
         let allowed = match need {
@@ -56,7 +55,7 @@ impl Auth {
         }
     }
 
-    /// As [`Auth::check`], with `leases` to judge needs that stand for the keys of leases.
+    /// Like [`Auth::check`], but delegates needs that concern a lease's keys to `leases`.
     fn check_with(
         &self,
         actor: Option<&Actor>,
@@ -88,8 +87,8 @@ impl Auth {
             | Need::ReadLease(_)
             | Need::WriteLease(_)
             | Need::ReadAllLeases => {
-                // Only what concerns keys goes by the revision, as in etcd: who administers with a
-                // signed token changes it with every step.
+                // As in etcd, only key access checks the auth revision. Otherwise each change by an administrator would
+                // invalidate their own signed token.
                 if revision < self.revision {
                     return Err(Refusal::AuthOldRevision);
                 }
@@ -111,7 +110,7 @@ impl Auth {
 }
 
 impl Machine {
-    /// Whether the actor may do this now; with authentication off, everybody may.
+    /// Checks that `actor` is permitted `access`. Always succeeds while authentication is disabled.
     ///
     /// # Errors
     /// As [`Auth::check`].
@@ -126,7 +125,7 @@ impl Machine {
         })
     }
 
-    /// Needs that stand for every key on a lease, or on any.
+    /// Checks the user's permission for every key attached to one lease, or to all leases.
     fn check_leases(&self, user: &User, need: &Need<'_>) -> Result<(), Refusal> {
         use crate::request::RangeEnd::Single;
         let allowed = match need {
@@ -145,7 +144,7 @@ impl Machine {
                 keys.iter()
                     .all(|key| user.grants.read.contains(key, &Single))
             }),
-            // Judged before.
+            // `check_with` handles the other needs.
             _ => false,
         };
         if allowed {

@@ -1,64 +1,59 @@
-//! What a request needs, taken apart: a list of single needs, whatever its nesting.
+//! Flattens a request, however deeply nested, into the individual permissions it needs.
 //!
-//! Every kind of command and read must say here what it needs; one that does not fails to compile.
-//! Which methods of the protocol need the root role or any user at all is said where they come in.
+//! The matches are exhaustive, so a new command or read does not compile until it declares its needs. The server's
+//! handlers declare which RPCs need the root role or a login.
 
 use crate::command::Command;
 use crate::error::Refusal;
 use crate::request::{DeleteRequest, PutRequest, RangeEnd, RangeRequest, TxnOp, TxnRequest};
 use crate::revision::LeaseId;
 
-/// What the request of a client wants to do.
+/// The operation that a client's request performs.
 #[derive(Clone, Copy, Debug)]
 pub enum Access<'a> {
-    /// Have a command applied.
     Command(&'a Command),
-    /// Read a range.
     Range(&'a RangeRequest),
-    /// Run a transaction that writes nothing.
+    /// A read-only transaction.
     Txn(&'a TxnRequest),
-    /// Renew a lease.
     LeaseRenew(LeaseId),
-    /// See how long a lease lives.
+    /// Query a lease's time to live.
     LeaseLife,
-    /// See which keys are on a lease.
+    /// List the keys attached to a lease.
     LeaseKeys(LeaseId),
-    /// See which leases there are.
+    /// List all leases.
     Leases,
-    /// See what is not the clients' data; the method that shows it is guarded where it comes in.
+    /// An administrative read, which its RPC handler authorizes.
     Guarded,
 }
 
-/// One thing a request needs.
+/// One permission that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// Nothing.
     Nothing,
-    /// To be somebody.
+    /// Any authenticated user.
     Identity,
     /// The root role.
     Root,
-    /// To be this user, or the root role.
+    /// The actor must be this user or have the root role.
     Oneself(&'a str),
-    /// To have this role, or the root role.
+    /// The actor must have this role or the root role.
     OwnRole(&'a str),
-    /// To read these keys.
+    /// Read permission for a key range.
     Read(&'a [u8], &'a RangeEnd),
-    /// To write these keys.
+    /// Write permission for a key range.
     Write(&'a [u8], &'a RangeEnd),
-    /// To read every key on a lease.
+    /// Read permission for every key attached to the lease.
     ReadLease(LeaseId),
-    /// To write every key on a lease; nothing when there is no such lease.
+    /// Write permission for every key attached to the lease. Satisfied if the lease does not exist.
     WriteLease(LeaseId),
-    /// To read every key that is on any lease.
+    /// Read permission for every key attached to any lease.
     ReadAllLeases,
 }
 
-/// Is handed one need after the other; an error ends it.
+/// Called for each need; an error stops the traversal.
 type Visit<'v> = dyn FnMut(Need<'_>) -> Result<(), Refusal> + 'v;
 
 impl Access<'_> {
-    /// Hands all needs to `visit`.
     pub(super) fn needs(self, visit: &mut Visit<'_>) -> Result<(), Refusal> {
         match self {
             Self::Command(command) => of_command(command, visit),
@@ -89,7 +84,7 @@ fn of_command(command: &Command, visit: &mut Visit<'_>) -> Result<(), Refusal> {
         Command::Delete(delete) => of_delete(delete, visit),
         Command::Txn(txn) => of_txn(txn, visit),
         Command::LeaseGrant { .. } => visit(Need::Identity),
-        // A leader's clock has decided, and says so by its term.
+        // A non-zero term marks an expiry decided by the leader, not a client request.
         Command::LeaseRevoke { term, .. } if *term != 0 => Ok(()),
         Command::LeaseRevoke { id, .. } => {
             visit(Need::Identity)?;
@@ -99,8 +94,8 @@ fn of_command(command: &Command, visit: &mut Visit<'_>) -> Result<(), Refusal> {
         | Command::AlarmRaise { .. }
         | Command::AlarmClear { .. }
         | Command::Auth(_) => visit(Need::Root),
-        // No client can ask for these. Changes of the members are guarded where they come in: by the
-        // time they are applied, raft has long followed them.
+        // Clients cannot issue the first three. Membership changes are authorized by their RPC handlers, because raft
+        // has already accepted them when they are applied.
         Command::LeaseCheckpoint { .. }
         | Command::Space(_)
         | Command::MemberPublish { .. }
@@ -114,8 +109,8 @@ fn of_range(range: &RangeRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> 
 
 fn of_put(put: &PutRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
     visit(Need::Write(&put.key, &RangeEnd::Single))?;
-    // Whoever puts a key on a lease can have it deleted by revoking that, and could in turn keep
-    // alive keys of others that are on it.
+    // A lease ties its keys together: revoking it deletes them all, and renewing it keeps other users' keys alive. So
+    // attaching a key needs write permission for all of them.
     if put.lease != LeaseId::NONE {
         visit(Need::WriteLease(put.lease))?;
     }
@@ -133,8 +128,8 @@ fn of_delete(delete: &DeleteRequest, visit: &mut Visit<'_>) -> Result<(), Refusa
     Ok(())
 }
 
-/// Both branches count, whichever would run: what a compare says of a key is reading it, too. One
-/// without any operation is not for nobody either.
+/// Checks both branches, whichever would run. A compare reveals data, so it needs read permission. Even an empty
+/// transaction needs an authenticated user.
 fn of_txn(txn: &TxnRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
     visit(Need::Identity)?;
     for compare in &txn.compare {

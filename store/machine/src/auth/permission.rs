@@ -1,18 +1,14 @@
-//! Permissions on ranges of keys, and ranges added up: a request may use what several grants cover
-//! together.
+//! Permissions on key ranges.
+//! A user's ranges are merged, so one request may cover several adjacent or overlapping grants.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use crate::request::{KeyRange, RangeEnd};
 
-/// Kind of access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PermissionKind {
-    /// Look at.
     Read,
-    /// Change.
     Write,
-    /// Both.
     ReadWrite,
 }
 
@@ -26,17 +22,15 @@ impl PermissionKind {
     }
 }
 
-/// What a role may do with a range.
+/// A role's access to one key range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permission {
-    /// Kind of access.
     pub kind: PermissionKind,
-    /// To which keys.
     pub keys: KeyRange,
 }
 
 impl Permission {
-    /// Whether it names any key: a first key, and an end above it.
+    /// Whether the start key is non-empty and sorts before the end.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         !self.keys.start.is_empty()
@@ -47,11 +41,11 @@ impl Permission {
     }
 }
 
-/// A set of keys as ranges that neither meet nor touch, in order.
+/// A set of keys as sorted ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ranges(Vec<Span>);
 
-/// Keys from `start` on, those below `end` if there is one.
+/// The keys in `start..end`; unbounded if `end` is `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Span {
     start: Bytes,
@@ -65,7 +59,6 @@ impl Span {
 }
 
 impl Ranges {
-    /// Adds a range.
     pub(super) fn add(&mut self, keys: &KeyRange) {
         let mut span = Span {
             start: keys.start.clone(),
@@ -75,7 +68,7 @@ impl Ranges {
                 RangeEnd::Before(end) => Some(end.clone()),
             },
         };
-        // What it meets or touches becomes one with it.
+        // Merge the new range with all ranges that overlap or touch it.
         let first = self.0.partition_point(|it| !it.reaches(&span.start));
         let last = self.0.partition_point(|it| span.reaches(&it.start));
         if first < last {
@@ -106,7 +99,7 @@ impl Ranges {
     }
 }
 
-/// The key that comes next.
+/// Returns the smallest key greater than `key`.
 fn successor(key: &[u8]) -> Bytes {
     let mut next = BytesMut::with_capacity(key.len() + 1);
     next.put_slice(key);

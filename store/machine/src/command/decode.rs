@@ -1,5 +1,5 @@
-//! Reading the byte form: any bytes give a command or an error, never a panic; what is not
-//! understood to the last byte is refused, because members must not guess differently.
+//! Decodes commands. Malformed input returns an error and never panics.
+//! Unknown tags and trailing bytes are rejected, because all members must interpret an entry identically.
 
 use bytes::Bytes;
 
@@ -15,17 +15,14 @@ use crate::revision::{LeaseId, Revision};
 use crate::varint::Reader;
 
 impl Command {
-    /// Reads a byte form; keys and values share `bytes`, they are not copied.
-    ///
-    /// # Errors
-    /// When the bytes are not a command of a known version; never panics.
+    /// Decodes a command. Keys and values share the `bytes` buffer.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut decoder = Decoder {
             reader: Reader::new(bytes),
         };
         let command = decoder.command()?;
         if decoder.reader.left() > 0 {
-            return Err(decoder.error("the end"));
+            return Err(decoder.error("the end of the command"));
         }
         Ok(command)
     }
@@ -51,7 +48,7 @@ impl Decoder {
         Ok(self.kind(kind)?.by(Some(actor)))
     }
 
-    /// A command that says not whose it is.
+    /// Decodes a command other than `As`.
     fn kind(&mut self, kind: u8) -> Decoded<Command> {
         Ok(match kind {
             tag::PUT => Command::Put(self.put()?),
@@ -231,7 +228,7 @@ impl Decoder {
             name: self.text()?,
             peer_urls: self.list(Self::text)?,
             client_urls: self.list(Self::text)?,
-            learner: self.choice("whether it learns", 1)? == 1,
+            learner: self.choice("a learner flag", 1)? == 1,
         })
     }
 
@@ -245,12 +242,11 @@ impl Decoder {
 
     fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Decoded<T>) -> Decoded<Vec<T>> {
         let count = self.u64()?;
-        // Every item takes a byte at least: a count beyond that is a lie, found before allocating.
+        // Every item takes at least one byte, so reject a larger count before allocating.
         if count > self.reader.left() as u64 {
             return Err(self.error("a count that fits the bytes left"));
         }
-        // Items are larger in memory than as bytes: room for sixteen suits most, and a lie about the
-        // count costs little.
+        // Items are larger in memory than encoded. Sixteen covers most lists and limits the cost of a false count.
         let mut items = Vec::with_capacity((count as usize).min(16));
         for _ in 0..count {
             items.push(item(self)?);
@@ -260,7 +256,7 @@ impl Decoder {
 
     fn text(&mut self) -> Decoded<String> {
         let bytes = self.bytes()?;
-        String::from_utf8(bytes.to_vec()).map_err(|_| self.error("text in UTF-8 before"))
+        String::from_utf8(bytes.to_vec()).map_err(|_| self.error("a UTF-8 string ending"))
     }
 
     /// A byte of which only the bits of `mask` may be set.
@@ -286,13 +282,13 @@ impl Decoder {
 
     fn len(&mut self) -> Decoded<usize> {
         let len = self.u64()?;
-        usize::try_from(len).map_err(|_| self.error("a length that fits memory before"))
+        usize::try_from(len).map_err(|_| self.error("a length that fits in memory ending"))
     }
 
     fn take(&mut self, len: usize) -> Decoded<Bytes> {
         self.reader
             .take(len)
-            .ok_or_else(|| self.error("as many bytes as the length says"))
+            .ok_or_else(|| self.error("as many bytes as the length prefix gives"))
     }
 
     fn bytes(&mut self) -> Decoded<Bytes> {
@@ -308,7 +304,7 @@ impl Decoder {
         }
     }
 
-    /// The byte just read is not what was expected there.
+    /// Returns an error that points at the last byte read.
     fn error_before(&self, expected: &'static str) -> DecodeError {
         DecodeError {
             offset: self.reader.at() - 1,

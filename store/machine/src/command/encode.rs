@@ -1,7 +1,5 @@
-//! Writing the byte form.
-//!
-//! Numbers are varints, byte strings carry their length. In a put the two lengths come first, so
-//! that key and value end the entry side by side:
+//! Encodes commands. Numbers are varints and byte strings are length-prefixed. A put stores both lengths first, so that
+//! key and value are adjacent at the end of the entry:
 //!
 //! ```text
 //! 01 | 01 | flags | lease | key length | value length | key … | value …
@@ -18,7 +16,7 @@ use crate::request::{
 use crate::varint::{put_bytes, put_i64, put_u64};
 
 impl Command {
-    /// Appends the byte form to `out`.
+    /// Appends the encoded command to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.push(FORMAT);
         self.encode_kind(out);

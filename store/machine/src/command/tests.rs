@@ -218,16 +218,19 @@ fn each_fault_is_named() {
         ),
         (
             &[1, 1, 0, 0, 1, 1, b'k'],
-            "decode command: expected as many bytes as the length says at byte 7",
+            "decode command: expected as many bytes as the length prefix gives at byte 7",
         ),
-        (&[1, 4, 1, 1], "decode command: expected the end at byte 3"),
+        (
+            &[1, 4, 1, 1],
+            "decode command: expected the end of the command at byte 3",
+        ),
         (
             &[1, 7, 0, 200, 1, 1],
             "decode command: expected a count that fits the bytes left at byte 5",
         ),
         (
             &[1, 10, 1, 1, 0xff, 0],
-            "decode command: expected text in UTF-8 before at byte 5",
+            "decode command: expected a UTF-8 string ending at byte 5",
         ),
     ];
     for (bytes, text) in table {

@@ -1,5 +1,5 @@
-//! Sorted byte strings side by side in one buffer: what all of them begin with is kept once, and a search looks at the
-//! four bytes behind that, so that it touches few cache lines. A key costs the bytes that are its own and eight more.
+//! Sorted keys packed into one buffer, with their common prefix stored once. A search first compares the four bytes
+//! after the prefix, so it touches few cache lines. A key costs its suffix plus eight bytes.
 //!
 //! ```text
 //! /services/api/1   /services/api/2   /services/web/1      prefix "/services/"
@@ -9,27 +9,27 @@
 
 use std::cmp::Ordering;
 
-/// Spare room taken when the offsets are full: small enough that a half-full node wastes little,
-/// large enough that growing is rare.
+/// Capacity increment for the offsets: small enough that a half-full node wastes little, large enough that reallocation
+/// is rare.
 const ENDS_STEP: usize = 16;
 
-/// Least spare room taken when the rests are full, in bytes.
+/// Minimum capacity increment for the suffix buffer, in bytes.
 const RESTS_STEP: usize = 64;
 
 /// A sorted run of keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PackedKeys {
-    /// Bytes that all keys begin with; not necessarily all of them.
+    /// A prefix common to all keys, not necessarily the longest.
     prefix: Vec<u8>,
-    /// What follows them in each key.
+    /// The keys' suffixes after `prefix`, concatenated.
     rests: Vec<u8>,
-    /// Where each rest ends in `rests`; it starts where the one before ends.
+    /// End offset of each suffix in `rests`.
     ends: Vec<u32>,
-    /// Of each rest what [`head`] says. Ascending, but not strictly.
+    /// The [`head`] of each suffix. Non-decreasing.
     heads: Vec<u32>,
 }
 
-/// The first four bytes, zeros behind the end, as a number: sorts as the rests do, unless it is equal.
+/// Returns the first four bytes as a zero-padded number. Unequal heads compare like their suffixes.
 fn head(rest: &[u8]) -> u32 {
     match rest.first_chunk() {
         Some(four) => u32::from_be_bytes(*four),
@@ -39,7 +39,7 @@ fn head(rest: &[u8]) -> u32 {
     }
 }
 
-/// Length of the longest common beginning.
+/// Returns the length of the longest common prefix.
 fn common(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
@@ -49,14 +49,13 @@ impl PackedKeys {
         self.ends.len()
     }
 
-    /// Writes the key at `position` into `whole`, which may hold anything.
+    /// Replaces the contents of `whole` with the key at `position`.
     pub(super) fn read(&self, position: usize, whole: &mut Vec<u8>) {
         whole.clear();
         whole.extend_from_slice(&self.prefix);
         whole.extend_from_slice(self.rest(position));
     }
 
-    /// The key at `position`.
     pub(super) fn key(&self, position: usize) -> Vec<u8> {
         [&self.prefix, self.rest(position)].concat()
     }
@@ -71,10 +70,10 @@ impl PackedKeys {
             .map_or(0, |before| self.ends[before] as usize)
     }
 
-    /// Position of `key`, or where it belongs.
+    /// Returns `Ok` with the position of `key`, or `Err` with its insertion point.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let Some((beginning, rest)) = key.split_at_checked(self.prefix.len()) else {
-            // Too short to be here: before all that it is the beginning of.
+            // A key shorter than the prefix sorts before or after all stored keys.
             return Err(if *key <= *self.prefix { 0 } else { self.len() });
         };
         match beginning.cmp(&self.prefix) {
@@ -90,7 +89,7 @@ impl PackedKeys {
         self.search_equal_heads(rest, low, head)
     }
 
-    /// The rest of a search, among the keys from `low` on that have the same head.
+    /// Finishes a search among the keys, starting at `low`, whose head equals `head`.
     fn search_equal_heads(&self, rest: &[u8], mut low: usize, head: u32) -> Result<usize, usize> {
         let mut high = low + self.heads[low..].partition_point(|other| *other == head);
         while low < high {
@@ -116,7 +115,7 @@ impl PackedKeys {
         let start = self.start(position);
         let len = self.rests.len();
         if self.rests.capacity() < len + rest.len() {
-            // An eighth: doubling would leave a quarter of all key memory unused.
+            // Grow by an eighth: doubling would leave a quarter of all key memory unused.
             let room = (len / 8).max(rest.len() * 4).max(RESTS_STEP);
             self.rests.reserve_exact(room);
         }
@@ -136,7 +135,7 @@ impl PackedKeys {
         self.heads.insert(position, head(rest));
     }
 
-    /// Makes the prefix so long: shorter, or as long as all keys allow.
+    /// Repacks the keys with a prefix of length `bytes`, which all of them must share.
     fn share(&mut self, bytes: usize) {
         let mut shared = Self {
             rests: Vec::with_capacity(
@@ -157,7 +156,7 @@ impl PackedKeys {
         *self = shared;
     }
 
-    /// Adds what follows the prefix in a key that sorts behind all others.
+    /// Appends the suffix of a key that sorts after all others.
     fn push(&mut self, rest: &[u8]) {
         self.rests.extend_from_slice(rest);
         self.ends.push(self.rests.len() as u32);
@@ -175,8 +174,8 @@ impl PackedKeys {
         }
     }
 
-    /// Keeps the keys before `position` and returns the others; both without spare room, and with all that theirs have in
-    /// common in their prefixes.
+    /// Keeps the keys before `position` and returns the rest. Both halves drop spare capacity and get their longest
+    /// common prefix.
     pub(super) fn split_off(&mut self, position: usize) -> Self {
         let start = self.start(position);
         let mut other = Self {
@@ -197,7 +196,7 @@ impl PackedKeys {
         other
     }
 
-    /// Moves into the prefix what all keys have in common: what the first and the last have.
+    /// Extends the prefix to the longest common one, which is that of the first and last keys.
     fn tighten(&mut self) {
         if let Some(last) = self.len().checked_sub(1) {
             let more = common(self.rest(0), self.rest(last));
@@ -207,7 +206,7 @@ impl PackedKeys {
         }
     }
 
-    /// Adds keys that all sort behind those here.
+    /// Appends `other`, whose keys must all sort after these.
     pub(super) fn append(&mut self, other: &Self) {
         if self.ends.is_empty() {
             self.clone_from(other);

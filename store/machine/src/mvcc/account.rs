@@ -1,13 +1,12 @@
-//! How many bytes the kept versions account for, independent of how far the scrub has come.
+//! Tracks the size of the retained versions, independently of scrub progress.
 //!
-//! Quota decisions are part of applying, so the size must follow from the log alone. Therefore a
-//! version is taken off when a compaction makes it unreachable, not when the scrub drops it; which
-//! bytes become unreachable at which compaction is known when the version is overwritten.
+//! Quota checks happen during apply, so the size must depend only on the log. A version is therefore subtracted when a
+//! compaction makes it unreachable, not when the scrub frees it. The revision that will release it is recorded when the
+//! version is overwritten.
 
 use std::collections::VecDeque;
 
-/// What a version costs beside key and value: its numbers, its place in the index, its share of
-/// the nodes' spare room.
+/// Overhead per version: its metadata, its index entry and its share of the nodes' spare capacity.
 const VERSION_BYTES: u64 = 64;
 
 /// Cost of a version with a key and a value of this length.
@@ -15,17 +14,16 @@ pub(super) fn cost(key_len: usize, value_len: usize) -> u64 {
     VERSION_BYTES + (key_len + value_len) as u64
 }
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Account {
-    /// All versions a reader or watcher can still ask for.
+    /// Bytes of all versions that can still be read or watched.
     kept: u64,
-    /// Those that are the current pairs.
+    /// Bytes of the live versions.
     current: u64,
-    /// (revision, bytes) given up by a compaction at or above that revision, ascending.
+    /// (revision, bytes) released by a compaction at or above that revision, ascending.
     superseded: VecDeque<(i64, u64)>,
-    /// (revision, bytes) given up by a compaction above that revision, ascending: deletes, which
-    /// are kept for watchers that start exactly there.
+    /// (revision, bytes) released by a compaction above that revision, ascending. Tombstones at the compacted revision
+    /// are kept for watchers that start there.
     deletes: VecDeque<(i64, u64)>,
 }
 
@@ -38,16 +36,15 @@ impl Account {
         self.current
     }
 
-    /// A pair was written at `revision`.
     pub(super) fn put(&mut self, bytes: u64) {
         self.kept += bytes;
         self.current += bytes;
     }
 
-    /// A pair ceased to be current at `revision`, where it had been written at `modified`.
+    /// Records that the version written at `modified` was overwritten or deleted at `revision`.
     pub(super) fn supersede(&mut self, bytes: u64, modified: i64, revision: i64) {
         self.current -= bytes;
-        // Overwritten by the very transaction that wrote it: kept as long as a delete would be.
+        // A version overwritten within its own transaction is retained as long as a tombstone.
         let queue = if modified == revision {
             &mut self.deletes
         } else {
@@ -70,7 +67,7 @@ impl Account {
             self.kept -= bytes;
         }
         for queue in [&mut self.superseded, &mut self.deletes] {
-            // Room for as much again, but not for all that ever was.
+            // Release peak capacity, but leave enough to double.
             queue.shrink_to(2 * queue.len());
         }
     }

@@ -1,7 +1,7 @@
-//! Hashing the keyspace as it lies in memory at one revision, slice by slice, while writes go on.
+//! Incrementally hashes the in-memory keyspace as of one revision, while writes continue.
 //!
-//! Versions above the revision are passed over, so what is written meanwhile does not matter; a
-//! compaction meanwhile would, and ends the audit. What the scrub has yet to drop does not count.
+//! Later versions are skipped, so concurrent writes do not affect the result; a compaction aborts the audit. Compacted
+//! versions that are not yet scrubbed are skipped too.
 
 use std::ops::ControlFlow;
 
@@ -9,38 +9,38 @@ use super::Keyspace;
 use crate::checksum::mix;
 use crate::revision::Revision;
 
-/// Sums into which an audit sorts what it finds, by revision: enough that three audits, each of the
-/// first sum that differed in the one before, name one among 262,144 revisions.
+/// Number of revision buckets per audit. Three audits, each over the first differing bucket of the previous one, find
+/// one revision among 262,144.
 pub const AUDIT_SUMS: usize = 64;
 
 /// An audit under way.
 #[derive(Clone, Debug)]
 pub struct Audit {
-    /// Versions up to here count.
+    /// The store revision when the audit started. Later versions are skipped.
     at: Revision,
     /// Last compaction when it began, -1 for none.
     compacted: i64,
-    /// Those of these revisions are summed.
+    /// Only versions in `from..=to` are hashed.
     from: Revision,
     to: Revision,
-    /// First key not yet done, and how many of its versions are.
+    /// The key at which to resume; `versions_done` of its versions are already hashed.
     next: Vec<u8>,
     versions_done: usize,
     sums: Vec<u64>,
 }
 
-/// How far an audit has come.
+/// The result of one audit step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuditStep {
-    /// There is more.
+    /// More steps are needed.
     Going,
-    /// The sums, by revision: see [`sum_bounds`].
+    /// One sum per revision bucket; see [`sum_bounds`].
     Done(Vec<u64>),
-    /// What it was to look at has been compacted.
+    /// A compaction aborted the audit.
     Compacted,
 }
 
-/// First and last revision that sum number `place` of an audit of `from..=to` stands for.
+/// Returns the first and last revision of bucket `place` in an audit of `from..=to`.
 #[must_use]
 pub const fn sum_bounds(from: Revision, to: Revision, place: usize) -> (Revision, Revision) {
     let width = sum_width(from, to);
@@ -77,7 +77,7 @@ impl Keyspace {
         }
     }
 
-    /// Goes on, for about `records_max` keys and versions or `bytes_max` bytes.
+    /// Hashes about `records_max` more keys and versions, or `bytes_max` bytes.
     pub(crate) fn audit(
         &self,
         audit: &mut Audit,
@@ -97,7 +97,7 @@ impl Keyspace {
                 stopped = Some((key.to_vec(), 0));
                 return ControlFlow::Break(());
             }
-            // Counted from the first one kept: the scrub moves the others away meanwhile.
+            // Count from the first retained version, because the scrub may remove earlier ones between steps.
             let done = if key == &from[..] { done_before } else { 0 };
             let kept = versions.from(versions.superseded(audit.compacted) + done);
             let counted = kept.take_while(|version| version.modified <= audit.at.0);
@@ -118,7 +118,7 @@ impl Keyspace {
                 let crc = crc32c::crc32c_append(crc, &record.value);
                 bytes_left = bytes_left.saturating_sub(key.len() + head.len() + record.value.len());
                 let place = (version.modified - audit.from.0) / width;
-                // The sum does not depend on the order, each record's share on all of its bits.
+                // Addition makes the sum order-independent; mixing spreads each record over all 64 bits.
                 let sum = &mut audit.sums[place as usize];
                 *sum = sum.wrapping_add(mix(u64::from(crc) << 32 | u64::from(crc32c::crc32c(key))));
             }

@@ -1,5 +1,5 @@
-//! Compaction: recording it, which changes what may be read at once, and scrubbing, which gives
-//! back the memory bit by bit.
+//! Compaction, in two phases.
+//! Recording it makes older revisions unreadable at once; the scrub then frees their memory incrementally.
 
 use std::ops::ControlFlow;
 
@@ -7,22 +7,21 @@ use super::Keyspace;
 use crate::error::Refusal;
 use crate::revision::Revision;
 
-/// How far the scrub of the last compaction has come.
+/// Progress of the scrub after the last compaction.
 #[derive(Clone, Debug)]
 pub(super) struct Scrub {
-    /// First key not yet looked at.
+    /// The key at which to resume.
     next: Vec<u8>,
 }
 
 impl Scrub {
-    /// Nothing done yet.
     pub(super) fn start() -> Self {
         Self { next: Vec::new() }
     }
 }
 
 impl Keyspace {
-    /// Records a compaction. Zero is a compaction too, once.
+    /// Records a compaction. Compacting revision 0 succeeds once.
     pub(crate) fn compact(&mut self, revision: Revision) -> Result<(), Refusal> {
         if revision.0 <= self.compacted {
             return Err(Refusal::Compacted);
@@ -36,9 +35,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Drops what the last compaction made unreachable, key by key from where it stopped. Stops when
-    /// it has looked at, dropped and moved `records_max` keys and versions, be it in the middle of a
-    /// key. True when done.
+    /// Resumes dropping compacted versions. Stops after visiting, dropping or moving `records_max` keys and versions,
+    /// even within a key. Returns true when done.
     pub(crate) fn scrub(&mut self, records_max: usize) -> bool {
         let Some(scrub) = self.scrub.take() else {
             return true;

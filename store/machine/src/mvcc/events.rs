@@ -1,4 +1,5 @@
-//! History told as events, for watchers that lag.
+//! Replays the stored history as watch events, grouped by revision.
+//! Lagging watchers catch up from it.
 
 use std::ops::ControlFlow;
 
@@ -47,7 +48,7 @@ impl Keyspace {
     }
 
     fn event(&self, place: Place, record: Record) -> Event {
-        // What stood before the compaction is compacted, whether or not the scrub got there.
+        // A previous value from before the compaction is hidden even if it has not been scrubbed yet.
         let prev = if record.modified > self.compacted {
             let version = Version {
                 modified: record.modified,

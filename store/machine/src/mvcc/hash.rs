@@ -1,4 +1,5 @@
-//! A checksum of the kept versions, for comparing members.
+//! The keyspace checksum behind etcd's `HashKV` call, for comparing members.
+//! It is computed in one pass; `audit.rs` has the incremental variant.
 
 use std::ops::ControlFlow;
 
@@ -6,8 +7,8 @@ use super::Keyspace;
 use crate::revision::Revision;
 
 impl Keyspace {
-    /// CRC-32C over the packed form of every version that a compaction at `revision` would keep, by key and revision. So
-    /// it is the same before that compaction and after it, and what the scrub has yet to drop does not count.
+    /// Returns the CRC-32C of every packed version that a compaction at `revision` would keep, in key and revision
+    /// order. Neither that compaction nor the scrub changes the result.
     pub(crate) fn hash(&self, revision: Revision) -> u32 {
         let mut crc = 0;
         let mut head = Vec::new();

@@ -1,9 +1,8 @@
-//! All records in the order of their revisions, and where each of them is.
+//! Stores all records in revision order, at stable addresses.
 //!
-//! New records stay young for a moment: as they came, sharing the buffer that brought them (a log
-//! entry, a request). When 64 KiB have gathered they are copied, once, into a packed [`Segment`]. So
-//! a single small survivor never pins a large buffer, a record costs a dozen bytes beside key and
-//! value, and no allocation is made per put.
+//! New ("young") records share the buffer of the log entry or request they arrived in. Once 64 KiB have accumulated,
+//! they are copied into a packed [`Segment`]. As a result a small long-lived record never pins a large buffer, the
+//! overhead per record is about 12 bytes, and a put needs no allocation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -12,22 +11,20 @@ use std::sync::Arc;
 use super::record::Record;
 use super::segment::{Dropped, Segment};
 
-/// Packed bytes of a segment. 64 KiB: large enough that what belongs to a segment rather than to
-/// its records (about 250 bytes) does not count, small enough that packing one takes microseconds
-/// and that a reader who holds on to a slice pins little. Tests cross the bound often.
+/// Packed size of a segment. 64 KiB makes the per-segment overhead (about 250 bytes) negligible, while packing takes
+/// microseconds and a reader's slice pins little memory. Tests use a small size to cross the limit often.
 const SEGMENT_BYTES: usize = if cfg!(test) { 400 } else { 64 << 10 };
 
-/// Values from here on are not copied but go on sharing the buffer that brought them. 64 KiB: it is
-/// small against what it brings, unless many of its keys were overwritten since; with etcd's
-/// limit of 1.5 MiB per request, at most 24 times the value is pinned.
+/// Values of at least this size keep sharing their original buffer instead of being copied. That wastes little unless
+/// many other keys in the buffer are overwritten: with etcd's 1.5 MiB request limit, at most 24 times the value's size
+/// is pinned.
 const LARGE_VALUE_BYTES: usize = if cfg!(test) { 100 } else { 64 << 10 };
 
 /// Address of a record; stable while the record is kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
     segment: u32,
-    /// Address within the segment; the top bit says that the record is a delete, so that walks
-    /// over the keys need not look at it.
+    /// Address within the segment. The top bit marks a tombstone, so that key scans need not read the record.
     at: u32,
 }
 
@@ -55,12 +52,11 @@ pub(super) fn shares(record: &Record) -> bool {
     record.value.len() >= LARGE_VALUE_BYTES
 }
 
-/// See the module.
 #[derive(Clone, Debug)]
 pub(super) struct History {
-    /// By the segment number in a [`Place`]; `None` where there is none, or it is still young.
+    /// Indexed by the segment number in a [`Place`]; `None` for unused numbers and for the unpacked segment.
     segments: Vec<Option<Arc<Segment>>>,
-    /// Numbers not in use.
+    /// Unused segment numbers.
     free: Vec<u32>,
     /// Number of each segment by (first revision, serial).
     order: BTreeMap<(i64, u64), u32>,
@@ -71,12 +67,12 @@ pub(super) struct History {
 /// The records not yet packed.
 #[derive(Clone, Debug, Default)]
 struct Young {
-    /// Number of the segment they will be.
+    /// The segment number reserved for these records.
     segment: u32,
-    /// With their addresses, ascending.
+    /// (address, record), ascending by address.
     records: Vec<(u32, Record)>,
     packed_bytes: usize,
-    /// Addresses of those not needed any more.
+    /// Addresses of dropped records.
     dropped: BTreeSet<u32>,
 }
 
@@ -84,7 +80,7 @@ impl Young {
     fn read(&self, at: u32) -> Record {
         match self.records.binary_search_by_key(&at, |(at, _)| *at) {
             Ok(position) => self.records[position].1.clone(),
-            Err(_) => panic!("no young record at {at}"),
+            Err(_) => panic!("no unpacked record at address {at}"),
         }
     }
 }
@@ -100,7 +96,7 @@ impl History {
         }
     }
 
-    /// Adds a record; its revision is not below any added before.
+    /// Appends a record. Revisions must not decrease.
     pub(super) fn append(&mut self, record: Record) -> Place {
         if shares(&record) {
             return self.append_large(record);
@@ -129,7 +125,7 @@ impl History {
     fn seal(&mut self) {
         let young = std::mem::take(&mut self.young);
         if young.dropped.len() == young.records.len() {
-            // Nothing or nothing needed: the number serves again.
+            // No record needs packing, so reuse the segment number.
             self.young.segment = young.segment;
             return;
         }
@@ -144,7 +140,7 @@ impl History {
         self.segments[number as usize] = Some(Arc::new(segment));
     }
 
-    /// A segment number not in use.
+    /// Allocates a segment number.
     fn number(&mut self) -> u32 {
         self.free.pop().unwrap_or_else(|| {
             self.segments.push(None);
@@ -157,7 +153,7 @@ impl History {
         self.serial
     }
 
-    /// The record at a place that was not dropped.
+    /// Returns the record at `place`, which must not have been dropped.
     pub(super) fn read(&self, place: Place) -> Record {
         let at = place.at & !DELETE_BIT;
         match &self.segments[place.segment as usize] {
@@ -166,14 +162,14 @@ impl History {
         }
     }
 
-    /// Gives a record up; its place means nothing from now on. Returns how many others were moved.
+    /// Drops a record and invalidates its address. Returns the number of other records that were moved.
     pub(super) fn drop_record(&mut self, place: Place) -> usize {
         let at = place.at & !DELETE_BIT;
         let Some(segment) = &mut self.segments[place.segment as usize] else {
             self.young.dropped.insert(at);
             return 0;
         };
-        // A snapshot in progress may share the segment; it goes on seeing it as it was.
+        // Copy on write, because a snapshot in progress may share the segment.
         let segment = Arc::make_mut(segment);
         match segment.drop_record(at) {
             Dropped::Kept { moved } => moved,
@@ -188,7 +184,7 @@ impl History {
 
     /// Visits the kept records from revision `from` on in the order they were written.
     pub(super) fn walk(&self, from: i64, visit: &mut dyn FnMut(Place, Record) -> ControlFlow<()>) {
-        // The segment before the first that starts at `from` may hold it as well.
+        // The preceding segment may also contain records at or after `from`.
         let before = self.order.range(..(from, 0)).next_back();
         let mut flow = ControlFlow::Continue(());
         for number in before
@@ -228,8 +224,8 @@ impl History {
         self.segments.len()
     }
 
-    /// All segments in order, the young records packed as the last of them: shares what is packed
-    /// already, and does not change when the history does.
+    /// Returns an immutable view of the history: the shared segments in order, then the young records packed into a
+    /// final one.
     pub(super) fn freeze(&self) -> Vec<Arc<Segment>> {
         let packed = self
             .order

@@ -1,6 +1,6 @@
-//! The versions of one key: which revision left which record.
+//! The versions of one key, each a revision and a record address.
 //!
-//! Most keys have one version, which lies in the entry itself; only overwritten keys have a queue.
+//! Most keys have one version, which is stored inline. Only overwritten keys allocate a queue.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use crate::keymap::Weigh;
 /// One put or delete of the key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Version {
-    /// Its revision.
+    /// The revision of the put or delete.
     pub(super) modified: i64,
     pub(super) place: Place,
 }
@@ -19,13 +19,12 @@ pub(super) struct Version {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions {
     last: Version,
-    /// What came before, oldest first; `None` when empty. Boxed, because a queue is four words and
-    /// a box one.
+    /// Earlier versions, oldest first; `None` if there are none. Boxed to take one word instead of four.
     #[expect(clippy::box_collection)]
     older: Option<Box<VecDeque<Version>>>,
 }
 
-/// A key weighs if it exists now.
+/// Only live keys are counted.
 impl Weigh for Versions {
     fn weight(&self) -> u64 {
         u64::from(!self.last.place.is_delete())
@@ -46,7 +45,7 @@ impl Versions {
 
     pub(super) fn push(&mut self, version: Version) {
         let former = std::mem::replace(&mut self.last, version);
-        // Room for one: many keys are overwritten once between two compactions.
+        // Start with capacity 1: many keys are overwritten only once between compactions.
         self.older
             .get_or_insert_with(|| Box::new(VecDeque::with_capacity(1)))
             .push_back(former);
@@ -89,16 +88,16 @@ impl Versions {
             .map(|position| self.get(position))
     }
 
-    /// The version before the one at `place`.
+    /// Returns the version that precedes `version`.
     pub(super) fn before(&self, version: Version) -> Option<Version> {
         let first = self.below(version.modified);
         let position = (first..self.len()).find(|&position| self.get(position) == version)?;
         position.checked_sub(1).map(|position| self.get(position))
     }
 
-    /// How many of the oldest versions nobody can ask for once `compacted` is the last compaction:
-    /// those below it, but for the one that is the value at `compacted`. What happened exactly at
-    /// `compacted`, a delete too, is kept: a watch may start there (etcd issues 18089, 19179).
+    /// Returns how many of the oldest versions a compaction at `compacted` makes unreachable: all earlier ones, except
+    /// the one still visible at `compacted`. Puts and deletes at exactly `compacted` are kept, because a watch may
+    /// start there (etcd issues 18089, 19179).
     pub(super) fn superseded(&self, compacted: i64) -> usize {
         let below = self.below(compacted);
         let at_compacted = below < self.len() && self.get(below).modified == compacted;
@@ -109,7 +108,7 @@ impl Versions {
         }
     }
 
-    /// Gives up the oldest `count` versions; false when none is left.
+    /// Drops the oldest `count` versions. Returns false if none remain.
     pub(super) fn trim(&mut self, count: usize, mut dropped: impl FnMut(Version)) -> bool {
         if count == 0 {
             return true;

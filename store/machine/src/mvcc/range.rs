@@ -1,4 +1,5 @@
-//! Reading the keyspace at one revision.
+//! Range reads at the latest or a past revision.
+//! Filtering, sorting and limiting the result is in `select.rs`.
 
 use std::ops::ControlFlow;
 
@@ -10,16 +11,16 @@ use crate::request::{KeyRange, RangeEnd, RangeRequest};
 use crate::revision::Revision;
 use crate::weigh::Scale;
 
-/// What a walk brings.
+/// The result of scanning a range.
 struct Collected {
-    /// No more than it was limited to.
+    /// Truncated to the scan limit.
     kvs: Vec<KeyValue>,
-    /// All keys of the range.
+    /// Number of keys in the whole range.
     count: u64,
 }
 
 impl Keyspace {
-    /// Whether a read at `revision` has an answer; 0 and below mean the latest.
+    /// Checks that `revision` is readable; 0 or less means the latest.
     pub(crate) fn check(&self, revision: Revision) -> Result<(), Refusal> {
         if revision.0 <= 0 {
             Ok(())
@@ -32,9 +33,8 @@ impl Keyspace {
         }
     }
 
-    /// Whether a read within a transaction has an answer. Only 0 means the latest here: what is negative lies below the
-    /// compaction like any other revision, as in etcd's `checkRange`, where the compaction of a store never compacted
-    /// is -1.
+    /// Like [`Keyspace::check`], for reads in a transaction. Here a negative revision is compared with the compacted
+    /// one like any other, as in etcd's `checkRange`, where a store that was never compacted uses -1.
     pub(crate) fn check_within(&self, revision: Revision) -> Result<(), Refusal> {
         if revision.0 < 0 && revision.0 < self.compacted {
             return Err(Refusal::Compacted);
@@ -42,12 +42,12 @@ impl Keyspace {
         self.check(revision)
     }
 
-    /// The pair as it is now, writes of an unfinished revision included.
+    /// Returns the latest version of `key`, including uncommitted writes.
     pub(crate) fn get(&self, key: &[u8]) -> Option<KeyValue> {
         self.pair(self.index.get(key)?.last())
     }
 
-    /// Visits the pairs as they are now in key order, until told to stop.
+    /// Visits the live pairs in key order until `visit` breaks.
     pub(crate) fn walk(&self, keys: &KeyRange, mut visit: impl FnMut(KeyValue) -> ControlFlow<()>) {
         self.index.walk(&keys.start, |key, versions| {
             if !keys.contains(key) {
@@ -58,11 +58,10 @@ impl Keyspace {
         });
     }
 
-    /// Answers a range request.
     pub(crate) fn range(&self, request: &RangeRequest) -> Result<RangeReply, Refusal> {
         self.check(request.revision)?;
-        // The current revision asked for by number is the latest state, unless a transaction has
-        // begun to write the next one.
+        // An explicit read at the current revision sees the latest state, unless a transaction has started writing the
+        // next revision.
         let past = request.revision.0 > 0 && (request.revision < self.revision || self.dirty);
         let limit = request.walk_limit(past);
         let Collected { mut kvs, count } = if past {
@@ -74,7 +73,7 @@ impl Keyspace {
         Ok(RangeReply { kvs, more, count })
     }
 
-    /// Counts by weights and walks only as far as the limit.
+    /// Gets the count from the index weights, so the scan can stop at the limit.
     fn collect_latest(&self, request: &RangeRequest, limit: usize) -> Collected {
         let mut collected = Collected {
             kvs: Vec::new(),
@@ -98,7 +97,7 @@ impl Keyspace {
         collected
     }
 
-    /// Visits the last version of each key of the range, deleted ones among them, from the side the request wants.
+    /// Visits the last version of each key in the range, including tombstones, in the requested direction.
     fn walk_latest(
         &self,
         request: &RangeRequest,
@@ -127,8 +126,8 @@ impl Keyspace {
         }
     }
 
-    /// Walks over all keys of the range, because what existed then is not counted anywhere; no further than to the
-    /// limit if nobody wants the count.
+    /// Scans the whole range, because the index has no counts for past revisions. Stops at the limit if the count is
+    /// not needed.
     fn collect_past(&self, request: &RangeRequest, limit: usize) -> Collected {
         let mut collected = Collected {
             kvs: Vec::new(),
@@ -146,7 +145,7 @@ impl Keyspace {
         collected
     }
 
-    /// Visits what existed of the range at the revision of the request, in key order.
+    /// Visits the versions visible at the requested revision, in key order.
     fn walk_past(&self, request: &RangeRequest, mut visit: impl FnMut(Version) -> ControlFlow<()>) {
         let (keys, revision) = (&request.keys, request.revision.0);
         self.index.walk(&keys.start, |key, versions| {
@@ -160,7 +159,7 @@ impl Keyspace {
         });
     }
 
-    /// Weighs the pairs that a range would collect; nothing if it would be refused.
+    /// Adds the sizes of the pairs that `request` would collect; adds nothing if it would be refused.
     pub(crate) fn weigh(&self, request: &RangeRequest, scale: &mut Scale) {
         if self.check(request.revision).is_err() {
             return;
@@ -188,7 +187,7 @@ impl Keyspace {
         }
     }
 
-    /// Keys of the range that exist now.
+    /// Returns the number of live keys in the range.
     fn count(&self, keys: &KeyRange) -> u64 {
         let end = match &keys.end {
             RangeEnd::Single => return u64::from(self.exists(&keys.start)),
@@ -205,14 +204,14 @@ impl Keyspace {
             .is_some_and(|versions| !versions.last().place.is_delete())
     }
 
-    /// The pair a version left, if it left one.
+    /// Returns the version's key-value pair; `None` for a tombstone.
     pub(super) fn pair(&self, version: Version) -> Option<KeyValue> {
         (!version.place.is_delete()).then(|| self.history.read(version.place).into_pair())
     }
 }
 
 impl KeyRange {
-    /// First key behind the set, if there is one; not for a single key.
+    /// Returns the exclusive end key; `None` for an open range or a single key.
     fn end_key(&self) -> Option<&[u8]> {
         match &self.end {
             RangeEnd::Before(end) => Some(end),

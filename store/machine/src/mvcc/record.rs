@@ -4,8 +4,8 @@
 //! modified | version | modified - created | lease | key length | value length | key … | value …
 //! modified | 0       |                              key length |              | key …          (deleted)
 //! ```
-//! All numbers are varints; a record of a new key takes a dozen bytes beside key and value. The form
-//! stands in snapshots on disk: changing it means a new snapshot version.
+//! All numbers are varints; a new key's record has about 12 bytes of overhead. Snapshots on disk use this format, so
+//! changing it requires a new snapshot version.
 
 use bytes::Bytes;
 
@@ -20,9 +20,9 @@ pub(crate) struct Record {
     pub(crate) value: Bytes,
     /// Revision of this put or delete.
     pub(crate) modified: i64,
-    /// Revision of the first put since the key did not exist; 0 in a delete.
+    /// The key's create revision; 0 in a delete.
     pub(crate) created: i64,
-    /// Puts since then, 1 on the first; 0 in a delete.
+    /// Number of puts since the key was created, starting at 1; 0 in a delete.
     pub(crate) version: i64,
     pub(crate) lease: LeaseId,
 }
@@ -73,8 +73,7 @@ impl Record {
         out.extend_from_slice(&self.key);
     }
 
-    /// Reads the packed form at `*at`, sharing `bytes`, and moves `at` behind it; `None` when it is
-    /// not one.
+    /// Decodes the record at `*at` without copying and advances `at`. Returns `None` if it is invalid.
     pub(crate) fn unpack(bytes: &Bytes, at: &mut usize) -> Option<Self> {
         let head = Head::parse(bytes, *at)?;
         let end = head.value + head.value_len;
@@ -109,7 +108,7 @@ impl Record {
     }
 }
 
-/// The numbers of a packed record, and where its parts are.
+/// The header of a packed record, with the offsets of its key and value.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub(super) modified: i64,
@@ -124,8 +123,8 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// Reads the numbers at `at`; `None` when they are cut off or impossible. That key and value
-    /// lie inside `bytes` is not checked.
+    /// Parses the header at `at`; `None` if it is truncated or invalid. Does not check that the key and value lie
+    /// within `bytes`.
     pub(super) fn parse(bytes: &[u8], mut at: usize) -> Option<Self> {
         let at = &mut at;
         let modified = read_i63(bytes, at)?;

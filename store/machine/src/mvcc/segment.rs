@@ -1,8 +1,7 @@
-//! A run of history: records in the order they were written, packed into one shared buffer.
+//! Consecutive history records, packed into one shared buffer.
 //!
-//! Readers get slices of the buffer and copy nothing. Dropping a record only notes it; once half of
-//! the bytes are dropped, the others move to a new buffer, and the old one goes when the last reader
-//! lets go of it. A record keeps the address it was first given:
+//! Readers get slices of the buffer without copying. Dropping a record only marks it. Once half of the bytes are
+//! dropped, the rest move to a new buffer, and the old one is freed with its last reader. Addresses stay stable:
 //!
 //! ```text
 //! address        0         40        90   130            0         90
@@ -17,37 +16,35 @@ use bytes::Bytes;
 
 use super::record::{Head, Record};
 
-/// See the module.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
-    /// Packed records; of a large one all but the value.
+    /// The packed records. The value of a large record is in `large` instead.
     bytes: Bytes,
     /// The value of the only record, when it was too large to pack.
     large: Option<Bytes>,
-    /// Address to offset, ascending in both; `None` while they are the same.
+    /// Maps addresses to offsets, both ascending; `None` while they are identical.
     moved: Option<Box<[(u32, u32)]>>,
     /// Addresses of dropped records that still are in `bytes`; in the order they were dropped.
     dropped: Vec<u32>,
     dropped_bytes: usize,
-    /// Revision of the first record it was made of.
+    /// Revision of the segment's original first record.
     pub(super) first: i64,
-    /// Place in the order of segments; with `first` the key in the history's directory.
+    /// Creation order. `(first, serial)` is the segment's key in the history.
     pub(super) serial: u64,
 }
 
-/// What became of a segment that gave up a record.
+/// The result of dropping a record.
 pub(super) enum Dropped {
-    /// It was the last one.
+    /// The segment is now empty.
     Last,
-    /// There are others.
     Kept {
-        /// How many of them were moved for that.
+        /// Number of records copied to a new buffer.
         moved: usize,
     },
 }
 
 impl Segment {
-    /// Packs records, each with the address it has. `dropped` ones are left out.
+    /// Packs (address, record) pairs, leaving out the `dropped` addresses.
     pub(super) fn pack(records: &[(u32, Record)], dropped: &BTreeSet<u32>, serial: u64) -> Self {
         let kept = || records.iter().filter(|(at, _)| !dropped.contains(at));
         let mut bytes = Vec::with_capacity(kept().map(|(_, record)| record.packed_len()).sum());
@@ -70,7 +67,7 @@ impl Segment {
         }
     }
 
-    /// A segment of one record that keeps its value where it is.
+    /// Creates a single-record segment without copying the value.
     pub(super) fn large(record: Record, serial: u64) -> Self {
         let mut bytes = Vec::with_capacity(record.packed_len() - record.value.len());
         record.pack_head(&mut bytes);
@@ -97,7 +94,7 @@ impl Segment {
         self.record(&self.head(offset))
     }
 
-    /// Visits address, numbers and extent of each record that was not dropped.
+    /// Visits the address, header and byte range of each record that was not dropped.
     fn heads(&self, mut visit: impl FnMut(u32, &Head, Range<usize>) -> ControlFlow<()>) {
         let mut dropped = self.dropped.clone();
         dropped.sort_unstable();
@@ -141,8 +138,7 @@ impl Segment {
         self.bytes.len() - self.dropped_bytes + large
     }
 
-    /// The packed records that were not dropped: runs of bytes which, one after the other, are
-    /// records in their packed form.
+    /// Returns slices that, concatenated, are the packed records without the dropped ones.
     pub(crate) fn packed(&self) -> Vec<Bytes> {
         if let Some(large) = &self.large {
             return vec![self.bytes.clone(), large.clone()];
@@ -161,7 +157,6 @@ impl Segment {
         runs.into_iter().map(|run| self.bytes.slice(run)).collect()
     }
 
-    /// Gives up the record at `at`.
     pub(super) fn drop_record(&mut self, at: u32) -> Dropped {
         if self.large.is_some() {
             return Dropped::Last;
@@ -171,7 +166,7 @@ impl Segment {
         if self.dropped_bytes == self.bytes.len() {
             return Dropped::Last;
         }
-        // Half: rewriting then costs at most a byte moved per byte dropped.
+        // Rewriting at half moves at most one byte per byte dropped.
         let moved = if self.dropped_bytes * 2 >= self.bytes.len() {
             self.rewrite()
         } else {
@@ -180,7 +175,7 @@ impl Segment {
         Dropped::Kept { moved }
     }
 
-    /// Moves what was not dropped to a new buffer; returns how many records that were.
+    /// Copies the remaining records to a new buffer and returns their number.
     fn rewrite(&mut self) -> usize {
         let mut bytes = Vec::with_capacity(self.bytes.len() - self.dropped_bytes);
         let mut moved = Vec::new();

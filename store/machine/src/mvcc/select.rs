@@ -1,6 +1,6 @@
-//! What a range does with the pairs it found: filters, sort, limit (etcd's documentation of `RangeRequest`).
+//! Filters, sorts and limits the result of a range, as etcd documents for `RangeRequest`.
 //!
-//! Whoever reads a range piece by piece does the same to all of the pieces.
+//! The methods are public so that callers that read a range in pages can apply the same steps.
 
 use std::cmp::Ordering;
 
@@ -8,12 +8,11 @@ use crate::reply::KeyValue;
 use crate::request::{RangeRequest, SortOrder, SortTarget};
 
 impl RangeRequest {
-    /// Most pairs a walk over the keys needs to bring: none when only the count is asked for,
-    /// everything when filters or a sort come before the limit. One more than the limit tells whether
-    /// there are more. Walks over a past revision go upwards only.
+    /// Returns the most pairs that a scan must collect: none for `count_only`, all if filters or a sort precede the
+    /// limit, otherwise the limit plus one, to detect `more`. Scans at a `past` revision only ascend.
     ///
-    /// Without an order the limit counts before the sort, whatever the target is: etcd takes a target alone for no wish to
-    /// sort when it limits the read (`rangeLimit`), and for ascending when it sorts.
+    /// With a sort target but no sort order, the limit applies before the sort. etcd treats such a request as unsorted
+    /// when it limits the read (`rangeLimit`) and as ascending when it sorts.
     #[must_use]
     pub fn walk_limit(&self, past: bool) -> usize {
         if self.count_only {
@@ -35,14 +34,14 @@ impl RangeRequest {
         self.sort_target == SortTarget::Key && self.sort_order == SortOrder::Descend
     }
 
-    /// Whether pairs have to be put into another order than that of their keys.
+    /// Whether the result needs an order other than ascending by key.
     #[must_use]
     pub fn sorts(&self) -> bool {
         self.sort_target != SortTarget::Key || self.sort_order == SortOrder::Descend
     }
 
-    /// Filters, sorts and cuts pairs that are in key order, or already in the asked one; true when the
-    /// limit cut something.
+    /// Filters, sorts and truncates `kvs`, which must be in key order or the requested order. Returns true if the limit
+    /// removed any pair.
     pub fn finish(&self, kvs: &mut Vec<KeyValue>) -> bool {
         if self.filters() {
             kvs.retain(|kv| self.passes(kv));
@@ -56,10 +55,10 @@ impl RangeRequest {
         more
     }
 
-    /// Sorts pairs in key order and cuts them to the limit; true when there were more.
+    /// Sorts `kvs`, given in key order, and truncates it to the limit. Returns true if pairs were removed.
     ///
-    /// May be done on the way, so that no more than the limit has to be kept: as the sort is stable, what it leaves and
-    /// the pairs behind that give the same when they are sorted and cut together.
+    /// Can be called after each page to bound memory use. The sort is stable, so the result equals that of a single
+    /// call on all pairs.
     pub fn sort_and_cut(&self, kvs: &mut Vec<KeyValue>) -> bool {
         sort(self, kvs);
         let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
@@ -70,7 +69,7 @@ impl RangeRequest {
         more
     }
 
-    /// Whether it asks for pairs by their revisions.
+    /// Whether any revision filter is set.
     #[must_use]
     pub const fn filters(&self) -> bool {
         self.mod_revision_min != 0
@@ -79,7 +78,7 @@ impl RangeRequest {
             || self.create_revision_max != 0
     }
 
-    /// Whether the revisions of the pair are among those asked for.
+    /// Whether `kv` passes the revision filters.
     #[must_use]
     pub fn passes(&self, kv: &KeyValue) -> bool {
         let within = |number: i64, min: i64, max: i64| {
@@ -105,7 +104,7 @@ fn sort(request: &RangeRequest, kvs: &mut [KeyValue]) {
         SortTarget::Mod => |a, b| a.mod_revision.cmp(&b.mod_revision),
         SortTarget::Value => |a, b| a.value.cmp(&b.value),
     };
-    // Stable, so that ties stay in key order whatever member answers.
+    // The sort is stable, so ties stay in key order on every member.
     match (request.sort_target, request.sort_order) {
         (SortTarget::Key, SortOrder::None | SortOrder::Ascend) => {}
         (_, SortOrder::None | SortOrder::Ascend) => kvs.sort_by(by),

@@ -1,5 +1,5 @@
-//! A snapshot as its parts, for those who keep it in another form: what a cursor holds, and a machine
-//! built from the same.
+//! Structured access to a snapshot, for converting to and from other file formats.
+//! A cursor yields the metadata and the records; [`Rebuild`] builds a state machine from them.
 
 use super::restore::Building;
 use super::state::{self, State};
@@ -9,18 +9,14 @@ use crate::reply::KeyValue;
 use crate::{Limits, Machine};
 
 impl SnapshotCursor {
-    /// Everything but the keys.
-    ///
-    /// # Panics
-    /// Never: the bytes were encoded when the snapshot began.
+    /// Returns all state except the keys.
     #[must_use]
     pub fn state(&self) -> State {
-        state::decode(Bytes::clone(&self.state)).expect("the state that was encoded")
+        state::decode(Bytes::clone(&self.state)).expect("the cursor holds a valid encoded state")
     }
 
-    /// The next versions of keys, in the order they were written, about 64 KiB of them or one that is larger;
-    /// a delete has version 0. `None` after the last. Takes them from what [`SnapshotCursor::chunk`] would hand
-    /// out: a cursor serves one or the other.
+    /// Returns the next batch of key versions in write order (about 64 KiB, or one large record), or `None` at the end.
+    /// A delete has version 0. Consumes the same data as [`SnapshotCursor::chunk`], so use only one of the two.
     pub fn records(&mut self) -> Option<Vec<KeyValue>> {
         let segment = self.segments.next()?;
         let mut records = Vec::new();
@@ -32,7 +28,7 @@ impl SnapshotCursor {
     }
 }
 
-/// The same state: taken at the same entry, and as far handed out.
+/// Cursors are equal if they were taken at the same index and have produced the same output so far.
 impl PartialEq for SnapshotCursor {
     fn eq(&self, other: &Self) -> bool {
         (self.applied, self.bytes_left, self.checksum)
@@ -46,10 +42,8 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
-    /// Begins with everything but the keys.
-    ///
-    /// # Errors
-    /// What was expected, when the numbers contradict each other.
+    /// Starts a rebuild from the state without keys. If its revisions are inconsistent, the error describes what was
+    /// expected.
     pub fn new(limits: Limits, state: State) -> Result<Self, &'static str> {
         if !state.is_sane() {
             return Err("a revision from 1 to 2^62, not below the last compaction");
@@ -59,10 +53,7 @@ impl Rebuild {
         })
     }
 
-    /// Adds a version of a key; a delete has version 0. They come in the order they were written.
-    ///
-    /// # Errors
-    /// What was expected of it.
+    /// Adds a key version; a delete has version 0. Call in write order. The error describes what was expected.
     pub fn record(&mut self, pair: KeyValue) -> Result<(), &'static str> {
         let (created, modified) = (pair.create_revision.0, pair.mod_revision.0);
         let sane = match pair.version {
@@ -70,7 +61,7 @@ impl Rebuild {
             version => version > 0 && (1..=modified).contains(&created),
         };
         if !sane {
-            return Err("revisions and a version of a key that was put or deleted");
+            return Err("a key with a valid version and revisions");
         }
         if pair.version == 0 {
             return self.building.record(Record::deleted(pair.key, modified));
@@ -85,10 +76,7 @@ impl Rebuild {
         })
     }
 
-    /// The machine.
-    ///
-    /// # Errors
-    /// What was expected of the whole.
+    /// Returns the state machine. Fails if a key is attached to a missing lease.
     pub fn finish(mut self) -> Result<Machine, &'static str> {
         self.building.finish()?;
         Ok(self.building.machine())

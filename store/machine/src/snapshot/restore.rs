@@ -1,4 +1,5 @@
-//! Building a machine from a snapshot that arrives in pieces of any size.
+//! Builds a state machine from a snapshot that arrives in chunks of any size.
+//! The format is described in `snapshot.rs`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,54 +14,45 @@ use crate::mvcc::Record;
 use crate::revision::Revision;
 use crate::{Limits, Machine};
 
-/// Stored in place of the checksum, it holds in a build for fuzzing and nowhere else: no fuzzer guesses a CRC.
+/// Accepted in place of any checksum in fuzzing builds only, because a fuzzer cannot guess a CRC.
 const FUZZED: u32 = u32::MAX;
 
-/// Why bytes give no machine.
+/// Why a snapshot cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreError {
-    /// They do not begin like a snapshot.
+    /// The magic bytes are missing.
     NotASnapshot,
-    /// A layout this program does not know.
-    Version {
-        /// The one found.
-        found: u8,
-    },
-    /// Something is not as it was written.
+    /// The format version is not supported.
+    Version { found: u8 },
+    /// A frame is malformed.
     Damaged {
-        /// Offset of the frame in which it stands.
+        /// Byte offset of the frame.
         offset: u64,
-        /// What was expected there.
         expected: &'static str,
     },
-    /// All frames are well formed but the checksum says otherwise.
-    Checksum {
-        /// As written in the snapshot.
-        stored: u32,
-        /// Of the bytes that arrived.
-        computed: u32,
-    },
-    /// They stop before the end frame.
+    /// All frames are well formed, but the checksum does not match.
+    Checksum { stored: u32, computed: u32 },
+    /// The input ends before the end frame.
     CutOff {
-        /// Bytes that arrived.
+        /// Bytes received.
         length: u64,
     },
 }
 
 impl RestoreError {
-    /// What to do about it.
+    /// Returns advice for the operator.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::NotASnapshot => {
-                "give a file that `snapshot save` wrote, or that stands in a data folder of muster"
+                "use a file written by `snapshot save`, or a snapshot from a muster data folder"
                     .to_owned()
             }
             Self::Version { found } => {
-                format!("use a release that writes or reads snapshot version {found}")
+                format!("use a release that supports snapshot version {found}")
             }
             Self::Damaged { .. } | Self::Checksum { .. } => {
-                "take another copy of the snapshot, or one from another member".to_owned()
+                "use another copy of the snapshot, or a snapshot from another member".to_owned()
             }
             Self::CutOff { .. } => {
                 "copy the snapshot again: saving or copying it was interrupted".to_owned()
@@ -73,11 +65,11 @@ impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("restore snapshot: ")?;
         match self {
-            Self::NotASnapshot => f.write_str("the bytes do not begin like a snapshot"),
+            Self::NotASnapshot => f.write_str("not a snapshot: unrecognized file header"),
             Self::Version { found } => {
                 write!(
                     f,
-                    "version {found} is not known, expected {VERSION_MIN} to {VERSION}"
+                    "unsupported version {found}, expected {VERSION_MIN} to {VERSION}"
                 )
             }
             Self::Damaged { offset, expected } => {
@@ -86,47 +78,47 @@ impl fmt::Display for RestoreError {
             Self::Checksum { stored, computed } => {
                 write!(
                     f,
-                    "checksum {stored:08x} is written, {computed:08x} was found"
+                    "checksum mismatch: stored {stored:08x}, computed {computed:08x}"
                 )
             }
-            Self::CutOff { length } => write!(f, "it is cut off after {length} bytes"),
+            Self::CutOff { length } => write!(f, "truncated after {length} bytes"),
         }
     }
 }
 
 impl std::error::Error for RestoreError {}
 
-/// A snapshot on its way in.
+/// An incremental snapshot decoder.
 pub struct Restore {
     limits: Limits,
-    /// What has arrived of the frame that is not complete.
+    /// The received bytes of the incomplete frame.
     pending: Vec<u8>,
-    /// Length of `pending` from which on it is worth looking at.
+    /// The length that `pending` must reach before parsing resumes.
     needed: usize,
     /// Bytes before `pending`.
     offset: u64,
-    /// Of those bytes.
+    /// CRC-32C of the bytes before `pending`.
     checksum: u32,
     opened: bool,
     building: Option<Building>,
     ended: bool,
-    /// Once refused, always refused.
+    /// The first error, returned again by all later calls.
     failed: Option<RestoreError>,
 }
 
-/// The machine as far as it has arrived.
+/// A partly restored state machine.
 pub(super) struct Building {
     machine: Machine,
-    /// What the snapshot says the revision is; no record may lie above.
+    /// The snapshot's revision. No record may be newer.
     revision: Revision,
     /// Revision of the last record.
     last: i64,
-    /// The place of the trail is behind.
+    /// A trail or records frame has been read, so no trail frame may follow.
     begun: bool,
 }
 
 impl Restore {
-    /// Waits for the first bytes; the machine gets these limits, unless the snapshot knows others.
+    /// `limits` apply unless the snapshot stores its own.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self {
@@ -142,10 +134,7 @@ impl Restore {
         }
     }
 
-    /// Takes the next bytes, split as they may be.
-    ///
-    /// # Errors
-    /// As soon as it is clear that they are no whole snapshot.
+    /// Consumes the next bytes, which may be split anywhere. Fails as soon as the snapshot is known to be invalid.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -161,10 +150,7 @@ impl Restore {
         fed
     }
 
-    /// The machine, once everything has arrived.
-    ///
-    /// # Errors
-    /// When the end has not been seen, or [`Restore::feed`] failed before.
+    /// Returns the state machine. Fails if the end frame is missing or [`Restore::feed`] has failed.
     pub fn finish(self) -> Result<Machine, RestoreError> {
         if let Some(error) = self.failed {
             return Err(error);
@@ -176,9 +162,9 @@ impl Restore {
         }
     }
 
-    /// Works off what is complete.
+    /// Processes all complete frames in `pending`.
     fn take_frames(&mut self) -> Result<(), RestoreError> {
-        // One buffer, sliced frame by frame, so that many frames in one piece are not moved often.
+        // Slice one buffer, so that a chunk with many frames is not copied repeatedly.
         let mut bytes = Bytes::from(std::mem::take(&mut self.pending));
         if !self.opened && !self.open(&mut bytes)? {
             self.pending = bytes.to_vec();
@@ -198,7 +184,7 @@ impl Restore {
             self.offset += frame.len() as u64;
         }
         if self.ended && !bytes.is_empty() {
-            return Err(self.damaged("nothing behind the end"));
+            return Err(self.damaged("no data after the end marker"));
         }
         self.pending = bytes.to_vec();
         Ok(())
@@ -228,14 +214,14 @@ impl Restore {
         match (kind, &mut self.building) {
             (kind::STATE, None) => match state::decode(content) {
                 Some(state) => self.building = Some(Building::new(self.limits, state)),
-                None => return Err(self.damaged("numbers, leases, alarms and members")),
+                None => return Err(self.damaged("valid revisions, leases, alarms and members")),
             },
             (kind::TRAIL, Some(building)) if !building.begun => match Trail::decode(content) {
                 Some(trail) if trail.point().revision == building.revision => {
                     building.machine.trail = trail;
                     building.begun = true;
                 }
-                _ => return Err(self.damaged("the running checksum at its revision")),
+                _ => return Err(self.damaged("a running checksum for the snapshot's revision")),
             },
             (kind::RECORDS, Some(building)) => {
                 building.begun = true;
@@ -245,7 +231,7 @@ impl Restore {
             }
             (kind::END, Some(_)) => self.end(&content)?,
             (_, None) => return Err(self.damaged("the state frame first")),
-            (_, Some(_)) => return Err(self.damaged("a frame of records or the end")),
+            (_, Some(_)) => return Err(self.damaged("a records frame or the end frame")),
         }
         Ok(())
     }
@@ -305,7 +291,7 @@ impl Building {
         }
     }
 
-    /// Adds a frame of records; the error says what was expected.
+    /// Adds a frame of records. The error describes what was expected.
     fn records(&mut self, content: &Bytes) -> Result<(), &'static str> {
         let mut at = 0;
         while at < content.len() {
@@ -314,7 +300,7 @@ impl Building {
         Ok(())
     }
 
-    /// Adds a record; as above.
+    /// Adds one record. The error describes what was expected.
     pub(super) fn record(&mut self, record: Record) -> Result<(), &'static str> {
         if record.modified < self.last || record.modified > self.revision.0 {
             return Err("records in the order of their revisions");
@@ -335,7 +321,7 @@ impl Building {
         if self.machine.leases.all_attached_exist() {
             Ok(())
         } else {
-            Err("the lease of every key that has one")
+            Err("a lease record for every leased key")
         }
     }
 }

@@ -1,6 +1,6 @@
-//! The state beside the records: numbers, leases, alarms, members, users and roles; as varints and byte strings.
+//! Encodes a snapshot's state frame: revisions, leases, alarms, members, users and roles.
 //!
-//! Which keys hang on which lease is not written: the records of the current pairs say it.
+//! Lease attachments are not stored; they are rebuilt from the key records.
 
 use bytes::Bytes;
 
@@ -11,36 +11,35 @@ use crate::revision::{Index, LeaseId, Revision};
 use crate::varint::{Reader, put_bytes, put_i64, put_u64};
 use crate::{LeaseRecord, Machine, MemberRecord};
 
-/// What the state frame says: all but the keys.
+/// The contents of the state frame: all state except the keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    /// Last entry of the log it contains.
+    /// Index of the last included log entry.
     pub applied: Index,
-    /// Current revision.
     pub revision: Revision,
     /// Last compaction; -1 when nothing was ever compacted.
     pub compacted: i64,
     /// Highest term a lease command carried.
     pub lease_term: u64,
-    /// By id.
+    /// Sorted by id.
     pub leases: Vec<LeaseRecord>,
-    /// In order.
+    /// Sorted by member, then kind.
     pub alarms: Vec<Alarm>,
-    /// By id.
+    /// Sorted by id.
     pub members: Vec<MemberRecord>,
-    /// Ids of former members. Stands here only if there are any or more follows: older bytes end
-    /// before.
+    /// Ids of removed members. Encoded only if non-empty or followed by a section; older snapshots end before this
+    /// field.
     pub removed: Vec<u64>,
-    /// Users, roles and permissions; a section of its own behind the rest.
+    /// Encoded in the optional `AUTH` section.
     pub auth: Auth,
-    /// The quota, where it is known; a section of its own.
+    /// Encoded in the optional `SPACE` section.
     pub quota_bytes: Option<u64>,
-    /// Members whose NOSPACE the store has raised by itself; in the same section.
+    /// Members with an automatic NOSPACE alarm. Encoded in the `SPACE` section.
     pub full: Vec<u64>,
 }
 
 impl Default for State {
-    /// That of an empty store.
+    /// Returns the state of an empty store.
     fn default() -> Self {
         Self {
             applied: Index(0),
@@ -58,18 +57,18 @@ impl Default for State {
     }
 }
 
-/// Highest revision a snapshot may have: far from where adding one would fail, and from what any store reaches.
+/// The highest revision accepted from a snapshot: far below overflow and far above any real store.
 const REVISION_MAX: i64 = 1 << 62;
 
 impl State {
-    /// Whether its numbers go together.
+    /// Whether the current and compacted revisions are in range and consistent.
     pub(super) fn is_sane(&self) -> bool {
         (Revision::FIRST.0..=REVISION_MAX).contains(&self.revision.0)
             && (-1..=self.revision.0).contains(&self.compacted)
     }
 }
 
-/// Kinds of what may follow the rest, each with its length; only what there is stands there.
+/// Tags of the optional, length-prefixed sections at the end of the frame. Empty sections are omitted.
 mod section {
     pub(super) const AUTH: u8 = 1;
     pub(super) const SPACE: u8 = 2;
@@ -80,7 +79,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     let mut out = Vec::new();
     put_u64(&mut out, machine.applied.0);
     put_i64(&mut out, machine.revision().0);
-    // One more, so that "never" is 0 and takes a byte.
+    // Add 1, so that "never compacted" (-1) encodes as a single zero byte.
     put_i64(&mut out, machine.keyspace.compacted_or_never() + 1);
     put_u64(&mut out, machine.leases.term());
     put_u64(&mut out, machine.leases.iter().count() as u64);
@@ -123,7 +122,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     out
 }
 
-/// Quota and who is out of room; nothing when there is no bound.
+/// Encodes the quota and the automatic NOSPACE alarms; empty if there are neither.
 fn space(machine: &Machine) -> Vec<u8> {
     let mut out = Vec::new();
     let full = machine.alarms.full();
@@ -145,7 +144,7 @@ fn put_texts(out: &mut Vec<u8>, texts: &[String]) {
     }
 }
 
-/// Reads the content of a state frame; `None` when it is not one.
+/// Decodes a state frame; `None` if it is invalid.
 pub(super) fn decode(bytes: Bytes) -> Option<State> {
     let reader = &mut Reader::new(bytes);
     let mut state = State {
@@ -207,7 +206,7 @@ pub(super) fn decode(bytes: Bytes) -> Option<State> {
 
 fn list<T>(reader: &mut Reader, item: impl Fn(&mut Reader) -> Option<T>) -> Option<Vec<T>> {
     let count = reader.u64()?;
-    // Grows as items are found: a count is believed only as far as the bytes go.
+    // Do not preallocate: the count is untrusted.
     let mut items = Vec::new();
     for _ in 0..count {
         items.push(item(reader)?);

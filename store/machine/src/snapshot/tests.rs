@@ -295,7 +295,7 @@ fn what_is_well_summed_must_still_make_sense() {
         (&[2, 1, 0, 0, 0xff], Some("a whole record")),
         (
             &[2, 1, 0, 7, 1, 0, b'k'],
-            Some("the lease of every key that has one"),
+            Some("a lease record for every leased key"),
         ),
     ];
     for (records, expected) in table {
@@ -311,7 +311,7 @@ fn what_is_well_summed_must_still_make_sense() {
     let twice = restored(&framed(&[state, state])).err();
     let damaged = RestoreError::Damaged {
         offset: 21,
-        expected: "a frame of records or the end",
+        expected: "a records frame or the end frame",
     };
     assert_eq!(twice, Some(damaged));
 }
@@ -327,11 +327,11 @@ fn each_fault_is_named() {
     let table = [
         (
             with(0, b'x'),
-            "restore snapshot: the bytes do not begin like a snapshot",
+            "restore snapshot: not a snapshot: unrecognized file header",
         ),
         (
             with(8, 3),
-            "restore snapshot: version 3 is not known, expected 1 to 2",
+            "restore snapshot: unsupported version 3, expected 1 to 2",
         ),
         (
             with(9, 2),
@@ -339,15 +339,15 @@ fn each_fault_is_named() {
         ),
         (
             with(14, 5),
-            "restore snapshot: checksum 805280d8 is written, d8faa58c was found",
+            "restore snapshot: checksum mismatch: stored 805280d8, computed d8faa58c",
         ),
         (
             restored(&bytes[..20]).err(),
-            "restore snapshot: it is cut off after 20 bytes",
+            "restore snapshot: truncated after 20 bytes",
         ),
         (
             restored(&[&bytes[..], b"x"].concat()).err(),
-            "restore snapshot: expected nothing behind the end in the frame at byte 47",
+            "restore snapshot: expected no data after the end marker in the frame at byte 47",
         ),
     ];
     for (error, text) in table {
