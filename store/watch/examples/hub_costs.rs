@@ -1,4 +1,4 @@
-//! What the hub costs at scale, in CPU time; the figures in its comments come from here.
+//! Measures the hub's CPU time at scale. The figures in `hub.rs` come from this program.
 //!
 //! `cargo run --release -p store-watch --example hub_costs`
 
@@ -106,14 +106,15 @@ fn hub(history: &Past, watchers: u64, mut spec_of: impl FnMut(u64) -> WatchSpec)
         hub.create(StreamId(watcher % STREAMS), spec_of(watcher), history);
     }
     let created = begun.elapsed().as_secs_f64();
-    // Only the answers to the creations: nobody lags who starts at the present.
+    // Drain the creation responses. Watchers that start at the current revision do not lag.
     if hub.counts().lagging == 0 {
         hub.drain(history, &mut out);
     }
     (hub, created)
 }
 
-/// Publishes so many revisions, draining after each; nanoseconds per revision and batches in all.
+/// Publishes `revisions` revisions, draining after each. Returns nanoseconds per revision and the total number of
+/// batches.
 fn publish(hub: &mut Hub, revisions: usize, keys: usize) -> (f64, usize) {
     let events = Past::new(revisions, keys).events;
     let mut past = Past {

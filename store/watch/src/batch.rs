@@ -1,4 +1,5 @@
-//! What a stream is handed.
+//! The responses that the hub produces for a watch stream.
+//! Events are shared between watchers and cache their wire encoding.
 
 use std::sync::{Arc, OnceLock};
 
@@ -6,11 +7,10 @@ use bytes::Bytes;
 use store_machine::reply::Event;
 use store_machine::revision::Revision;
 
-/// An event on its way to any number of watchers. The shell that encodes it leaves the bytes here,
-/// so that the work is done once however many watchers there are; this crate never looks at them.
+/// An event shared by all matching watchers. The server caches the wire encoding here, so that each event is encoded
+/// once; this crate never reads it.
 #[derive(Debug)]
 pub struct SharedEvent {
-    /// The event.
     pub event: Event,
     /// Wire form without the previous pair.
     pub encoded: OnceLock<Bytes>,
@@ -19,7 +19,6 @@ pub struct SharedEvent {
 }
 
 impl SharedEvent {
-    /// An event that is not encoded yet.
     #[must_use]
     pub const fn new(event: Event) -> Self {
         Self {
@@ -29,7 +28,7 @@ impl SharedEvent {
         }
     }
 
-    /// Bytes of keys and values it refers to: what a batch is bounded by.
+    /// Returns the key and value bytes, which count towards the batch size limit.
     pub(crate) fn bytes(&self) -> usize {
         let prev = self
             .event
@@ -40,23 +39,23 @@ impl SharedEvent {
     }
 }
 
-/// Number of a stream, unique while the process lives.
+/// Unique for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 
-/// Number of a watcher, unique on its stream.
+/// Unique within a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId(pub i64);
 
 impl WatchId {
-    /// On refused creations and on progress of a whole stream.
+    /// Used in responses to refused creations and in stream-wide progress notifications.
     pub const NONE: Self = Self(-1);
 }
 
 /// Why a watcher was not created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CreateRefusal {
-    /// The end does not lie above the start.
+    /// The range end is not greater than its start.
     EmptyRange,
     /// A negative start revision.
     Compacted,
@@ -67,53 +66,42 @@ pub enum CreateRefusal {
 /// One response of a stream, in the order it must be sent.
 #[derive(Clone, Debug)]
 pub enum Batch {
-    /// The watcher exists; everything above `revision` (or from its start revision on) will come.
+    /// The watcher was created. It receives all events after `revision`, or from its start revision on.
     Created {
-        /// Its id.
         id: WatchId,
         /// Current store revision.
         revision: Revision,
     },
-    /// It does not exist.
+    /// The watcher was not created.
     Refused {
-        /// Why.
         reason: CreateRefusal,
         /// Current store revision.
         revision: Revision,
     },
-    /// The watcher is gone because the client said so.
+    /// The client canceled the watcher.
     Canceled {
-        /// Whose.
         id: WatchId,
         /// Current store revision.
         revision: Revision,
     },
-    /// The watcher is gone because what it needed is compacted.
+    /// The watcher was canceled because its next revision has been compacted.
     Compacted {
-        /// Whose.
         id: WatchId,
         /// The last compaction.
         compacted: Revision,
     },
     /// All events of one or more whole revisions, ascending, after filters; never empty.
     Events {
-        /// Whose.
         id: WatchId,
         /// For the header: the current store revision.
         revision: Revision,
-        /// The events.
         events: Vec<Arc<SharedEvent>>,
-        /// Show the previous pair.
+        /// Include the previous pair.
         prev_kv: bool,
         /// The client allows a revision to be split over several responses.
         fragment: bool,
     },
-    /// Everything up to `revision` has been handed to this watcher, or, with [`WatchId::NONE`], to
-    /// all watchers of the stream.
-    Progress {
-        /// Whose.
-        id: WatchId,
-        /// Up to where.
-        revision: Revision,
-    },
+    /// All events up to `revision` have been delivered to this watcher, or with [`WatchId::NONE`] to all watchers of
+    /// the stream.
+    Progress { id: WatchId, revision: Revision },
 }

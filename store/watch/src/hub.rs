@@ -1,22 +1,22 @@
 //! The hub: publishes each revision to synced watchers, feeds lagging ones from history.
 //!
 //! ```text
-//!            publish: no room on the stream
+//!            publish: the stream has no credit
 //!   Synced ----------------------------------> Lagging { next }
 //!     ^                                          |  drain: a batch from history, next moves up
 //!     +------------------------------------------+
 //!            drain: next is above the current revision
 //! ```
-//! The two arrows are the only places where a watcher changes sides, and both know exactly what it has been
-//! handed: nothing is skipped and nothing comes twice. A stream is never sent more batches than it has
-//! credit for, and holds at most that many; what does not fit is not kept but read again from history.
+//! Both transitions record exactly what the watcher has received, so no event is skipped or repeated. A stream is sent,
+//! and buffers, at most as many batches as it has credit for. Events that do not fit are read from history later.
 //!
-//! Cost of one event for n watchers that match: one shared event, then per watcher a list of one pointer and a
-//! batch of 72 bytes; nothing is copied or encoded per watcher. Lagging watchers that need the same stretch of
-//! history share one reading of it (`window.rs`). CPU time measured with `examples/hub_costs.rs` on a two-core virtual
-//! machine: 10,000 watchers of one key take 35 ns each per event, an event among 10,000 watched prefixes finds its
-//! watcher in 0.5 µs, 10,000 lagging watchers of a key each catch up 1 M events in 1.1 s, and handing history to
-//! watchers of everything takes 14 ns per event and watcher.
+//! An event is allocated once. Each matching watcher adds a one-pointer list and a 72-byte batch, with no copying or
+//! encoding. Lagging watchers share reads of the history (`window.rs`). CPU times from `examples/hub_costs.rs` on a
+//! two-core virtual machine:
+//! - 10,000 watchers of one key: 35 ns per event and watcher.
+//! - 10,000 watched prefixes: 0.5 µs to find an event's watcher.
+//! - 10,000 lagging single-key watchers: 1.1 s to catch up on 1 M events.
+//! - Lagging watchers of all keys: 14 ns per event and watcher.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use crate::window::Window;
 mod catch_up;
 mod publish;
 
-/// Where lagging watchers catch up from; the machine is the one implementation outside tests.
+/// The source of past events for lagging watchers. Outside tests, only the state machine implements it.
 pub trait History {
     /// Current store revision.
     fn revision(&self) -> Revision;
@@ -73,21 +73,19 @@ impl History for Machine {
     }
 }
 
-/// How many there are of what.
+/// Gauges for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Open streams.
     pub streams: usize,
-    /// Watchers on all of them.
     pub watchers: usize,
-    /// Those of them that lag.
+    /// Number of lagging watchers.
     pub lagging: usize,
 }
 
 /// All watchers of one member.
 #[derive(Debug, Default)]
 pub struct Hub {
-    /// Last revision published. Invariant: a synced watcher has been handed everything up to it.
+    /// The last published revision. Invariant: every synced watcher has received all its events up to here.
     revision: Revision,
     streams: Vec<Option<Stream>>,
     streams_free: Vec<u32>,
@@ -97,34 +95,33 @@ pub struct Hub {
     index: Index,
     /// Watchers that want periodic progress.
     notify: BTreeSet<u32>,
-    /// Streams the next drain must look at, in order of becoming so.
+    /// Streams that the next drain must flush, in the order they were marked.
     dirty: Vec<u32>,
-    /// Streams with room and lagging watchers: each twice, by what its hindmost watcher needs and by what the one whose
-    /// turn it is needs.
+    /// Streams that have spare credit and lagging watchers. Each is listed under the two revisions from
+    /// [`Stream::wanted`].
     hungry: BTreeSet<(Revision, u32)>,
-    /// Streams that asked for progress and have a watcher that starts at this revision.
+    /// (start revision, stream) for watchers that start in the future. Reaching that revision may unblock a progress
+    /// response.
     waiting_for: BTreeSet<(Revision, u32)>,
-    /// Which of the hungry had the last turn.
+    /// The revision that round-robin catch-up served last.
     turn: Revision,
-    /// The next window is chosen by turn, else for the hindmost.
+    /// Whether the next window is chosen round-robin instead of for the watcher furthest behind.
     by_turn: bool,
     windows: VecDeque<Window>,
-    /// Last revisions published.
     recent: Recent,
-    /// Last compaction that `windows` and `recent` know of.
+    /// The last compaction applied to `windows` and `recent`.
     compacted: Revision,
     watcher_count: usize,
     lagging_count: usize,
 }
 
 impl Hub {
-    /// A hub without streams.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A client opened a stream; it starts with `credit` responses it can take. The number must not be in use.
+    /// Opens a stream that can accept `credit` responses. The id must not be in use.
     pub fn open(&mut self, stream: StreamId, credit: usize) {
         self.close(stream);
         let opened = Some(Stream::new(stream, credit));
@@ -141,7 +138,7 @@ impl Hub {
         self.places.insert(stream, place);
     }
 
-    /// The client is gone, with all its watchers.
+    /// Closes a stream and removes all its watchers.
     pub fn close(&mut self, stream: StreamId) {
         let Some(place) = self.places.remove(&stream) else {
             return;
@@ -160,14 +157,14 @@ impl Hub {
         for watcher in stream.watchers.into_values() {
             self.forget(watcher);
         }
-        // The place is in `dirty` if the stream was; a new stream there may find itself looked at once.
+        // Remove the slot from `dirty`, because a new stream may reuse it.
         if stream.dirty {
             self.dirty.retain(|dirty| *dirty != place);
         }
         self.streams_free.push(place);
     }
 
-    /// The stream can take `responses` more.
+    /// Allows the stream `responses` more responses.
     pub fn credit(&mut self, stream: StreamId, responses: usize) {
         let Some(place) = self.places.get(&stream).copied() else {
             return;
@@ -182,7 +179,7 @@ impl Hub {
         self.set_hungry(place);
     }
 
-    /// Creates a watcher; the answer (`Created`, `Refused`, `Compacted`) comes out of `drain`.
+    /// Creates a watcher. The next `drain` yields the response: `Created`, `Refused` or `Compacted`.
     pub fn create(&mut self, stream: StreamId, spec: WatchSpec, history: &dyn History) {
         self.observe(history.revision());
         let Some(place) = self.places.get(&stream).copied() else {
@@ -281,7 +278,7 @@ impl Hub {
         }
     }
 
-    /// Takes a watcher off its stream; false when there is none of that id.
+    /// Removes a watcher from its stream. Returns false if the id is unknown.
     fn remove(&mut self, place: u32, id: WatchId) -> bool {
         let Some(stream) = &mut self.streams[place as usize] else {
             return false;
@@ -309,7 +306,7 @@ impl Hub {
         true
     }
 
-    /// Drops a watcher that is on no stream any more.
+    /// Frees a watcher that has been removed from its stream.
     fn forget(&mut self, at: u32) {
         let Some(watcher) = self.watchers[at as usize].take() else {
             return;
@@ -326,8 +323,8 @@ impl Hub {
         self.watchers_free.push(at);
     }
 
-    /// A client asks how far its stream is. Answered as soon as all its watchers have been handed everything
-    /// up to the revision that is current now.
+    /// Handles a progress request. The response is sent once all of the stream's watchers have caught up to the
+    /// revision that is current now.
     pub fn progress(&mut self, stream: StreamId) {
         let Some(place) = self.places.get(&stream).copied() else {
             return;
@@ -343,8 +340,8 @@ impl Hub {
         self.touch(place);
     }
 
-    /// The progress period has passed: watchers that asked for it and saw no events since get one, if
-    /// they have been handed everything and their stream has room.
+    /// Sends periodic progress notifications to the synced watchers that requested them and had no events in the last
+    /// period, if their stream has credit.
     pub fn progress_due(&mut self) {
         let revision = self.revision;
         for at in self.notify.iter().copied() {
@@ -366,7 +363,7 @@ impl Hub {
         }
     }
 
-    /// Brings the stream's places in the hungry set up to date.
+    /// Updates the stream's entries in `hungry`.
     fn set_hungry(&mut self, place: u32) {
         let Some(stream) = &mut self.streams[place as usize] else {
             return;
@@ -385,15 +382,15 @@ impl Hub {
         }
     }
 
-    /// The next drain looks at the stream.
+    /// Marks the stream for the next drain.
     fn touch(&mut self, place: u32) {
         if let Some(stream) = &mut self.streams[place as usize] {
             mark_dirty(&mut self.dirty, place, stream);
         }
     }
 
-    /// Responses the stream has not been handed for lack of credit: answers to its own requests. A shell that
-    /// takes no further request from a client while this is high keeps it bounded.
+    /// Returns the number of responses to the client's own requests that are waiting for credit. To bound it, the
+    /// caller must stop reading requests while it is high.
     #[must_use]
     pub fn backlog(&self, stream: StreamId) -> usize {
         let place = self.places.get(&stream).copied();
@@ -402,7 +399,6 @@ impl Hub {
             .map_or(0, |stream| stream.queue.len())
     }
 
-    /// For metrics.
     #[must_use]
     pub fn counts(&self) -> Counts {
         Counts {

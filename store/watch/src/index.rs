@@ -1,4 +1,4 @@
-//! From a key to the watchers that watch it.
+//! Maps a key to its watchers.
 //!
 //! Watchers of the same keys share a group, so an event finds 10,000 watchers of one key with one look-up, and
 //! 10,000 watchers of different prefixes cost it one walk of about 15 nodes.
@@ -10,7 +10,7 @@ use store_machine::request::{KeyRange, RangeEnd};
 
 use crate::interval::{End, Intervals};
 
-/// Where a watcher stands in the index; needed to take it out without a search.
+/// A watcher's position in the index, which allows removal without a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Spot {
     group: u32,
@@ -24,7 +24,7 @@ struct Group {
     watchers: Vec<u32>,
 }
 
-/// All watchers by what they watch.
+/// All watchers, grouped by key range.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     /// Groups of single keys.
@@ -50,7 +50,7 @@ impl Index {
         }
     }
 
-    /// Takes a watcher out. Another may move: its number and new spot are returned.
+    /// Removes a watcher. If another one moves into its position, returns that watcher and the position.
     pub(crate) fn remove(&mut self, spot: Spot) -> Option<(u32, Spot)> {
         let group = &mut self.groups[spot.group as usize];
         group.watchers.swap_remove(spot.position as usize);
@@ -73,7 +73,7 @@ impl Index {
         None
     }
 
-    /// Calls `found` with every watcher of the key: of the key itself first, then of ranges by start.
+    /// Calls `found` for each watcher of `key`: single-key watchers first, then range watchers by start key.
     pub(crate) fn watchers(&self, key: &[u8], mut found: impl FnMut(u32)) {
         let mut all = |group: u32| {
             for watcher in &self.groups[group as usize].watchers {
@@ -111,7 +111,7 @@ impl Index {
     }
 }
 
-/// `None`: a single key.
+/// Returns `None` for a single key.
 fn end(keys: &KeyRange) -> Option<End> {
     match &keys.end {
         RangeEnd::Single => None,
@@ -120,7 +120,7 @@ fn end(keys: &KeyRange) -> Option<End> {
     }
 }
 
-/// Numbers of watchers and groups; 4 billion of them do not fit into memory.
+/// Converts a watcher or group index. It cannot overflow, because 4 billion of them do not fit in memory.
 pub(crate) fn as_u32(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

@@ -1,7 +1,7 @@
-//! Which of many key ranges contain a key: a treap ordered by start, each node knowing the highest end below it.
+//! An interval tree that finds the ranges containing a key: a treap ordered by start, with each subtree's highest end.
 //!
-//! Cost: a look-up walks O(log n) nodes plus what it finds; 10,000 disjoint prefixes take about 15 nodes.
-//! Priorities come from a counter through a mixing function, so the shape depends on the sequence of calls alone.
+//! A lookup visits O(log n) nodes plus the matches; about 15 nodes for 10,000 disjoint prefixes. Priorities are a
+//! hashed counter, so the tree's shape is deterministic.
 
 use bytes::Bytes;
 
@@ -30,7 +30,6 @@ struct Node {
     end: End,
     /// Highest end in this node and below it.
     end_max: End,
-    /// What the caller stored for this range.
     value: u32,
     /// Lower than those of its children.
     priority: u64,
@@ -38,7 +37,7 @@ struct Node {
     right: u32,
 }
 
-/// A set of distinct ranges, each with a number.
+/// A map from key ranges to `u32` values.
 #[derive(Debug)]
 pub(crate) struct Intervals {
     nodes: Vec<Node>,
@@ -73,7 +72,7 @@ impl Intervals {
         None
     }
 
-    /// Adds a range that is not there.
+    /// Inserts a range, which must not be present yet.
     pub(crate) fn insert(&mut self, start: Bytes, end: End, value: u32) {
         self.inserted += 1;
         let (left, right) = self.split(self.root, &start, &end);
@@ -122,7 +121,7 @@ impl Intervals {
             }
             std::cmp::Ordering::Equal => {
                 self.free.push(at);
-                // Let go of the keys now; the slot may stay free for long.
+                // Release the keys now, because the slot may stay unused for a long time.
                 let node = &mut self.nodes[at as usize];
                 node.start = Bytes::new();
                 node.end = End::Open;
@@ -156,7 +155,7 @@ impl Intervals {
         }
     }
 
-    /// Divides a tree into what sorts below the range and the rest.
+    /// Splits a tree into the ranges that sort before `(start, end)` and the rest.
     fn split(&mut self, at: u32, start: &Bytes, end: &End) -> (u32, u32) {
         if at == NIL {
             return (NIL, NIL);
@@ -175,7 +174,7 @@ impl Intervals {
         }
     }
 
-    /// Joins two trees, all of the first below all of the second.
+    /// Merges two trees. All of `left` must sort before all of `right`.
     fn merge(&mut self, left: u32, right: u32) -> u32 {
         if left == NIL {
             return right;
@@ -235,7 +234,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against a list that is searched from front to back.
+        /// Compares the tree with a linear search.
         #[test]
         fn finds_what_a_list_finds(
             steps in prop::collection::vec((any::<bool>(), key(), end()), 0..80),

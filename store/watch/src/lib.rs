@@ -1,7 +1,7 @@
-//! Who has been shown what: watchers, the streams they sit on, and the hub that feeds them.
+//! Watchers, their streams, and the hub that delivers events to them.
 //!
-//! Pure, as `store/machine`. Knows revisions and events; never knows sockets, encoding or time.
-//! A watcher is synced (has been handed all there is) or lagging (will be, from history), never silent.
+//! Uses no sockets, wire encoding or clock. A watcher is either synced (it has received every event) or lagging (it
+//! will catch up from history); it never misses events silently.
 
 pub mod batch;
 pub mod hub;

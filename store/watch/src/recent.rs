@@ -1,4 +1,5 @@
-//! The last revisions published, still shared: who falls behind for a moment costs no reading and no second encoding.
+//! A cache of the most recently published revisions.
+//! A watcher that lags briefly catches up from it, without reading history or encoding events again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,12 +9,12 @@ use store_machine::revision::Revision;
 use crate::batch::SharedEvent;
 use crate::window::Window;
 
-/// Revisions kept. 1024: half a second at 2,000 writes a second, and a burst of writes into streams of little credit.
+/// Half a second at 2,000 writes per second; also absorbs a write burst on streams with little credit.
 const REVISIONS_MAX: usize = 1024;
-/// Keys and values kept alive by it, at most.
+/// Maximum key and value bytes that the cache keeps alive.
 const BYTES_MAX: usize = 4 << 20;
 
-/// A row of revisions without a gap, the newest last.
+/// Consecutive revisions, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
     revisions: VecDeque<(Revision, Vec<Arc<SharedEvent>>)>,
@@ -40,7 +41,7 @@ impl Recent {
         }
     }
 
-    /// Lets go of the revisions up to `last`.
+    /// Drops the revisions up to and including `last`.
     pub(crate) fn forget(&mut self, last: Revision) {
         while self
             .revisions
@@ -57,7 +58,7 @@ impl Recent {
         }
     }
 
-    /// The stretch `from..=to`, if all of it is here.
+    /// Returns a window for `from..=to` if the cache holds all of it and ends at `to`.
     pub(crate) fn window(&self, from: Revision, to: Revision) -> Option<Window> {
         let (first, last) = (self.revisions.front()?.0, self.revisions.back()?.0);
         if from < first || to != last || from > to {

@@ -1,4 +1,5 @@
-//! One client stream: what waits to be handed to it, and how much it can take.
+//! The state of one watch stream: its watchers, response queue and credit.
+//! Also decides when a progress request can be answered.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,38 +7,37 @@ use store_machine::revision::Revision;
 
 use crate::batch::{Batch, StreamId, WatchId};
 
-/// A stream.
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) id: StreamId,
-    /// Batches it can still be handed.
+    /// Number of batches that the stream can still accept.
     pub(crate) credit: usize,
-    /// What the next drain hands out, in order. Events and progress enter only while there are fewer batches
-    /// than credit; answers to the client's own requests always enter.
+    /// Responses for the next drain. Events and progress are queued only within the credit; responses to create and
+    /// cancel requests are always queued.
     pub(crate) queue: VecDeque<Batch>,
-    /// All its watchers, by id, with their places in the hub.
+    /// Maps watch ids to watcher slots in the hub.
     pub(crate) watchers: BTreeMap<WatchId, u32>,
-    /// Watchers a compaction ended. Until the client cancels them their ids stay taken, as in etcd, and the cancel is
-    /// answered: client libraries wait for that answer.
+    /// Watchers canceled by a compaction. As in etcd, their ids stay taken until the client cancels them. That request
+    /// gets a response, because client libraries wait for one.
     pub(crate) ended: BTreeSet<WatchId>,
-    /// Its lagging watchers by the revision they need next.
+    /// Lagging watchers, ordered by the revision they need next.
     pub(crate) lagging: BTreeSet<(Revision, u32)>,
-    /// Where its watchers asked to start; those that progress has passed are dropped when looked at.
+    /// The watchers' start revisions. Entries already reached are removed lazily.
     pub(crate) starts: BTreeSet<(Revision, u32)>,
     /// Progress requests not yet answered.
     pub(crate) asked: Option<Asked>,
-    /// Which of its lagging watchers had the last turn; turns go from the front to the back.
+    /// The revision that round-robin catch-up served last. The rotation goes from newest to oldest.
     pub(crate) turn: Revision,
-    /// Where it stands in the hub's set of hungry streams; see [`Stream::wanted`].
+    /// The stream's current keys in the hub's `hungry` set; see [`Stream::wanted`].
     pub(crate) hungry: Option<(Revision, Revision)>,
-    /// The next drain looks at it.
+    /// The next drain must flush this stream.
     pub(crate) dirty: bool,
     /// Lowest id not yet given out.
     pub(crate) id_next: i64,
 }
 
-/// Current revisions at the time of the oldest and of the newest unanswered progress request. An answer that covers
-/// the oldest is due; requests in between are covered with it, so that no number of them takes room.
+/// The store revisions at the oldest and newest unanswered progress requests. A response is due once it covers the
+/// oldest. Requests in between are coalesced, so they use no memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Asked {
     pub(crate) oldest: Revision,
@@ -62,14 +62,14 @@ impl Stream {
         }
     }
 
-    /// Another batch of events or progress may enter the queue.
+    /// Whether the credit allows queuing another batch of events or progress.
     pub(crate) fn has_room(&self) -> bool {
         self.queue.len() < self.credit
     }
 
-    /// The revisions needed next by its hindmost lagging watcher and by the one whose turn it is; `None` when
-    /// nobody lags or nothing can be handed out. Two, so that on one stream, too, a watcher that is nearly there
-    /// does not wait for one that is far behind.
+    /// Returns the next revisions of the watcher furthest behind and of the next one in the rotation; `None` if no
+    /// watcher lags or there is no credit. The second keeps a nearly synced watcher from waiting for a distant one on
+    /// the same stream.
     pub(crate) fn wanted(&self) -> Option<(Revision, Revision)> {
         let (hindmost, _) = *self.lagging.first().filter(|_| self.has_room())?;
         let (foremost, _) = *self.lagging.last()?;
@@ -81,7 +81,7 @@ impl Stream {
         Some((hindmost, turn))
     }
 
-    /// The id for a new watcher; `None` when the wanted one cannot be had.
+    /// Returns the id for a new watcher; `None` if the requested id is taken or reserved.
     pub(crate) fn pick_id(&mut self, wanted: WatchId) -> Option<WatchId> {
         if wanted.0 != 0 {
             return (wanted != WatchId::NONE && !self.is_taken(wanted)).then_some(wanted);
@@ -97,17 +97,17 @@ impl Stream {
         self.watchers.contains_key(&id) || self.ended.contains(&id)
     }
 
-    /// Answers a progress request if it is due: all watchers have everything up to the revision that was current
-    /// when it was made, and none starts above what the answer says.
+    /// Answers a progress request once all watchers have caught up to the revision at which it was made, and none
+    /// starts after the revision to be reported.
     ///
-    /// etcd answers only if all are synced at the moment of the request, and else never: there one
-    /// watcher that never quite catches up silences the stream (etcd issue 20242). Here it has to reach one
-    /// fixed revision, which takes finite work. A watcher with a start in the future does hold the answer back,
-    /// as it must not be told about revisions below its start (etcd issue 20221).
+    /// etcd responds only if all watchers are synced when the request arrives, so one watcher that never catches up
+    /// blocks all progress responses (etcd issue 20242). Here the target revision is fixed and takes finite work to
+    /// reach. A watcher with a future start does delay the response, because it must not see a revision below its start
+    /// (etcd issue 20221).
     pub(crate) fn answer_progress(&mut self, current: Revision) {
         let Some(asked) = self.asked else { return };
         if self.watchers.is_empty() {
-            // Nobody to tell, as in etcd.
+            // As in etcd, a stream without watchers gets no response.
             self.asked = None;
             return;
         }

@@ -1,4 +1,5 @@
-//! What a client asked to be shown, and how far it has been.
+//! A client's watch request and the watcher created from it.
+//! The watcher holds the filters and its position in the history.
 
 use store_machine::reply::{Event, EventKind};
 use store_machine::request::KeyRange;
@@ -10,26 +11,26 @@ use crate::index::Spot;
 /// A request to watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchSpec {
-    /// Which keys; the empty start key has already become one zero byte.
+    /// The caller has already replaced an empty start key with one zero byte.
     pub keys: KeyRange,
-    /// First revision to show; 0 = from the next one on. Negative is refused.
+    /// The first revision to deliver; 0 means the next one. Negative values are refused.
     pub start: Revision,
-    /// Wanted id; 0 = the hub picks the next free one, from 0.
+    /// The requested id. With 0 the hub picks the next free id, starting at 0.
     pub id: WatchId,
     /// Drop puts.
     pub no_put: bool,
     /// Drop deletes.
     pub no_delete: bool,
-    /// Show the previous pair.
+    /// Include the previous pair.
     pub prev_kv: bool,
-    /// Wants periodic progress.
+    /// Send periodic progress notifications.
     pub progress_notify: bool,
     /// A revision may be split over several responses.
     pub fragment: bool,
 }
 
 impl WatchSpec {
-    /// Every event of `keys` from `start` on, each without what stood there before, under an id that the hub picks.
+    /// Watches `keys` from `start` with no filters, no previous values and an automatic id.
     #[must_use]
     pub const fn plain(keys: KeyRange, start: Revision) -> Self {
         Self {
@@ -45,12 +46,11 @@ impl WatchSpec {
     }
 }
 
-/// How far a watcher is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
-    /// It has been handed all there is.
+    /// The watcher has received all events so far.
     Synced,
-    /// It has been handed everything below `next`, and the rest will come from history.
+    /// The watcher has received all events before `next`; the rest will come from history.
     Lagging { next: Revision },
 }
 
@@ -58,11 +58,11 @@ pub(crate) enum Position {
 #[derive(Debug)]
 pub(crate) struct Watcher {
     pub(crate) id: WatchId,
-    /// Place of its stream in the hub.
+    /// The slot of its stream in the hub.
     pub(crate) stream: u32,
     pub(crate) spot: Spot,
     pub(crate) keys: KeyRange,
-    /// First revision it asked for; 0 = it did not say. While this is above the current one, the watcher is silent.
+    /// The requested start revision, or 0. The watcher receives nothing until the store reaches it.
     pub(crate) start: Revision,
     pub(crate) position: Position,
     pub(crate) no_put: bool,
@@ -72,12 +72,12 @@ pub(crate) struct Watcher {
     pub(crate) progress_notify: bool,
     /// No events since the last progress period (or since it was created).
     pub(crate) quiet: bool,
-    /// Its place in the list of batches of the revision being published.
+    /// Index of this watcher's batch while a revision is being published.
     pub(crate) building: Option<u32>,
 }
 
 impl Watcher {
-    /// The filters let the event through.
+    /// Whether `event` passes the watcher's filters.
     pub(crate) const fn wants(&self, event: &Event) -> bool {
         match event.kind {
             EventKind::Put => !self.no_put,

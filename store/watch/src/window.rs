@@ -1,4 +1,5 @@
-//! A stretch of history, read once and shared by all lagging watchers that need it.
+//! A range of revisions, read from history once and shared by all lagging watchers that need it.
+//! It is indexed by key, so each watcher finds its events without a full scan.
 
 use std::sync::Arc;
 
@@ -28,13 +29,13 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Window {
     pub(crate) from: Revision,
     pub(crate) to: Revision,
-    /// In order of happening.
+    /// In revision order.
     events: Vec<Arc<SharedEvent>>,
-    /// Positions in `events` by key, then by position: the matches of a range lie side by side.
+    /// Positions in `events`, sorted by key and then position, so that a key range is contiguous.
     by_key: Vec<u32>,
 }
 
-/// What a window has for one watcher.
+/// One watcher's next batch from a window.
 #[derive(Debug, Default)]
 pub(crate) struct Portion {
     pub(crate) events: Vec<Arc<SharedEvent>>,
@@ -68,10 +69,10 @@ impl Window {
         Ok(Self::of(from, end, events))
     }
 
-    /// Of events that are shared already.
+    /// Builds a window from existing shared events.
     pub(crate) fn of(from: Revision, to: Revision, events: Vec<Arc<SharedEvent>>) -> Self {
         let mut by_key: Vec<u32> = (0..crate::index::as_u32(events.len())).collect();
-        // Stable, so equal keys stay in order of happening.
+        // The sort is stable, so the events of one key stay in revision order.
         by_key.sort_by(|a, b| {
             events[*a as usize]
                 .event
@@ -109,7 +110,7 @@ impl Window {
             revisions: 0,
             bytes: 0,
         };
-        // Where most events match, walk them in order and stop when the batch is full; else sort the few.
+        // If many events match, scan them in order until the batch is full. Otherwise sort the few matches.
         if matches.len() >= self.events.len() / 4 {
             let first = self
                 .events
@@ -165,7 +166,7 @@ struct Filling<'a> {
 }
 
 impl Filling<'_> {
-    /// Adds the next event if the watcher wants it; false when the batch was full before its revision.
+    /// Adds the event if it passes the filters. Returns false if it starts a new revision and the batch is full.
     fn add(&mut self, shared: &Arc<SharedEvent>) -> bool {
         debug_assert!(self.window.contains(shared.event.kv.mod_revision));
         if !self.watcher.wants(&shared.event) {

@@ -1,4 +1,5 @@
-//! What happened before: lagging watchers are brought up from history, a batch at a time, as their streams can take it.
+//! Drains responses and catches up lagging watchers from history.
+//! Each drain does a bounded amount of work and respects the streams' credit.
 
 use store_machine::revision::Revision;
 
@@ -7,25 +8,25 @@ use crate::batch::{Batch, StreamId};
 use crate::watcher::Position;
 use crate::window::Window;
 
-/// Work on lagging watchers in one drain, so that one turn of the driver stays short. The unit is one event handed to
-/// one watcher, about 20 ns; so much is one or two milliseconds.
+/// Catch-up budget per drain, which keeps the driver's turn short. Delivering one event to one watcher costs 1 (about
+/// 20 ns), so this is 1 to 2 ms.
 const DRAIN_WORK_MAX: usize = 65_536;
-/// Work of looking at one lagging watcher, whether or not anything matches.
+/// Cost of checking one lagging watcher, whether or not any event matches.
 const WATCHER_WORK: usize = 12;
-/// Work of reading one event of history into a window.
+/// Cost of reading one event from history into a window.
 const READ_WORK: usize = 8;
-/// While the hungry are spread over no more than this, there are no turns: the foremost do not wait long, and nothing is
-/// read twice. Four windows.
+/// Round-robin is skipped while all lagging watchers are within this many revisions (four windows). None then waits
+/// long, and no history is read twice.
 const NEAR_REVISIONS: i64 = 32_768;
-/// Windows kept: one where the hindmost are, one where the turn of the others is.
+/// Cached windows: one for the watchers furthest behind and one for the round-robin position.
 const WINDOWS_MAX: usize = 2;
 
 impl Hub {
-    /// Moves what streams with credit can be shown into `out`; true when some watcher still lags
-    /// and its stream has credit, so that draining again (another turn) would move it further.
+    /// Moves pending responses into `out`, as far as credit allows. Returns true if a lagging watcher's stream still
+    /// has credit, so that another drain would make progress.
     pub fn drain(&mut self, history: &dyn History, out: &mut Vec<(StreamId, Batch)>) -> bool {
         self.observe(history.revision());
-        // First what is queued, so that credit is known exactly when history is read for the rest.
+        // Flush queued responses first, so that the remaining credit is exact when history is read.
         self.flush(out);
         self.drop_compacted(history.compacted());
         let mut work = 0;
@@ -46,7 +47,7 @@ impl Hub {
         !self.hungry.is_empty()
     }
 
-    /// Hands out the queues of dirty streams as far as their credit goes.
+    /// Moves the queued responses of dirty streams into `out`, up to their credit.
     fn flush(&mut self, out: &mut Vec<(StreamId, Batch)>) {
         let mut dirty = std::mem::take(&mut self.dirty);
         for place in dirty.drain(..) {
@@ -64,7 +65,7 @@ impl Hub {
         self.dirty = dirty;
     }
 
-    /// Ends the watchers that need what is compacted. Those of streams without credit wait for it.
+    /// Cancels watchers whose next revision has been compacted. Streams without credit are handled once they get some.
     fn drop_compacted(&mut self, compacted: Revision) {
         while let Some((next, place)) = self
             .hungry
@@ -102,10 +103,11 @@ impl Hub {
         }
     }
 
-    /// Where to read next, and whether that is by turn. Every other time the hindmost, so that those further on are
-    /// joined on the way and history is read once for all. Else, if they are
-    /// far apart, the next in turn, so that one that is nearly there does
-    /// not wait for one that is far behind; turns go from the front to the back, as who was fed moves forward.
+    /// Returns the revision to read next and whether it was chosen round-robin.
+    ///
+    /// Every other call picks the watcher furthest behind, so that others join it and history is read once for all. If
+    /// the watchers are far apart, the remaining calls rotate through them, so that a nearly synced watcher does not
+    /// wait for a distant one. The rotation goes from newest to oldest, because a served watcher moves forward.
     fn choose(&mut self) -> Option<(Revision, bool)> {
         let hindmost = self.hungry.first()?.0;
         let foremost = self.hungry.last()?.0;
@@ -118,8 +120,8 @@ impl Hub {
         Some((self.turn, true))
     }
 
-    /// Has a window that begins at `from` or before ready at the front, and says how many events it had to read for
-    /// that; `None` when history refuses.
+    /// Puts a window that contains `from` at the front of the cache. Returns the number of events read, or `None` if
+    /// the history read fails.
     fn read_window(&mut self, history: &dyn History, from: Revision) -> Option<usize> {
         self.forget_compacted(history.compacted());
         if let Some(at) = self.windows.iter().position(|window| window.contains(from)) {
@@ -128,7 +130,7 @@ impl Hub {
         }
         let window = match self.recent.window(from, self.revision) {
             Some(window) => window,
-            // Refused only below the compaction, which was looked at before.
+            // This fails only below the compacted revision, which was checked earlier.
             None => Window::read(history, from, self.revision).ok()?,
         };
         let read = window.len();
@@ -137,8 +139,8 @@ impl Hub {
         Some(read)
     }
 
-    /// Lets go of what was read before a compaction: events at the compacted revision may still be asked for, but no longer
-    /// what stood there before them.
+    /// Drops cached events up to a new compaction. Events at the compacted revision can still be watched, but must be
+    /// reread without their previous values.
     fn forget_compacted(&mut self, compacted: Revision) {
         if compacted > self.compacted {
             self.compacted = compacted;
@@ -147,8 +149,8 @@ impl Hub {
         }
     }
 
-    /// Gives every hungry stream its part of the front window, from `from` on, until it has no room. At least one watcher
-    /// is fed, so that reading the window was not in vain.
+    /// Delivers the front window, starting at `from`, to every lagging stream until its credit runs out. Serves at
+    /// least one watcher even if the budget is spent, so that the read is not wasted.
     fn feed(&mut self, from: Revision, by_turn: bool, work: &mut usize) {
         let Some(window) = self.windows.pop_front() else {
             return;
@@ -177,7 +179,7 @@ impl Hub {
             return;
         };
         while stream.has_room() {
-            // Below the window there may be others; they are not fed now.
+            // Watchers that are behind this window are served later.
             let range = (window.from, 0)..=(window.to, u32::MAX);
             let Some((next, at)) = stream.lagging.range(range).next().copied() else {
                 break;

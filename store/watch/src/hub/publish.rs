@@ -1,4 +1,5 @@
-//! What happens now: each revision goes to the synced watchers that want it, or makes them lag.
+//! Publishes each new revision to the matching synced watchers.
+//! A watcher whose stream has no credit becomes lagging instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,10 +13,10 @@ use crate::index::as_u32;
 use crate::watcher::Position;
 
 impl Hub {
-    /// The machine made these events; in the same step as the apply.
+    /// Publishes the events of `revision`. Call in the same step that applies them.
     pub fn publish(&mut self, revision: Revision, events: Vec<Event>) {
         if revision <= self.revision {
-            // Seen already, by a look at the machine: whoever wants it has become lagging.
+            // `observe` has already seen this revision and marked the watchers as lagging.
             return;
         }
         self.observe(Revision(revision.0 - 1));
@@ -44,7 +45,7 @@ impl Hub {
         self.recent.push(revision, events);
     }
 
-    /// The events of one revision by synced watcher, each list in order.
+    /// Groups one revision's events by synced watcher, preserving their order.
     fn build(&mut self, events: &[Arc<SharedEvent>]) -> Vec<(u32, Vec<Arc<SharedEvent>>)> {
         let mut built: Vec<(u32, Vec<Arc<SharedEvent>>)> = Vec::new();
         let watchers = &mut self.watchers;
@@ -71,7 +72,7 @@ impl Hub {
         built
     }
 
-    /// Hands a synced watcher the events of the current revision, or makes it lag.
+    /// Queues the current revision's events for a synced watcher, or marks it as lagging if its stream has no credit.
     fn offer(&mut self, at: u32, events: Vec<Arc<SharedEvent>>) {
         let revision = self.revision;
         let Some(watcher) = &mut self.watchers[at as usize] else {
@@ -93,8 +94,8 @@ impl Hub {
         }
     }
 
-    /// The store is at `revision` already. Normally no news; after a jump (a snapshot was installed) every
-    /// synced watcher lags.
+    /// Advances the hub to the store's `revision`. Usually a no-op; after a jump, such as an installed snapshot, every
+    /// synced watcher becomes lagging.
     pub(super) fn observe(&mut self, revision: Revision) {
         if revision <= self.revision {
             return;
