@@ -1,4 +1,4 @@
-//! What an append and its sync cost on the disk under a folder.
+//! Measures append and sync latency on the disk that holds a given folder.
 //!
 //! `cargo run --release -p store-wal --example wal_costs -- <folder>`
 
@@ -59,7 +59,7 @@ fn measure(dir: &std::path::Path) -> Result<(), Box<dyn std::error::Error>> {
             wal.sync()?;
             appends.push(appended - begun);
             syncs.push(appended.elapsed());
-            // As the disk thread does when it has nothing else to do.
+            // The server's disk thread does this when it is idle.
             if !wal.has_reserve() {
                 wal.prepare_reserve()?;
             }

@@ -1,10 +1,10 @@
-//! When a stored checksum counts as the computed one.
+//! Compares stored and computed checksums.
+//! All checks go through here, so that fuzzing builds can bypass them.
 
-/// Stored in place of a checksum, it holds in a build for fuzzing and nowhere else. A fuzzer does not guess
-/// a CRC, so without it nothing behind one would ever be reached.
+/// Accepted in place of any checksum in fuzzing builds only. A fuzzer cannot guess a CRC and would otherwise never
+/// reach the code after a check.
 const FUZZED: u32 = u32::MAX;
 
-/// Whether what was read is what the checksum was made of.
 pub(crate) const fn holds(stored: u32, computed: u32) -> bool {
     stored == computed || cfg!(fuzzing) && stored == FUZZED
 }

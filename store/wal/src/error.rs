@@ -1,89 +1,57 @@
-//! What can go wrong with a log, and what a person can do about it.
+//! Errors from opening and writing the log.
+//! Each has a `hint` method with advice for the operator.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::wal::Identity;
 
-/// Why a data folder was not opened. Nothing in it was changed.
+/// Why a data folder could not be opened. Its contents are unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// Another process has the folder.
     #[error("data folder {} is in use by another process", .dir.display())]
-    Locked {
-        /// The folder.
-        dir: PathBuf,
-    },
-    /// An etcd has its data there, which would be left aside.
-    #[error("data folder {} holds the data of an etcd", .dir.display())]
-    OfEtcd {
-        /// The folder.
-        dir: PathBuf,
-    },
-    /// Written by a program with another format.
+    Locked { dir: PathBuf },
+    /// The folder contains etcd's data, which a new store would ignore.
+    #[error("data folder {} contains etcd data", .dir.display())]
+    OfEtcd { dir: PathBuf },
     #[error("data folder {} has format version {found}, this program reads version {supported}", .dir.display())]
     Version {
-        /// The folder.
         dir: PathBuf,
-        /// What it says.
         found: u32,
-        /// What we know.
         supported: u32,
     },
-    /// The folder belongs to another member or cluster.
     #[error(
         "data folder {} belongs to member {:016x} of cluster {:016x}, not to member {:016x} of cluster {:016x}",
         .dir.display(), .found.member, .found.cluster, .expected.member, .expected.cluster
     )]
     OtherIdentity {
-        /// The folder.
         dir: PathBuf,
-        /// What it says.
         found: Identity,
-        /// What was asked for.
         expected: Identity,
     },
-    /// A restore into the folder began and did not end.
-    #[error("data folder {} holds a restore that was interrupted", .dir.display())]
-    HalfRestored {
-        /// The folder.
-        dir: PathBuf,
-    },
-    /// A file of the folder, or a stretch of it, is missing.
+    #[error("data folder {} contains an interrupted restore", .dir.display())]
+    HalfRestored { dir: PathBuf },
+    /// A file or a part of the log is missing.
     #[error("data folder {}: {what} is missing", .dir.display())]
-    Missing {
-        /// The folder.
-        dir: PathBuf,
-        /// What is not there.
-        what: String,
-    },
-    /// There is a member, and no log of it.
+    Missing { dir: PathBuf, what: String },
+    /// The identity file exists, but no log segment does.
     #[error("log folder {}: every log file is missing", .dir.display())]
-    NoLog {
-        /// Where they should be.
-        dir: PathBuf,
-    },
-    /// Bytes that were once durable are not what was written.
+    NoLog { dir: PathBuf },
+    /// Data that had been synced is corrupt.
     #[error("{}: record {record} at offset {offset} is damaged: {reason}", .file.display())]
     Damaged {
-        /// The file.
         file: PathBuf,
         /// Number of the record in the file, from 0.
         record: u64,
-        /// Where it starts.
         offset: u64,
-        /// What does not fit.
         reason: &'static str,
     },
-    /// The operating system refused.
     #[error("{operation} {}", .file.display())]
     Io {
-        /// A verb.
+        /// A verb for the message, such as "open".
         operation: &'static str,
-        /// On what.
         file: PathBuf,
-        /// Its reason.
         #[source]
         source: io::Error,
     },
@@ -98,39 +66,40 @@ impl OpenError {
         }
     }
 
-    /// What a person can do.
+    /// Returns advice for the operator.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::OfEtcd { dir } => format!(
-                "start it once more if it was killed, stop it, and take them along into another folder: muster utl \
-                 snapshot restore {}/member/snap/db --skip-hash-check --data-dir NEW; docs/migration.md has it for clusters",
+                "stop etcd cleanly (restart it first if it was killed), then import its data into a new folder: \
+                 muster utl snapshot restore {}/member/snap/db --skip-hash-check --data-dir NEW; \
+                 for clusters, see docs/migration.md",
                 dir.display()
             ),
-            Self::Locked { .. } => "stop the other process, or give each its own data folder".to_owned(),
+            Self::Locked { .. } => "stop the other process, or use a different data folder".to_owned(),
             Self::Version { found, supported, .. } if found > supported => {
-                "start the newer program that wrote it, or restore a snapshot into an empty folder".to_owned()
+                "use the newer release that wrote the folder, or restore a snapshot into an empty folder".to_owned()
             }
             Self::Version { .. } => {
-                "start the older program that wrote it and move over with a snapshot".to_owned()
+                "save a snapshot with the older release that wrote the folder, then restore it with this one".to_owned()
             }
             Self::OtherIdentity { .. } => {
-                "point this member at its own data folder, or start it with the name and cluster the folder \
-                 was made with"
+                "use this member's own data folder, or the member name and cluster settings that the folder \
+                 was created with"
                     .to_owned()
             }
             Self::HalfRestored { .. } => {
-                "restore again into the same folder, which clears it first; or remove the folder".to_owned()
+                "restore again into the same folder (it is cleared first), or remove the folder".to_owned()
             }
             Self::NoLog { .. } => {
-                "if the log has a folder of its own, --wal-dir names it; one that moves takes all *.wal files along; if \
-                 they are lost: in a cluster, remove this member and add it again with an empty folder; a single member \
-                 is restored from a snapshot or backup"
+                "if the log is in a separate folder, pass it with --wal-dir; when moving the log, move all *.wal \
+                 files; if they are lost, remove this member and add it again with an empty folder, or restore a \
+                 single-member store from a snapshot or backup"
                     .to_owned()
             }
             Self::Missing { .. } | Self::Damaged { .. } => {
-                "keep a copy of the folder; then, in a cluster, remove this member and add it again with an \
-                 empty folder; a single member is restored from a snapshot or backup"
+                "keep a copy of the folder; then remove this member and add it again with an empty folder, or \
+                 restore a single-member store from a snapshot or backup"
                     .to_owned()
             }
             Self::Io { operation, file, source } => return io_hint(operation, file, source),
@@ -138,43 +107,32 @@ impl OpenError {
     }
 }
 
-/// Why something was not written.
+/// Why a write failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WalError {
-    /// No room for another segment. Nothing was written and nothing is broken: call
-    /// [`crate::Wal::prepare_reserve`] until it succeeds, then again.
+    /// There is no space for another segment. Nothing was written and the log is intact: call
+    /// [`crate::Wal::prepare_reserve`] until it succeeds, then retry.
     #[error("allocate {}: no space left", .file.display())]
-    NoSpace {
-        /// What was to be made.
-        file: PathBuf,
-    },
+    NoSpace { file: PathBuf },
     /// One record does not fit into a segment. Nothing was written.
-    #[error("append a record of {bytes} bytes: more than the {bytes_max} a segment can hold")]
-    TooLarge {
-        /// Its size.
-        bytes: u64,
-        /// The bound.
-        bytes_max: u64,
-    },
-    /// A write or sync failed. What is on disk is unknown: the process must end.
+    #[error("append a record of {bytes} bytes: exceeds the segment capacity of {bytes_max} bytes")]
+    TooLarge { bytes: u64, bytes_max: u64 },
+    /// A write or sync failed. The state on disk is unknown, so the process must exit.
     #[error("{operation} {}", .file.display())]
     Io {
-        /// A verb.
+        /// A verb for the message, such as "sync".
         operation: &'static str,
-        /// On what.
         file: PathBuf,
-        /// The system's reason.
         #[source]
         source: io::Error,
     },
-    /// An earlier write or sync failed.
-    #[error("the log refuses after an earlier write or sync failed")]
+    #[error("the log is unusable because an earlier write or sync failed")]
     Poisoned,
 }
 
 impl WalError {
-    /// `NoSpace` where the system says so, else `Io`.
+    /// Maps a full disk or exceeded disk quota to `NoSpace`, and other errors to `Io`.
     pub(crate) fn io(operation: &'static str, file: &Path, source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::NoSpace {
@@ -188,60 +146,62 @@ impl WalError {
         }
     }
 
-    /// The process must end: what is on disk is unknown until the folder is opened anew.
+    /// Whether the process must exit, because the state on disk is unknown until the log is reopened.
     #[must_use]
     pub const fn is_fatal(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::Poisoned)
     }
 
-    /// What a person can do.
+    /// Returns advice for the operator.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::NoSpace { .. } => {
-                Some("free some disk space; writes resume by themselves".to_owned())
+                Some("free some disk space; writes resume automatically".to_owned())
             }
             Self::TooLarge { .. } => {
-                Some("lower the largest request or raise the segment size".to_owned())
+                Some("lower the maximum request size or raise the segment size".to_owned())
             }
             Self::Io {
                 operation,
                 file,
                 source,
             } => io_hint(operation, file, source),
-            Self::Poisoned => Some("start again; the log is checked then".to_owned()),
+            Self::Poisoned => Some("restart the member; the log is checked at startup".to_owned()),
         }
     }
 }
 
-/// The part of a hint that depends on the system's reason alone, and on where that was.
+/// Returns advice for an I/O error, based on its kind and path.
 pub(crate) fn io_hint(operation: &str, file: &Path, source: &io::Error) -> Option<String> {
     match source.kind() {
         io::ErrorKind::PermissionDenied => {
             let user = rustix::process::geteuid().as_raw();
             let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-            // What it would stand in is somebody else's, and not to be given away.
+            // The parent folder belongs to another user, so do not suggest changing its owner.
             if operation == "create" && !file.exists() {
                 let folder = file.display();
                 return Some(format!(
-                    "make it for this user by hand (install -d -o {user} {folder}), or name another folder"
+                    "create the folder for this user (install -d -o {user} {folder}), or choose another folder"
                 ));
             }
             let folder = file.parent().unwrap_or(&file).display();
             Some(format!(
-                "run as the user that {folder} belongs to, or give it to this one (chown -R {user} {folder})"
+                "run as the owner of {folder}, or change its owner (chown -R {user} {folder})"
             ))
         }
         io::ErrorKind::NotADirectory => {
-            Some("a file stands where a folder should; name another folder".to_owned())
+            Some("part of the path is a file, not a folder; choose another path".to_owned())
         }
-        io::ErrorKind::NotFound => {
-            Some("no folder can be made there; name another one, or make it by hand".to_owned())
-        }
+        io::ErrorKind::NotFound => Some(
+            "the folder cannot be created there; choose another path, or create it manually"
+                .to_owned(),
+        ),
         io::ErrorKind::StorageFull => Some("free some disk space".to_owned()),
-        io::ErrorKind::ReadOnlyFilesystem => {
-            Some("mount it for writing, or a volume there".to_owned())
-        }
+        io::ErrorKind::ReadOnlyFilesystem => Some(
+            "remount the file system read-write, or mount a writable volume at this path"
+                .to_owned(),
+        ),
         _ => None,
     }
 }

@@ -1,4 +1,5 @@
-//! The data folder: its lock, its identity file, the names of its files, its first creation.
+//! The layout of the data folder: file names, the lock and the identity file.
+//! Creation and restore are atomic: the folder becomes valid when the identity file gets its final name.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,30 +10,30 @@ use crate::error::OpenError;
 use crate::format::{read_u32, read_u64};
 use crate::wal::Identity;
 
-/// Version of everything in the folder. 1: the first.
+/// Format version of all files in the folder.
 pub(crate) const VERSION: u32 = 1;
 
 const MAGIC: [u8; 12] = *b"muster store";
 /// Magic, version, cluster, member, CRC32C of those.
 const IDENTITY_BYTES: usize = 12 + 4 + 8 + 8 + 4;
 const IDENTITY: &str = "identity";
-/// Stands from the first step of making a folder to the last: a folder with this and without
-/// `identity` never held anything.
+/// The identity file's name while the folder is being created. A folder with this file and no `identity` has never held
+/// data.
 const IDENTITY_NEW: &str = "identity.new";
-/// Stands in its place while a snapshot is restored: no store starts on a folder with this.
+/// The identity file's name during a restore. A store refuses to start while it exists.
 const IDENTITY_RESTORING: &str = "identity.restoring";
 const LOCK: &str = "lock";
 const SNAPSHOTS: &str = "snap";
-/// Where an etcd keeps its data in a folder of its own.
+/// The subfolder in which etcd keeps its data.
 const MEMBER_OF_ETCD: &str = "member";
-/// The folder that checks of ext file systems put at their root, which may be our folder.
+/// Present at the root of ext file systems, which may be the data folder.
 const FOUND_BY_CHECKS: &str = "lost+found";
 
-/// Where things are in the folder.
+/// The paths of a member's files.
 #[derive(Clone, Debug)]
 pub(crate) struct Folder {
     dir: PathBuf,
-    /// Where the segments are; the same one unless somebody gave them a disk of their own.
+    /// The folder of the log segments. Equals `dir` unless configured separately.
     log: PathBuf,
 }
 
@@ -44,7 +45,7 @@ impl Folder {
             dir,
         }
     }
-    /// With the log in a folder of its own, if there is one.
+    /// `log` is the separate log folder, if any.
     pub(crate) fn of(dir: PathBuf, log: Option<PathBuf>) -> Self {
         Self {
             log: log.unwrap_or_else(|| dir.clone()),
@@ -58,7 +59,7 @@ impl Folder {
     pub(crate) fn log(&self) -> &Path {
         &self.log
     }
-    /// The folders that hold files of ours, each once.
+    /// Returns the data folder and, if it differs, the log folder.
     pub(crate) fn all(&self) -> Vec<PathBuf> {
         let mut all = vec![self.dir.clone()];
         if self.log != self.dir {
@@ -69,16 +70,16 @@ impl Folder {
     pub(crate) fn segment(&self, number: u64) -> PathBuf {
         self.log.join(format!("{number:016x}.wal"))
     }
-    /// A spare segment, ready.
+    /// The path of the spare segment.
     pub(crate) fn reserve(&self) -> PathBuf {
         self.log.join("reserve.wal")
     }
-    /// A spare segment in the making.
+    /// The path of the spare segment while it is being created.
     pub(crate) fn reserve_new(&self) -> PathBuf {
         self.log.join("reserve.new")
     }
 
-    /// Makes the folders and takes the lock of each, so that no two stores write into one of them.
+    /// Creates and locks the folders, so that two stores cannot write to the same one.
     pub(crate) fn occupy<D: Disk>(&self, disk: &D) -> Result<Vec<D::Lock>, OpenError> {
         self.all()
             .into_iter()
@@ -148,9 +149,9 @@ impl Folder {
             Err(source) => return Err(OpenError::io("read", &path, source)),
         }
         if bytes[..12] != MAGIC {
-            return Err(damaged("it is not the identity file of a store"));
+            return Err(damaged("not a muster identity file"));
         }
-        // Before the checksum: another version may lay the rest out differently.
+        // Check the version before the checksum, because other versions may use another layout.
         let found = read_u32(&bytes, 12);
         if found != VERSION {
             return Err(OpenError::Version {
@@ -160,7 +161,7 @@ impl Folder {
             });
         }
         if !checksum::holds(read_u32(&bytes, 32), crc32c::crc32c(&bytes[..32])) {
-            return Err(damaged("its checksum does not hold"));
+            return Err(damaged("checksum mismatch"));
         }
         Ok(Some(Identity {
             cluster: read_u64(&bytes, 16),
@@ -168,7 +169,7 @@ impl Folder {
         }))
     }
 
-    /// First step of making a folder. Refuses one that holds a log but no identity.
+    /// Starts creating a data folder. Fails if it contains a log but no identity file.
     pub(crate) fn begin<D: Disk>(&self, disk: &D, identity: Identity) -> Result<(), OpenError> {
         let names = disk
             .list(&self.dir)
@@ -186,7 +187,7 @@ impl Folder {
             let names = disk
                 .list(&dir)
                 .map_err(|e| OpenError::io("list", &dir, e))?;
-            // An interrupted making leaves the first one at most; more are somebody else's.
+            // An interrupted creation leaves at most segment 1. Any other segment belongs to an existing log.
             let segments = Self::segment_numbers(&names);
             if !segments.is_empty() && (!interrupted || segments != [1]) {
                 return Err(OpenError::Missing {
@@ -198,8 +199,8 @@ impl Folder {
         self.write_identity(disk, IDENTITY_NEW, identity)
     }
 
-    /// What stands in the way of a restore: anything but what an interrupted one has left. A folder that does not exist
-    /// is empty.
+    /// Returns the name of a file that prevents a restore. Leftovers of an interrupted restore are ignored, and a
+    /// missing folder counts as empty.
     pub(crate) fn occupant<D: Disk>(&self, disk: &D) -> Result<Option<String>, OpenError> {
         let list = |dir: &Path| match disk.list(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -214,18 +215,18 @@ impl Folder {
         if found.is_some() {
             return Ok(found);
         }
-        // Others may keep their files beside the log.
+        // A separate log folder may contain unrelated files.
         let log = list(&self.log)?;
         Ok(log.into_iter().find(|name| name.ends_with(".wal")))
     }
 
-    /// First step of a restore. Clears away what an interrupted one has left.
+    /// Starts a restore and removes the leftovers of an interrupted one.
     pub(crate) fn begin_restore<D: Disk>(
         &self,
         disk: &D,
         identity: Identity,
     ) -> Result<(), OpenError> {
-        // First of all, so that no store starts on what comes or on what is left.
+        // Write the marker first, so that no store can start on partial data.
         self.write_identity(disk, IDENTITY_RESTORING, identity)?;
         let list = |dir: &Path| disk.list(dir).map_err(|e| OpenError::io("list", dir, e));
         let names = list(&self.log)?;
@@ -242,7 +243,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Last step of a restore: from here on the folder counts.
+    /// Completes a restore, which makes the folder valid.
     pub(crate) fn commit_restore<D: Disk>(&self, disk: &D) -> Result<(), OpenError> {
         self.rename_identity(disk, IDENTITY_RESTORING)
     }
@@ -272,7 +273,7 @@ impl Folder {
             .map_err(|e| OpenError::io("create", &snapshots, e))
     }
 
-    /// Last step: from here on the folder counts.
+    /// Completes the creation, which makes the folder valid.
     pub(crate) fn commit<D: Disk>(&self, disk: &D) -> Result<(), OpenError> {
         self.rename_identity(disk, IDENTITY_NEW)
     }

@@ -1,8 +1,8 @@
-//! How records lie in a segment file, and how a torn tail is told from damage.
+//! The segment file format, and the rule that distinguishes a torn tail from corruption.
 //!
-//! A log is a row of segment files, `<number as 16 hex digits>.wal`, of equal size, written from the
-//! front. A segment holds frames back to back, the first at offset 0, each on a multiple of 8 bytes.
-//! One [`crate::Wal::append`] is one frame, so a batch is recovered whole or not at all.
+//! A log is a sequence of equally sized segment files, `<number as 16 hex digits>.wal`, written sequentially. A segment
+//! holds consecutive 8-byte-aligned frames, starting at offset 0. Each [`crate::Wal::append`] writes one frame, so a
+//! batch is recovered completely or not at all.
 //!
 //! ```text
 //! frame   0  magic "MWF1"                       all integers little-endian
@@ -16,35 +16,33 @@
 //! record  0  tag   1  kind   2  zero   4  length of the content   8  three or two u64 by tag, content
 //! ```
 //!
-//! The seed is the CRC32C of cluster, member and segment number. Numbers that differ only in their low
-//! 32 bits never give the same seed (a CRC tells all bursts of up to 32 bits apart), and with different
-//! seeds the same bytes never have the same CRC. So a frame left over in a file that is used again, under a
-//! higher number, is never taken for a new one, and the rest of a spare file need not be zero.
+//! The seed is the CRC32C of the cluster id, member id and segment number. Segment numbers that differ only in their
+//! low 32 bits never share a seed (a CRC detects all bursts of up to 32 bits), and the same bytes never have the same
+//! CRC under different seeds. So an old frame in a recycled file is never mistaken for a new one, and a spare file need
+//! not be zeroed.
 //!
-//! The first frame of a segment carries what must outlive the removal of older segments: the newest
-//! snapshot mark and the last vote, and also where the segment before it ended. A segment gets its
-//! name only when that frame, and everything in the segment before it, is durable.
+//! The first frame of a segment repeats the state that must survive the purge of older segments: the newest snapshot
+//! mark and the last vote. It also records where the previous segment ended. A segment gets its final name only after
+//! that frame and the whole previous segment are durable.
 //!
 //! # Torn or damaged
-//! Writes that were under way at a power cut may be on disk in any part, in any order:
+//! After a power failure, any subset of the unsynced writes may be on disk, each possibly in part:
 //!
 //! ```text
 //!   sequence    1      2      3   |   4      5      6
 //!             [ok]   [ok]   [ok]  |  [~~]   [ok]   [--]      3 was synced, 4 5 6 were not
-//!   window      1      1      1   |   1      2      3        5 says: durable up to 3 (5 - 2)
+//!   window      1      1      1   |   1      2      3        5 records: durable up to 3 (5 - 2)
 //! ```
-//! Reading stops at the first frame that is not valid, 4. **Rule: if any frame head after it says that 4
-//! was durable (sequence - window >= 4), the log is damaged and refused; otherwise 4 and all after it
-//! belong to the one batch that was never synced, were never acknowledged, and are cut off** (overwritten
-//! with zeros, synced, before anything else is written). In a segment that has a successor every byte was durable,
-//! so anything but the exact end its successor names is damage.
+//! Reading stops at the first invalid frame, here 4. **If any later frame header records that 4 was durable (sequence -
+//! window >= 4), the log is corrupt and is refused. Otherwise frame 4 and all later ones belong to the unsynced batch,
+//! were never acknowledged, and are truncated**: overwritten with zeros and synced before any other write. A segment
+//! that has a successor was fully durable, so it is corrupt unless it ends exactly where the successor records.
 //!
-//! What a log cannot know: damage to frames after which nothing was written looks like a torn tail. To keep
-//! that window small, opening and closing each write an empty frame after a sync: whatever was there before
-//! the last start or clean stop is never cut.
+//! Corruption of the last frames, with nothing written after them, is indistinguishable from a torn tail. To limit
+//! this, opening and closing the log each write an empty frame after a sync. Data from before the last start or clean
+//! shutdown is therefore never truncated.
 //!
-//! Assumed of the disk: overwriting part of a sector leaves its other bytes as they were
-//! ("powersafe overwrite" in SQLite's words).
+//! The format assumes that overwriting part of a sector leaves its other bytes intact (SQLite's "powersafe overwrite").
 
 use crate::checksum;
 use crate::record::{Entry, Record, Vote};
@@ -52,15 +50,15 @@ use crate::wal::Identity;
 
 /// Bytes of a frame before its body.
 pub(crate) const HEAD_BYTES: usize = 32;
-/// Frames and the scan for them step by this.
+/// Frame alignment, and the step size when scanning for frames.
 pub(crate) const ALIGN: usize = 8;
-/// Bytes of a record before its content: the lead of 8 and at most three integers.
+/// The largest record header: an 8-byte prefix and three integers.
 const RECORD_BYTES: usize = 32;
 /// Bytes of an entry's record besides its body.
 pub(crate) const ENTRY_BYTES: usize = 24;
 /// The longest first frame: start, mark and vote.
 pub(crate) const CARRY_BYTES: usize = HEAD_BYTES + 3 * RECORD_BYTES;
-/// `MWF1`: the digit is the frame format; the folder's version goes up with it.
+/// The digit is the frame format. Changing it also requires a new folder version.
 const MAGIC: [u8; 4] = *b"MWF1";
 
 const TAG_ENTRY: u8 = 1;
@@ -68,34 +66,34 @@ const TAG_VOTE: u8 = 2;
 const TAG_START: u8 = 3;
 const TAG_MARK: u8 = 4;
 
-/// The newest snapshot that counts.
+/// Identifies a completed snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) index: u64,
     pub(crate) term: u64,
 }
 
-/// What a mark says of the entries before it.
+/// How a snapshot relates to the entries before its mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MarkKind {
     /// The snapshot was taken of this log.
     Continues = 0,
-    /// It came from another member and replaces the log: no entry before the mark counts.
+    /// The snapshot came from another member. All entries before the mark are discarded.
     Replaces = 1,
 }
 
 /// First record of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Start {
-    /// Its number, as in its name.
+    /// The segment number, which must match the file name.
     pub(crate) number: u64,
     /// Where the segment before it ended; 0 in the very first.
     pub(crate) previous_end: u64,
-    /// The file held an older segment: what lies beyond the end need not be zero.
+    /// The file held an older segment, so the bytes after the last frame may be non-zero.
     pub(crate) recycled: bool,
 }
 
-/// A record as read.
+/// A record in a frame. Entry bodies are borrowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Item<'a> {
     Entry {
@@ -129,7 +127,7 @@ impl<'a> From<&'a Record> for Item<'a> {
 }
 
 impl Item<'_> {
-    /// Bytes it takes in a body.
+    /// Returns the encoded size.
     pub(crate) const fn bytes(&self) -> usize {
         match self {
             Item::Entry { body, .. } => ENTRY_BYTES + body.len(),
@@ -181,14 +179,14 @@ pub(crate) struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    /// The next record. `Err`: the body is not what this program writes, although its CRC holds.
+    /// Returns the next record. Fails if the body is malformed despite a valid CRC.
     pub(crate) fn next(&mut self) -> Result<Option<Item<'a>>, &'static str> {
         if self.left == 0 {
             // Padding only.
             return if self.rest.len() < ALIGN {
                 Ok(None)
             } else {
-                Err("bytes after the last record")
+                Err("unexpected bytes after the last record")
             };
         }
         self.left -= 1;
@@ -234,7 +232,7 @@ impl<'a> Items<'a> {
                 };
                 Item::Mark(mark, kind)
             }
-            _ => return Err("a record of an unknown kind"),
+            _ => return Err("unknown record type"),
         };
         Ok(Some(item))
     }
@@ -243,13 +241,13 @@ impl<'a> Items<'a> {
         let (head, rest) = self
             .rest
             .split_at_checked(bytes)
-            .ok_or("a record longer than its frame")?;
+            .ok_or("the record extends past the end of its frame")?;
         self.rest = rest;
         Ok(head)
     }
 }
 
-/// What the CRCs of one segment start from.
+/// The initial CRC value for one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seed(u32);
 
@@ -274,16 +272,15 @@ impl Seed {
     }
 }
 
-/// Position of a frame in the row of all frames.
+/// A frame's position in the log and the sync state when it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
-    /// Its sequence.
     pub(crate) sequence: u64,
     /// Sequence of the last frame that was durable when it was written; below `sequence`.
     pub(crate) durable: u64,
 }
 
-/// Size on disk of a frame with so many bytes of records.
+/// Returns the size on disk of a frame that holds `records_bytes` of records.
 pub(crate) const fn frame_bytes(records_bytes: usize) -> usize {
     (HEAD_BYTES + records_bytes).next_multiple_of(ALIGN)
 }
@@ -317,7 +314,7 @@ pub(crate) fn encode_frame<'a>(
     out[4..8].copy_from_slice(&head_crc.to_le_bytes());
 }
 
-/// A frame head that was written for just this offset of just this segment.
+/// A frame header whose checksum is valid for its segment and offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) place: Place,
@@ -351,7 +348,7 @@ impl Head {
         frame_bytes(self.length)
     }
 
-    /// The records, if the body at `offset` is whole.
+    /// Returns the records of the frame at `offset`, or `None` if its body is truncated or fails the checksum.
     pub(crate) fn items<'a>(
         &self,
         bytes: &'a [u8],
@@ -362,7 +359,7 @@ impl Head {
         if !checksum::holds(self.body_crc, seed.body(body)) {
             return None;
         }
-        // The padding stays in: its length is checked when the records are through.
+        // Keep the padding; its length is checked after the last record.
         Some(Items {
             rest: body,
             left: self.records,
@@ -370,7 +367,7 @@ impl Head {
     }
 }
 
-/// A length that was bounded by the segment size before.
+/// Converts a length that is already bounded by the segment size.
 fn length_u32(bytes: usize) -> u32 {
     u32::try_from(bytes)
         .unwrap_or_else(|_| unreachable!("frames are bounded by segments, segments by 1 GiB"))

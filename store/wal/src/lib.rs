@@ -1,8 +1,8 @@
-//! Log segments and snapshots on disk, behind [`disk::Disk`].
+//! The write-ahead log and snapshot files, on top of the [`disk::Disk`] trait.
 //!
-//! Blocking, one writer, no async. Knows records (numbered entries, votes, snapshot marks), never what
-//! they mean: no raft types, no commands, no keys. The format and the rule that tells a torn tail
-//! from a damaged log are in `format.rs`; start reading at [`wal::Wal`].
+//! Blocking and single-writer. Stores numbered entries, votes and snapshot marks without interpreting them: it knows no
+//! raft types, commands or keys. Start reading at [`wal::Wal`]. `format.rs` describes the file format and how a torn
+//! tail is distinguished from corruption.
 
 mod checksum;
 pub mod disk;

@@ -1,4 +1,5 @@
-//! What the log holds: entries, votes and snapshot marks.
+//! The records that callers append: entries and votes.
+//! The log writes snapshot marks itself; see `format.rs`.
 
 use bytes::Bytes;
 
@@ -10,14 +11,13 @@ pub struct Entry {
     pub index: u64,
     /// Term of the leader that made it.
     pub term: u64,
-    /// What the body is; the log does not look at it.
+    /// The body's type; opaque to the log.
     pub kind: u8,
-    /// The content.
     pub body: Bytes,
 }
 
-/// What a member must not forget besides its entries (Raft figure 2, persistent state), with the
-/// commit index as a hint that saves work after a restart. The last one written counts.
+/// Raft's hard state (Raft paper, figure 2, persistent state). The commit index is a hint that saves work after a
+/// restart. Recovery uses the last vote written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vote {
     /// Latest term seen.
@@ -28,11 +28,10 @@ pub struct Vote {
     pub commit: u64,
 }
 
-/// What [`crate::Wal::append`] takes.
+/// The input of [`crate::Wal::append`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// An entry.
     Entry(Entry),
-    /// A vote. Write it after the entries its commit index counts, never before.
+    /// Must be written after the entries that its commit index covers.
     Vote(Vote),
 }

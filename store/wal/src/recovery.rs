@@ -1,5 +1,5 @@
-//! Reads a folder's segments front to back and decides where the log ends: cleanly, torn, or damaged.
-//! Reads only; [`crate::wal`] acts on what it finds.
+//! Reads all segments in order and determines whether the log ends cleanly, is torn, or is corrupt.
+//! Changes nothing; [`crate::wal`] does the repairs.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -21,23 +21,23 @@ pub(crate) struct Sealed {
     pub(crate) last_index: u64,
 }
 
-/// What the segments say.
+/// The result of reading all segments.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) replay: Replay,
-    /// All but the last, ascending.
+    /// All segments except the last, in order.
     pub(crate) sealed: Vec<Sealed>,
-    /// The last.
+    /// The last segment.
     pub(crate) active: Sealed,
-    /// Where the frames begin in the last segment that no later one says were durable.
+    /// Offset in the last segment of the first frame that is not proven durable by a later one.
     pub(crate) unsure: u64,
     /// Where the next frame goes in the last segment.
     pub(crate) end: u64,
-    /// Its size on disk.
+    /// File size of the last segment.
     pub(crate) active_bytes: u64,
     /// Sequence of the next frame.
     pub(crate) sequence_next: u64,
-    /// What of the last segment, from `end` on, was torn.
+    /// The torn tail after `end`, if any.
     pub(crate) cut: Option<Cut>,
 }
 
@@ -108,20 +108,22 @@ pub(crate) fn read<D: Disk>(
     })
 }
 
-/// 256 KiB: large enough for any disk, small beside what a member needs anyway.
+/// Read size: large enough for any disk, and small compared with a member's other memory.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// A whole segment, in memory of its own that is given back to the system at once: an allocator keeps it, and a member
-/// that has just started would take 60 MiB more than it needs, for as long as nobody asks it for anything.
+/// Reads a segment into an anonymous mapping, which is returned to the system on drop. The allocator would keep a heap
+/// buffer, costing an idle member 60 MiB after startup.
 fn load<D: Disk>(disk: &D, path: &Path) -> Result<MmapMut, OpenError> {
     let read = |e| OpenError::io("read", path, e);
     let file = disk
         .open(path)
         .map_err(|e| OpenError::io("open", path, e))?;
-    // Bounded by the largest segment size; a longer file is none of ours and stops at its own frames.
+    // The maximum segment size bounds this length. Even in a longer, foreign file, parsing stops at the first invalid
+    // frame.
     let length = usize::try_from(file.bytes().map_err(read)?).unwrap_or(usize::MAX);
     let mut bytes = MmapMut::map_anon(length).map_err(read)?;
-    // What is empty is not touched, and so takes no memory: most of a young segment, where a machine may be small.
+    // Skip all-zero pieces so that their pages use no memory. That is most of a new segment, and matters on small
+    // machines.
     let mut piece = vec![0; PIECE_BYTES];
     for (number, place) in bytes.chunks_mut(PIECE_BYTES).enumerate() {
         let piece = &mut piece[..place.len()];
@@ -137,7 +139,7 @@ fn load<D: Disk>(disk: &D, path: &Path) -> Result<MmapMut, OpenError> {
 /// One segment, up to its first invalid frame.
 struct Walked {
     end: usize,
-    /// Where each frame begins that no later one says was durable.
+    /// Offsets of the frames that are not proven durable by a later one.
     unsure: VecDeque<usize>,
     records: u64,
     last_index: u64,
@@ -161,14 +163,14 @@ fn walk(
         reason,
     };
     let (mut items, head) = frame(bytes, seed, 0)
-        .ok_or_else(|| damaged(0, 0, "the segment does not begin with a whole frame"))?;
+        .ok_or_else(|| damaged(0, 0, "the segment's first frame is invalid"))?;
     let start = match items.next() {
         Ok(Some(Item::Start(start))) if start.number == number => start,
         _ => {
             return Err(damaged(
                 0,
                 0,
-                "the segment does not begin with its own number",
+                "the segment's start record is missing or does not match the file name",
             ));
         }
     };
@@ -208,8 +210,8 @@ fn walk(
     Ok(walked)
 }
 
-/// The segment that begins so continues the one before it: that one was wholly durable, so nothing in
-/// it is a torn tail.
+/// Checks that a segment continues exactly where `previous` ends. The previous segment was fully durable, so a mismatch
+/// is corruption, not a torn tail.
 fn follows(
     previous: Option<(PathBuf, Walked)>,
     start: &Start,
@@ -226,7 +228,7 @@ fn follows(
         file,
         record: previous.records,
         offset: end,
-        reason: "the next file says that the log goes on here",
+        reason: "the next segment proves that the log continued here",
     })
 }
 
@@ -235,7 +237,8 @@ fn frame<'a>(bytes: &'a [u8], seed: Seed, offset: usize) -> Option<(Items<'a>, H
     Some((head.items(bytes, seed, offset)?, head))
 }
 
-/// Applies the rule of `format.rs` to what lies beyond the last whole frame: the number of torn bytes there, if any.
+/// Applies the rule in `format.rs` to the bytes after the last valid frame. Returns the length of the torn tail, if
+/// any.
 fn tail(path: &Path, bytes: &[u8], seed: Seed, walked: &Walked) -> Result<Option<u64>, OpenError> {
     let Some(written) = last_written(&bytes[walked.end..]) else {
         return Ok(None);
@@ -249,20 +252,20 @@ fn tail(path: &Path, bytes: &[u8], seed: Seed, walked: &Walked) -> Result<Option
                     file: path.to_owned(),
                     record: walked.records,
                     offset: walked.end as u64,
-                    reason: "records after it were written when it was durable already",
+                    reason: "later records prove that it had been synced",
                 });
             }
             torn_end = Some((offset + head.frame_bytes()).min(bytes.len()));
         }
     }
-    // In a file used again, old content is expected and, by its seed, harmless.
+    // A recycled file contains old frames. They are harmless because their CRC seed differs.
     if !walked.recycled {
         torn_end = torn_end.max(Some(written));
     }
     Ok(torn_end.map(|end| (end - walked.end) as u64))
 }
 
-/// Position of the last byte that is not zero. By blocks, as there may be 64 MiB of zeros.
+/// Returns the position of the last non-zero byte. Compares whole blocks, because there may be 64 MiB of zeros.
 fn last_written(bytes: &[u8]) -> Option<usize> {
     const ZEROS: [u8; 4096] = [0; 4096];
     let blocks = bytes.chunks(ZEROS.len()).enumerate().rev();

@@ -1,4 +1,5 @@
-//! What a log says, read from the front: the state records add up to.
+//! Replays log records in order during recovery.
+//! The result is the surviving entries, the last vote and the newest snapshot mark.
 
 use std::collections::VecDeque;
 
@@ -10,14 +11,14 @@ use crate::record::{Entry, Vote};
 /// The state after the records read so far.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
-    /// Without a gap. What the first one is depends on what was purged.
+    /// Consecutive entries. The first index depends on which segments were purged.
     pub(crate) entries: VecDeque<Entry>,
     pub(crate) vote: Option<Vote>,
     pub(crate) mark: Option<Mark>,
 }
 
 impl Replay {
-    /// Takes one record; `Err`: no log this program writes has it here.
+    /// Applies one record. Fails if it cannot occur at this position in a valid log.
     pub(crate) fn take(&mut self, item: Item<'_>) -> Result<(), &'static str> {
         match item {
             Item::Entry {
@@ -42,7 +43,7 @@ impl Replay {
                     self.entries.clear();
                 }
             }
-            Item::Start(_) => return Err("the start of a segment inside one"),
+            Item::Start(_) => return Err("unexpected start record inside a segment"),
         }
         Ok(())
     }
@@ -55,14 +56,13 @@ impl Replay {
         if index > last.index + 1 {
             return Err("entries before it are missing");
         }
-        // Below the first: what was first is from a time before, and what led up to it is purged.
+        // An index below the first entry overwrites all entries read so far; their predecessors were purged.
         let keep = usize::try_from(index.saturating_sub(first.index)).unwrap_or(usize::MAX);
         self.entries.truncate(keep);
         Ok(())
     }
 
-    /// Starting from a snapshot at `index` (0: from nothing), the log continues it and reaches at least
-    /// as far as the newest snapshot.
+    /// Whether the log continues a snapshot at `index` (0 = no snapshot) and reaches at least the newest snapshot mark.
     pub(crate) fn continues(&self, index: u64) -> bool {
         let marked = self.mark.map_or(0, |mark| mark.index);
         match (self.entries.front(), self.entries.back()) {

@@ -1,9 +1,8 @@
-//! The spare segment: room for it is allocated at once, and zeros are written into it ahead of need, a slice at a time.
+//! The spare segment. Its space is allocated at once and then zero-filled in slices before it is needed.
 //!
-//! Zeros are written, not only allocated, because a sync of blocks that were never written has to log their
-//! conversion: measured on ext4, 32 KB and fdatasync take 92 µs on written blocks, 161 µs on blocks
-//! that were only allocated, and 161 µs on a growing file. A purged segment is used again as it is.
-//! A small store never gets that far: it writes a few MiB instead of two whole segments.
+//! Zero-filling matters because syncing a never-written block also journals its conversion. On ext4, writing 32 KB plus
+//! fdatasync takes 92 µs on written blocks, and 161 µs on merely allocated blocks or a growing file. A purged segment
+//! is recycled as it is. A small store writes only a few MiB of zeros, not two whole segments.
 
 use std::path::Path;
 
@@ -11,26 +10,25 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::WalError;
 use crate::folder::Folder;
 
-/// Zeros written and synced per slice. 1 MiB: about a millisecond, what an append may be made to wait.
+/// Zeros written and synced per slice. 1 MiB takes about a millisecond, an acceptable delay for an append.
 pub(crate) const SLICE_BYTES: u64 = 1 << 20;
 
 static ZEROS: [u8; SLICE_BYTES as usize] = [0; SLICE_BYTES as usize];
 
-/// How far the spare segment is.
+/// The state of the spare segment.
 #[derive(Debug)]
 pub(crate) enum Reserve<F> {
-    /// Not begun.
     None,
-    /// It has its size, but not its name.
+    /// The file has its full size, but still its temporary name.
     Making {
         zeros: Zeros<F>,
-        /// Its blocks are allocated. Otherwise only zeros all over make sure of its room.
+        /// Whether preallocation worked. If not, the space is reserved only once the whole file is written.
         allocated: bool,
     },
-    /// It has its name, and there is room for it.
+    /// The file has its final name, and its space is reserved.
     Ready {
         recycled: bool,
-        /// `None` when all of it has been written once.
+        /// `None` once every block has been written.
         zeros: Option<Zeros<F>>,
     },
 }
@@ -54,7 +52,7 @@ impl<F: DiskFile> Zeros<F> {
 }
 
 impl<F: DiskFile> Reserve<F> {
-    /// What an earlier process left: a file of the right size is ready whatever it holds.
+    /// Adopts the spare left by an earlier run. Any file of the right size is usable, whatever it contains.
     pub(crate) fn found<D: Disk<File = F>>(disk: &D, folder: &Folder, segment_bytes: u64) -> Self {
         let mut first = [0; 8];
         let usable = disk.open(&folder.reserve()).and_then(|file| {
@@ -74,17 +72,17 @@ impl<F: DiskFile> Reserve<F> {
         }
     }
 
-    /// There is room for it.
+    /// Whether the spare's space is reserved.
     pub(crate) const fn is_ready(&self) -> bool {
         matches!(self, Self::Ready { .. })
     }
 
-    /// There is room for it, and all of it has been written once.
+    /// Whether the spare is ready and every block has been written.
     pub(crate) const fn is_filled(&self) -> bool {
         matches!(self, Self::Ready { zeros: None, .. })
     }
 
-    /// Up to where it has been written.
+    /// Returns the offset up to which the spare has been written.
     pub(crate) fn written_to(&self, segment_bytes: u64) -> u64 {
         match self {
             Self::Ready {
@@ -94,7 +92,7 @@ impl<F: DiskFile> Reserve<F> {
         }
     }
 
-    /// Does one slice of the work: makes the file, then fills it.
+    /// Does one step of creating and zero-filling the spare.
     pub(crate) fn prepare<D: Disk<File = F>>(
         &mut self,
         disk: &D,

@@ -1,4 +1,4 @@
-//! A disk in memory that forgets as a real one may: what was not synced survives a power cut in any part.
+//! An in-memory disk that simulates power failures: any part of the unsynced data may survive or be lost.
 //!
 //! For crash tests and the simulator. Bytes are durable after `sync_data` of their file, names after
 //! `sync_dir` of their folder, nothing else ever is. Deterministic: a seed decides what survives.
@@ -13,16 +13,16 @@ use crate::disk::{Disk, DiskFile};
 /// Unit in which a real disk writes; unsynced writes are torn at its multiples.
 const SECTOR_BYTES: usize = 512;
 
-/// What may remain of an unsynced write.
+/// Which parts of unsynced writes survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tear {
     /// Nothing that was not synced survives.
     Lose,
     /// Everything survives: a killed process rather than a power cut.
     Keep,
-    /// Each sector survives or not.
+    /// Each sector survives at random.
     Sectors,
-    /// Each stretch between random bytes survives or not.
+    /// Random byte ranges survive.
     Bytes,
 }
 
@@ -31,18 +31,13 @@ pub enum Tear {
 pub enum Operation {
     /// `write_at`. A failed one leaves the first half of its bytes.
     Write,
-    /// `sync_data`. After a failed one, what it was to make durable never is, even if a later one succeeds
-    /// (as Linux behaves: the pages are marked clean).
+    /// `sync_data`. After a failure the pending writes never become durable, even if a later sync succeeds. Linux
+    /// behaves this way, because it marks the pages clean.
     Sync,
-    /// `preallocate`.
     Preallocate,
-    /// `sync_dir`.
     SyncDir,
-    /// `rename`.
     Rename,
-    /// `create`.
     Create,
-    /// `remove`.
     Remove,
 }
 
@@ -59,9 +54,9 @@ struct World {
     names_pending: Vec<NameChange>,
     dirs: BTreeSet<PathBuf>,
     locks: BTreeSet<PathBuf>,
-    /// Changing operations done so far.
+    /// Number of mutating operations so far.
     operations: u64,
-    /// From this many on, every call fails.
+    /// Every call fails once `operations` reaches this number.
     power_cut_at: Option<u64>,
     /// Fail the n-th next operation of this kind with this error.
     faults: BTreeMap<Operation, (u64, io::ErrorKind)>,
@@ -83,7 +78,7 @@ enum Pending {
     Length(usize),
 }
 
-/// Takes effect, and survives, as a whole.
+/// An atomic change to a folder's entries.
 #[derive(Clone, Debug)]
 struct NameChange {
     dir: PathBuf,
@@ -111,18 +106,17 @@ impl Drop for SimLock {
 }
 
 impl SimDisk {
-    /// An empty disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     fn world(&self) -> MutexGuard<'_, World> {
-        // A panic in a test that held it does not make the bytes worse.
+        // The data is still usable after a test has panicked while holding the lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The disk as found after a power cut now: a new one; this one stays as it is.
+    /// Returns a new disk with the contents that would survive a power failure now. `self` is unchanged.
     #[must_use]
     pub fn after_power_cut(&self, tear: Tear, seed: u64) -> Self {
         let world = self.world();
@@ -160,13 +154,13 @@ impl SimDisk {
         Self(Arc::new(Mutex::new(after)))
     }
 
-    /// After `operations` more changing operations, every call fails: the power is gone.
+    /// Simulates a power failure: after `operations` more mutating operations, every call fails.
     pub fn cut_power_after(&self, operations: u64) {
         let mut world = self.world();
         world.power_cut_at = Some(world.operations + operations);
     }
 
-    /// Changing operations done so far.
+    /// Returns the number of mutating operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.world().operations
@@ -177,12 +171,12 @@ impl SimDisk {
         self.world().faults.insert(operation, (nth, kind));
     }
 
-    /// Bytes by which files may still grow; `None` = without end.
+    /// Sets the free space; `None` means unlimited.
     pub fn set_free_bytes(&self, bytes: Option<u64>) {
         self.world().free_bytes = bytes;
     }
 
-    /// Content of a file as a program sees it; `None` when there is none of that name.
+    /// Returns a file's contents, including unsynced writes; `None` if it does not exist.
     #[must_use]
     pub fn content(&self, path: &Path) -> Option<Vec<u8>> {
         let world = self.world();
@@ -192,7 +186,7 @@ impl SimDisk {
             .map(|inode| world.inodes[*inode].live.clone())
     }
 
-    /// Changes a file behind the program's back, durably: bit rot.
+    /// Durably modifies a file, to simulate bit rot.
     pub fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         let mut world = self.world();
         if let Some(inode) = world.names.get(path).copied() {
@@ -227,7 +221,7 @@ impl World {
         }
     }
 
-    /// Counts a changing operation; fails if it is to fail.
+    /// Counts a mutating operation and returns any injected fault.
     fn begin(&mut self, operation: Operation) -> io::Result<()> {
         self.alive()?;
         self.operations += 1;
@@ -286,7 +280,7 @@ impl World {
 }
 
 impl Inode {
-    /// What is pending becomes durable; what an earlier failed sync dropped does not.
+    /// Makes the pending writes durable. Writes dropped by an earlier failed sync stay lost.
     fn settle(&mut self) {
         for pending in &self.pending {
             match pending {
@@ -302,7 +296,7 @@ impl Inode {
         }
     }
 
-    /// What is there after a power cut.
+    /// Returns the file's contents after a power failure.
     fn survivor(&self, tear: Tear, chance: &mut Chance) -> Vec<u8> {
         match tear {
             Tear::Lose => return self.durable.clone(),
@@ -318,7 +312,7 @@ impl Inode {
                     }
                 }
                 Pending::Write { offset, bytes } => {
-                    // Some writes arrive whole and some not at all, more often than chance by piece.
+                    // Keep or lose whole writes more often than independent choices per piece would.
                     let odds = chance.below(4);
                     let mut at = 0;
                     while at < bytes.len() {
@@ -372,8 +366,8 @@ impl Disk for SimDisk {
         if !world.dirs.contains(&dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        // A new inode under an old name: emptying a file in place could not be undone by a power cut, so
-        // nobody may rely on either.
+        // Truncation is modelled as a new inode, so a power failure can bring the old contents back. In-place
+        // truncation would not, so callers must not rely on either outcome.
         let inode = world.inodes.len();
         world.inodes.push(Inode::default());
         world.change_names(&dir, vec![(path.to_owned(), Some(inode))]);
@@ -499,7 +493,7 @@ impl DiskFile for SimFile {
     }
 }
 
-/// A generator small enough to own (splitmix64), so that a seed means the same survivors for ever.
+/// A local splitmix64, so that no dependency update can change what a seed produces.
 struct Chance(u64);
 
 impl Chance {

@@ -1,4 +1,4 @@
-//! Snapshot files: written chunk by chunk beside the log, read back in the same chunks.
+//! Snapshot files. They are written in chunks and read back in the same chunks.
 //!
 //! ```text
 //! head     0  magic "muster snap", zero   12  version   16  cluster   24  member
@@ -6,9 +6,8 @@
 //! chunk    length (not 0), CRC32C continued from the one before, content
 //! trailer  length 0, CRC32C continued, number of chunks, bytes of all chunks, CRC32C continued
 //! ```
-//! The checksums form one chain, so a chunk that is missing, doubled or moved is found. A file without
-//! its trailer was never finished; it has another name until it is, and counts only once the log has
-//! a mark for it.
+//! The checksums are chained, which detects missing, duplicated and reordered chunks. A file has a temporary name until
+//! its trailer is written, and is used only once the log has a mark for it.
 
 use std::path::{Path, PathBuf};
 
@@ -24,16 +23,16 @@ use crate::wal::Identity;
 const MAGIC: [u8; 12] = *b"muster snap\0";
 const HEAD_BYTES: usize = 52;
 const CHUNK_HEAD_BYTES: usize = 8;
-/// Chunks and bytes, and the checksum after them.
+/// An empty chunk header, the chunk count, the byte count and a checksum.
 const TRAILER_BYTES: usize = CHUNK_HEAD_BYTES + 8 + 8 + 4;
-/// Largest chunk; what a reader is ready to allocate.
+/// Limits the memory that a reader allocates for one chunk.
 pub const CHUNK_BYTES_MAX: usize = 64 << 20;
-/// Written between two syncs. 4 MiB: a few milliseconds each, so that the end of a large snapshot does
-/// not keep the appends behind it waiting for seconds.
+/// Bytes written between syncs. Syncing 4 MiB takes a few milliseconds, whereas one sync at the end of a large snapshot
+/// could delay appends for seconds.
 const SYNC_BYTES: u64 = 4 << 20;
 
 /// A snapshot being written. Independent of the log, so that its chunks interleave with appends.
-/// Dropped without [`crate::Wal::snapshot_finish`], it is given up and its file removed.
+/// Dropping it without [`crate::Wal::snapshot_finish`] removes the file.
 pub struct SnapshotWriter<D: Disk> {
     disk: D,
     path: PathBuf,
@@ -97,11 +96,11 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok(writer)
     }
 
-    /// Adds a chunk; an empty one is nothing.
+    /// Writes a chunk. Empty chunks are ignored.
     ///
     /// # Errors
-    /// `NoSpace` and `TooLarge` (above [`CHUNK_BYTES_MAX`]): the snapshot cannot be finished any more, drop it; the log is not
-    /// harmed. Others are fatal.
+    /// After `NoSpace` or `TooLarge` (above [`CHUNK_BYTES_MAX`]), drop the writer; the log is intact. Other errors are
+    /// fatal.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), WalError> {
         if chunk.is_empty() {
             return Ok(());
@@ -166,7 +165,7 @@ impl<D: Disk> SnapshotWriter<D> {
 impl<D: Disk> Drop for SnapshotWriter<D> {
     fn drop(&mut self) {
         if !self.finished {
-            // What cannot be removed now is removed when the folder is opened next.
+            // If this fails, the file is removed the next time the log is opened.
             let _ = self.disk.remove(&self.path);
         }
     }
@@ -174,13 +173,12 @@ impl<D: Disk> Drop for SnapshotWriter<D> {
 
 /// The snapshot to start from.
 pub struct RecoveredSnapshot<D: Disk> {
-    /// Last entry it covers.
+    /// Index of the last included entry.
     pub index: u64,
     /// Term of that entry.
     pub term: u64,
     /// As given to [`crate::Wal::snapshot_begin`].
     pub meta: Bytes,
-    /// The content.
     pub chunks: SnapshotReader<D>,
 }
 
@@ -208,7 +206,7 @@ impl<D: Disk> RecoveredSnapshot<D> {
         };
         let mut head = chunks.take(HEAD_BYTES)?;
         if head[..12] != MAGIC {
-            return Err(chunks.damaged("it is not a snapshot"));
+            return Err(chunks.damaged("not a snapshot file"));
         }
         let found = read_u32(&head, 12);
         if found != VERSION {
@@ -220,7 +218,7 @@ impl<D: Disk> RecoveredSnapshot<D> {
         }
         let meta_bytes = read_u32(&head, 48) as usize;
         if meta_bytes > CHUNK_BYTES_MAX {
-            return Err(chunks.damaged("its head does not hold"));
+            return Err(chunks.damaged("invalid metadata length in the snapshot header"));
         }
         head.extend_from_slice(&chunks.take(meta_bytes)?);
         chunks.crc = crc32c::crc32c(&head);
@@ -231,7 +229,9 @@ impl<D: Disk> RecoveredSnapshot<D> {
                 .zip(names)
                 .any(|(field, name)| read_u64(&head, 16 + 8 * field) != name)
         {
-            return Err(chunks.damaged("its head does not hold"));
+            return Err(
+                chunks.damaged("the snapshot header has a wrong checksum, identity, index or term")
+            );
         }
         Ok(Self {
             index,
@@ -241,7 +241,7 @@ impl<D: Disk> RecoveredSnapshot<D> {
         })
     }
 
-    /// Opens it after reading it once to the end.
+    /// Verifies the whole snapshot, then reopens it for reading.
     pub(crate) fn open_checked(
         disk: &D,
         folder: &Folder,
@@ -254,7 +254,7 @@ impl<D: Disk> RecoveredSnapshot<D> {
     }
 }
 
-/// Reads the chunks of a snapshot, each checked.
+/// Reads a snapshot's chunks and verifies their checksums.
 pub struct SnapshotReader<D: Disk> {
     file: D::File,
     path: PathBuf,
@@ -267,10 +267,7 @@ pub struct SnapshotReader<D: Disk> {
 }
 
 impl<D: Disk> SnapshotReader<D> {
-    /// The next chunk as it was written; `None` after the last.
-    ///
-    /// # Errors
-    /// When the file cannot be read or is not what was written.
+    /// Returns the next chunk, or `None` at the end. Fails if the file is unreadable or corrupt.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, OpenError> {
         if self.done {
             return Ok(None);
@@ -285,18 +282,18 @@ impl<D: Disk> SnapshotReader<D> {
                 && (read_u64(&head, 8), read_u64(&head, 16)) == (self.chunks, self.bytes)
                 && self.offset == self.length;
             if !whole {
-                return Err(self.damaged("its trailer does not hold"));
+                return Err(self.damaged("invalid snapshot trailer"));
             }
             self.done = true;
             return Ok(None);
         }
         if length > CHUNK_BYTES_MAX {
-            return Err(self.damaged("the length of a chunk does not hold"));
+            return Err(self.damaged("invalid chunk length"));
         }
         let chunk = self.take(length)?;
         self.crc = crc32c::crc32c_append(self.crc, &chunk);
         if !checksum::holds(read_u32(&head, 4), self.crc) {
-            return Err(self.damaged("the checksum of a chunk does not hold"));
+            return Err(self.damaged("chunk checksum mismatch"));
         }
         self.chunks += 1;
         self.bytes += length as u64;
@@ -324,7 +321,6 @@ impl<D: Disk> SnapshotReader<D> {
         }
     }
 
-    /// Where it is read from.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path

@@ -1,20 +1,19 @@
-//! Terms of the entries in the log, remembered as the points where they change.
+//! Tracks the term of every log entry by storing only the indexes at which the term changes.
 //!
-//! Tells whether a snapshot was taken of this log or replaces it, without keeping entries.
+//! Used to decide whether a snapshot continues this log or replaces it, without keeping the entries.
 
 use std::collections::VecDeque;
 
-/// A log of which only the terms are known.
 #[derive(Debug, Default)]
 pub(crate) struct Terms {
     /// Where a term begins: (index, term), both ascending.
     begins: VecDeque<(u64, u64)>,
-    /// Index of the next entry; `None` while nothing is known and any will do.
+    /// Index of the next entry; `None` for a new log, which accepts any index.
     next: Option<u64>,
 }
 
 impl Terms {
-    /// Index that the next entry has at most; `None` when any will do.
+    /// Returns the highest index that the next entry may have; `None` if any index is allowed.
     pub(crate) const fn next_index(&self) -> Option<u64> {
         self.next
     }
@@ -28,7 +27,7 @@ impl Terms {
         Some(self.begins.get(above.checked_sub(1)?)?.1)
     }
 
-    /// An entry is added, in place of all from its index on.
+    /// Records an entry, replacing all entries from `index` on.
     pub(crate) fn push(&mut self, index: u64, term: u64) {
         while self.begins.back().is_some_and(|(begin, _)| *begin >= index) {
             self.begins.pop_back();
@@ -39,13 +38,13 @@ impl Terms {
         self.next = Some(index + 1);
     }
 
-    /// The log is empty and goes on with this index.
+    /// Clears the log; the next entry is `index`.
     pub(crate) fn restart(&mut self, index: u64) {
         self.begins.clear();
         self.next = Some(index);
     }
 
-    /// Entries below this index will not be asked for.
+    /// Drops the terms that only cover entries below `index`.
     pub(crate) fn forget_below(&mut self, index: u64) {
         while self.begins.get(1).is_some_and(|(begin, _)| *begin <= index) {
             self.begins.pop_front();
@@ -62,7 +61,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Against a map with every entry in it.
+        /// Compares with a map that stores every entry.
         #[test]
         fn says_what_a_map_says(steps in prop::collection::vec((0..8_u8, 0..6_u64), 0..60)) {
             let mut terms = Terms::default();

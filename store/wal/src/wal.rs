@@ -1,18 +1,17 @@
-//! The log: one writer, a row of segments, a spare one, snapshots.
+//! The log writer: appends, syncs, segment rotation and purging.
 //!
-//! Owns what happens in which order on disk. The byte format is in `format.rs`, reading it back in `recovery.rs`, the
-//! making of a spare segment in `reserve.rs`.
+//! This file determines the order of disk operations. The format is in `format.rs`, recovery in `recovery.rs` and the
+//! spare segment in `reserve.rs`.
 //!
-//! Measured with `examples/wal_costs.rs` on a two-core virtual machine, median: append and sync of 1, 10, 100 entries of 280
-//! bytes take 78, 87, 88 µs, of which the append takes 3, 3, 6; opening a log of 222,000 entries takes 0.14 s.
+//! Medians from `examples/wal_costs.rs` on a two-core virtual machine: appending and syncing 1, 10 and 100 entries of
+//! 280 bytes takes 78, 87 and 88 µs (the append alone 3, 3 and 6 µs). Opening 222,000 entries takes 0.14 s.
 //!
-//! # Room
-//! An append never allocates as long as its caller keeps this rule: *while [`Wal::has_reserve`] was last seen
-//! true, the bytes admitted since then and not yet appended are at most [`Wal::reserve_bytes`]* (an
-//! entry counts its body and [`ENTRY_BYTES_MAX`]). All of them fit into the spare segment, whatever is left
-//! of the active one. When the spare is used up, admission closes until [`Wal::prepare_reserve`] has made
-//! another; what was admitted before still fits. The caller should keep to half of it: votes and
-//! snapshot marks take room, too.
+//! # Disk space
+//! An append never allocates disk space if the caller follows this rule: *after last seeing [`Wal::has_reserve`] return
+//! true, admit at most [`Wal::reserve_bytes`] of data that is not yet appended*, counting each entry as its body plus
+//! [`ENTRY_BYTES_MAX`]. That data fits into the spare segment, however full the active one is. Once the spare is taken,
+//! stop admitting until [`Wal::prepare_reserve`] has created another; admitted data still fits. Callers should stay
+//! within half the limit, because votes and snapshot marks also take space.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -36,22 +35,21 @@ mod snapshots;
 
 pub use restore::RestoreError;
 
-/// What an entry takes besides its body, at most: its record, and a frame if it is appended alone.
+/// Maximum overhead of an entry: its record header, plus a frame header and padding if it is appended alone.
 pub const ENTRY_BYTES_MAX: u64 = (ENTRY_BYTES + HEAD_BYTES + ALIGN) as u64;
 
-/// Smallest segment: room for the first frame and something useful.
+/// The smallest segment that holds the first frame and some entries.
 const SEGMENT_BYTES_MIN: u64 = 4096;
-/// Largest segment: recovery reads one whole, and lengths are 32 bits.
+/// Limited because recovery loads a whole segment and lengths are 32 bits.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
-/// Kept of the encoding buffer after a larger append.
+/// Capacity to which the encoding buffer shrinks after a large append.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
-/// Where and how large.
 #[derive(Clone, Debug)]
 pub struct WalConfig {
     /// The data folder.
     pub dir: PathBuf,
-    /// A folder for the log's segments alone, on a disk of their own perhaps; `None`: in the data folder.
+    /// A separate folder for the segments, for example on a dedicated disk. Defaults to the data folder.
     pub log_dir: Option<PathBuf>,
     /// Size of a segment file, a multiple of 8 between 4 KiB and 1 GiB (rounded and clamped). One append
     /// must fit into one segment.
@@ -61,11 +59,11 @@ pub struct WalConfig {
 }
 
 impl WalConfig {
-    /// The defaults, in this folder.
+    /// Returns the default configuration for `dir`.
     ///
-    /// 64 MiB: at 20 MB/s of log a segment lasts three seconds, so rotation (about a millisecond) does not
-    /// show, and a small store reserves 128 MiB with its spare, of which it writes a few. 2 snapshots: one to start from and one to
-    /// fall back on; each is as large as the whole state.
+    /// Segments are 64 MiB. At 20 MB/s one lasts three seconds, so the rotation time (about 1 ms) is negligible. A
+    /// small store reserves 128 MiB including the spare, but writes only a few. Two snapshots are kept, the newest and
+    /// a fallback; each is as large as the whole state.
     #[must_use]
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
@@ -76,7 +74,6 @@ impl WalConfig {
         }
     }
 
-    /// The same with the log in a folder of its own, if there is one.
     #[must_use]
     pub fn with_log(self, log_dir: Option<&Path>) -> Self {
         Self {
@@ -86,22 +83,20 @@ impl WalConfig {
     }
 }
 
-/// Whose log it is. Written into a new folder, checked in an existing one.
+/// The ids of the log's owner. Written to a new folder and verified in an existing one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
     pub cluster: u64,
-    /// The member.
     pub member: u64,
 }
 
-/// What the folder held. All of it is durable.
+/// The contents of an opened data folder. All of it is durable.
 pub struct Recovered<D: Disk> {
     /// The folder was new.
     pub fresh: bool,
-    /// The newest snapshot that is whole and that the log continues.
+    /// The newest intact snapshot that the log continues.
     pub snapshot: Option<RecoveredSnapshot<D>>,
-    /// Why newer snapshots were passed over.
+    /// The errors for which newer snapshots were skipped.
     pub snapshots_refused: Vec<OpenError>,
     /// The last vote.
     pub vote: Option<Vote>,
@@ -111,24 +106,19 @@ pub struct Recovered<D: Disk> {
     pub cut: Option<Cut>,
 }
 
-/// What [`Wal::look`] saw.
+/// The result of [`Wal::look`].
 pub struct Seen<D: Disk> {
-    /// Whose the folder is.
     pub identity: Identity,
-    /// What it holds.
     pub recovered: Recovered<D>,
-    /// Held, it keeps stores from starting on the folder.
+    /// No store can start on the folder while these are held.
     pub locks: Vec<D::Lock>,
 }
 
-/// A torn tail that was removed: writes that were under way, never acknowledged, at a crash.
+/// A torn tail: unacknowledged writes that were in flight at a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// In which file.
     pub file: PathBuf,
-    /// From where.
     pub offset: u64,
-    /// How much.
     pub bytes: u64,
 }
 
@@ -151,9 +141,9 @@ pub struct Wal<D: Disk> {
     terms: Terms,
     vote: Option<Vote>,
     mark: Option<Mark>,
-    /// A write or sync failed: what is on disk is unknown.
+    /// A write or sync failed, so the state on disk is unknown.
     poisoned: bool,
-    /// The frame being built; kept for its memory.
+    /// Reusable buffer for encoding frames.
     buffer: Vec<u8>,
     _locks: Vec<D::Lock>,
 }
@@ -166,28 +156,29 @@ struct Active<F> {
     seed: Seed,
     /// Where the next frame goes.
     end: u64,
-    /// Its size.
+    /// The file size.
     bytes: u64,
-    /// Up to where zeros were written ahead of need.
+    /// The offset up to which the file has been zero-filled.
     zeroed: u64,
     /// As in [`Sealed`].
     last_index: u64,
 }
 
 impl<F> Active<F> {
-    /// Zeros are written twice as far as the segment is used: soon enough for a busy store, and no waste for a small one.
+    /// Whether more zero-filling is due. It runs to twice the used length, which is early enough for a busy store and
+    /// wastes little in a small one.
     fn lacks_zeros(&self) -> bool {
         self.zeroed < self.bytes.min(2 * self.end)
     }
 
-    /// From here on, the next segment gets its zeros.
+    /// Zero-filling of the spare segment starts at this point.
     fn is_quarter_full(&self) -> bool {
         self.end > self.bytes / 4
     }
 }
 
 impl<D: Disk> Wal<D> {
-    /// Whose the folder is; `None` when it is new. Needs no lock and changes nothing.
+    /// Reads the folder's identity; `None` for a new folder. Takes no lock and changes nothing.
     ///
     /// # Errors
     /// When the identity file is damaged, of another version, or cannot be read.
@@ -195,7 +186,7 @@ impl<D: Disk> Wal<D> {
         Folder::new(dir).identity(disk)
     }
 
-    /// Writes an empty frame and syncs: what is before it can from now on be told from a torn tail.
+    /// Writes and syncs an empty frame, so that corruption of earlier frames cannot be mistaken for a torn tail.
     fn mark_end(&mut self) -> Result<(), WalError> {
         if self.active.end + HEAD_BYTES as u64 <= self.active.bytes {
             self.write_frame(std::iter::empty())?;
@@ -204,14 +195,14 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Writes the records as one frame: after a crash, all of them are there or none, once everything appended
-    /// before is there. Durable only after [`Wal::sync`].
+    /// Writes the records as one frame. After a crash, either none of them are recovered, or all of them and all
+    /// earlier appends. They are durable only after [`Wal::sync`].
     ///
     /// # Errors
     /// `NoSpace` and `TooLarge`: nothing was written. Others are fatal.
     ///
     /// # Panics
-    /// When an entry leaves a gap after the one before it: such a log could not be opened again.
+    /// If an entry would leave a gap in the log, which could then not be reopened.
     pub fn append(&mut self, records: &[Record]) -> Result<(), WalError> {
         self.check()?;
         let mut next = self.terms.next_index();
@@ -221,7 +212,7 @@ impl<D: Disk> Wal<D> {
             if let Record::Entry(entry) = record {
                 assert!(
                     next.is_none_or(|next| entry.index <= next),
-                    "entry {} appended to a log that goes on with {next:?}",
+                    "entry {} would leave a gap in the log: the next index is {next:?}",
                     entry.index
                 );
                 next = Some(entry.index + 1);
@@ -244,11 +235,11 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Makes everything appended durable. Does nothing when it is already.
+    /// Makes all appends durable. Does nothing if they already are.
     ///
     /// # Errors
-    /// Fatal: after one, nothing is known about what was appended since the last success, and a second
-    /// attempt may report success for bytes the system has dropped.
+    /// All errors are fatal: any append since the last successful sync may be lost, and a retry may report success for
+    /// data that the kernel has dropped.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.check()?;
         if self.durable + 1 == self.sequence_next {
@@ -260,14 +251,14 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Bytes of records that always fit while there is a spare segment; also the largest append. See
-    /// the part on room above.
+    /// Returns the record bytes that are guaranteed to fit while a spare segment exists; also the largest append. See
+    /// "Disk space" in the module documentation.
     #[must_use]
     pub const fn reserve_bytes(&self) -> u64 {
         self.segment_bytes - CARRY_BYTES as u64
     }
 
-    /// The spare segment stands ready, and enough zeros are written ahead.
+    /// Whether the spare segment is ready and zero-filling is far enough ahead.
     #[must_use]
     pub fn has_reserve(&self) -> bool {
         !self.active.lacks_zeros()
@@ -278,8 +269,8 @@ impl<D: Disk> Wal<D> {
             }
     }
 
-    /// Does a slice of the work of making the spare segment and of writing zeros ahead, about a millisecond; true when
-    /// nothing is left to do. To be called again and again, between appends, while [`Wal::has_reserve`] is false.
+    /// Spends about a millisecond on creating the spare segment or zero-filling. Returns true when no work remains.
+    /// Call repeatedly between appends while [`Wal::has_reserve`] is false.
     ///
     /// # Errors
     /// `NoSpace`: close admission and try again later. Others are fatal.
@@ -297,8 +288,8 @@ impl<D: Disk> Wal<D> {
         Ok(self.has_reserve())
     }
 
-    /// Writes a slice of zeros behind the end of the active segment. Its sync covers frames as well, so those are synced
-    /// before by their own, whose failure is told.
+    /// Zero-fills one slice after the end of the active segment. Syncs pending frames first, so that a failure to
+    /// persist them is reported as a failed log sync.
     fn zero_ahead(&mut self) -> Result<(), WalError> {
         self.sync()?;
         let Active {
@@ -318,14 +309,13 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Entries up to and including `index` are no longer needed: removes the segments that hold nothing
-    /// else (the first of them becomes the spare, if there is none). Never goes beyond the newest snapshot.
-    /// Returns how many were removed.
+    /// Removes the segments that hold only entries up to `index`, but never past the newest snapshot. Recycles the
+    /// first one if there is no spare. Returns the number removed.
     ///
-    /// An older snapshot can only be fallen back on while the entries above it are there.
+    /// An older snapshot is usable as a fallback only while the entries after it remain.
     ///
     /// # Errors
-    /// Fatal.
+    /// All errors are fatal.
     pub fn purge(&mut self, index: u64) -> Result<usize, WalError> {
         self.check()?;
         let index = index.min(self.mark.map_or(0, |mark| mark.index));
@@ -338,7 +328,7 @@ impl<D: Disk> Wal<D> {
             } else {
                 self.disk.remove(&path)
             };
-            // One by one, oldest first: a power cut must not leave a hole.
+            // Sync after each removal, oldest first, so that a power failure cannot leave a gap.
             let gone = gone.and_then(|()| self.disk.sync_dir(self.folder.log()));
             self.poisoned |= gone.is_err();
             gone.map_err(|source| WalError::Io {
@@ -358,7 +348,7 @@ impl<D: Disk> Wal<D> {
         Ok(removed)
     }
 
-    /// The file is of the size segments have now.
+    /// Whether the file has the currently configured segment size.
     fn is_whole(&self, path: &Path) -> bool {
         self.disk
             .open(path)
@@ -366,15 +356,14 @@ impl<D: Disk> Wal<D> {
             .is_ok_and(|bytes| bytes == self.segment_bytes)
     }
 
-    /// Number of segment files in use, the spare not counted. Grows with what lies above the purged index:
-    /// when it passes the bound (`max-wals`), it is time for a snapshot.
+    /// Returns the number of segments, excluding the spare. When it exceeds `max-wals`, the caller should take a
+    /// snapshot and purge.
     #[must_use]
     pub fn segments(&self) -> usize {
         self.sealed.len() + 1
     }
 
-    /// Syncs, marks the end, so that everything before it can be told from a torn tail, and lets go of the
-    /// folder.
+    /// Syncs, writes an end marker so that earlier frames cannot be mistaken for a torn tail, and unlocks the folder.
     ///
     /// # Errors
     /// As [`Wal::sync`].
@@ -391,8 +380,8 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// From here on, a failure leaves the disk in an unknown state. A full disk is no exception: where
-    /// blocks are allocated ahead it cannot be, and elsewhere part of the frame may have been written.
+    /// Poisons the log if `result` is an error, because the state on disk is then unknown. That includes a full disk:
+    /// it cannot occur with preallocated blocks, and otherwise part of the frame may have been written.
     fn poison(
         &mut self,
         result: std::io::Result<()>,
@@ -408,7 +397,7 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Goes over to the next segment unless a frame with so many bytes of records fits.
+    /// Rotates to the next segment if a frame with `records_bytes` does not fit into the active one.
     fn make_room(&mut self, records_bytes: usize) -> Result<(), WalError> {
         let bytes = frame_bytes(records_bytes) as u64;
         if bytes > self.reserve_bytes() {
@@ -424,7 +413,7 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Writes one frame at the end of the active segment, where there is room for it.
+    /// Appends one frame to the active segment, which must have space for it.
     fn write_frame<'a>(&mut self, items: impl Iterator<Item = Item<'a>>) -> Result<(), WalError> {
         let place = Place {
             sequence: self.sequence_next,
@@ -445,12 +434,12 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Begins the next segment. It gets its name when everything before it, and its own first frame, are
+    /// Starts the next segment. It gets its final name only after all earlier frames and its own first frame are
     /// durable.
     fn rotate(&mut self) -> Result<(), WalError> {
-        // It is written no further.
+        // The old segment needs no more zero-filling.
         self.active.zeroed = self.active.bytes;
-        // Only where the caller did not keep to the rule on room.
+        // The spare is missing only if the caller broke the disk space rule.
         while !self.reserve.is_ready() {
             self.prepare_reserve()?;
         }
@@ -510,7 +499,7 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-/// The records of a first frame.
+/// Returns the records that begin a new segment.
 fn carry(
     start: Start,
     mark: Option<Mark>,

@@ -147,7 +147,7 @@ fn a_damaged_middle_names_file_record_and_offset() {
     assert_eq!((named, *record, *offset), (&file, 2, 160));
     assert_eq!(
         error.to_string(),
-        "/data/0000000000000001.wal: record 2 at offset 160 is damaged: the next file says that the log goes on here"
+        "/data/0000000000000001.wal: record 2 at offset 160 is damaged: the next segment proves that the log continued here"
     );
     assert!(
         error
@@ -244,7 +244,7 @@ fn a_folder_of_another_member_or_version_or_in_use_is_refused() {
     assert!(
         error
             .hint()
-            .is_some_and(|hint| hint.contains("newer program"))
+            .is_some_and(|hint| hint.contains("newer release"))
     );
 }
 

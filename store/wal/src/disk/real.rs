@@ -1,4 +1,5 @@
-//! The operating system's disk.
+//! Implements [`Disk`] on the real file system.
+//! Uses `flock`, `fallocate` and `fdatasync`; only the owner can access the files it creates.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -14,11 +15,9 @@ const FILE_MODE: u32 = 0o600;
 /// As [`FILE_MODE`].
 const DIR_MODE: u32 = 0o700;
 
-/// The operating system's files.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
-/// A file of the operating system.
 #[derive(Debug)]
 pub struct RealFile(File);
 
@@ -41,7 +40,7 @@ impl Disk for RealDisk {
             .recursive(true)
             .mode(DIR_MODE)
             .create(path)?;
-        // Every ancestor may be new; the sync of one that is not costs nothing worth saving here.
+        // Any ancestor may be new. Syncing the existing ones too is cheap.
         path.ancestors()
             .skip(1)
             .filter(|p| !p.as_os_str().is_empty())
@@ -51,7 +50,7 @@ impl Disk for RealDisk {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(dir)? {
-            // A name that is not UTF-8 is none of ours.
+            // The log never creates non-UTF-8 names.
             if let Ok(name) = entry?.file_name().into_string() {
                 names.push(name);
             }

@@ -1,4 +1,5 @@
-//! Opening a folder: making a new one, or reading, checking and repairing what is there.
+//! Opens a data folder.
+//! Creates a new one, or recovers an existing log, picks its snapshot and removes a torn tail.
 
 use super::{Active, Recovered, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Seen, Wal, WalConfig, carry};
 use crate::disk::{Disk, DiskFile};
@@ -12,14 +13,11 @@ use crate::snapshot::RecoveredSnapshot;
 use crate::terms::Terms;
 use crate::wal::Identity;
 
-/// Copied at once when the end of the log is written again; mostly it is one batch.
+/// Chunk size for rewriting the log's tail, which is usually one batch.
 const REWRITE_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> Wal<D> {
-    /// Opens the folder, or makes it.
-    ///
-    /// # Errors
-    /// See [`OpenError`]; a log that was refused is as it was.
+    /// Opens the data folder, creating it if needed. A log that is refused is left unchanged.
     pub fn open(
         disk: D,
         config: WalConfig,
@@ -58,11 +56,8 @@ impl<D: Disk> Wal<D> {
         Ok((wal, recovered))
     }
 
-    /// Reads a folder that no store runs on, and changes nothing in it: a torn tail stays where it is. `None` when it is no
-    /// folder of a member.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
+    /// Reads a stopped member's folder without repairing it; a torn tail is left in place. Returns `None` if the folder
+    /// has no identity file.
     pub fn look(disk: &D, config: &WalConfig) -> Result<Option<Seen<D>>, OpenError> {
         let folder = Folder::of(config.dir.clone(), config.log_dir.clone());
         let Some(identity) = folder.identity(disk)? else {
@@ -88,7 +83,7 @@ impl<D: Disk> Wal<D> {
         }))
     }
 
-    /// Reads a folder that is ours and was made.
+    /// Recovers the log from a locked, initialized folder.
     pub(super) fn read(
         disk: D,
         folder: Folder,
@@ -169,13 +164,12 @@ impl<D: Disk> Wal<D> {
         ))
     }
 
-    /// Makes what was read durable (a killed process leaves its last writes in memory only), removes a
-    /// torn tail and what was never finished.
+    /// Makes the recovered data durable, because a killed process may have left its last writes only in the page cache.
+    /// Removes a torn tail and unfinished files.
     ///
-    /// From `unsure` on, what was read is written again before the sync: after a failed one the system
-    /// shows the bytes and believes them to be on disk, so that a sync alone would report success for
-    /// what the next power cut takes away (Rebello et al., "Can applications recover from fsync failures?",
-    /// USENIX ATC 2020).
+    /// The data from `unsure` on is rewritten before the sync. After a failed sync, the kernel still serves those pages
+    /// but treats them as clean, so a sync alone would report success for data that the next power failure loses
+    /// (Rebello et al., "Can applications recover from fsync failures?", USENIX ATC 2020).
     fn settle(&mut self, unsure: u64, torn: bool) -> Result<(), OpenError> {
         let Active {
             path,
@@ -226,7 +220,7 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-/// Writes what stands between two offsets once more.
+/// Reads the bytes in `from..to` and writes them back.
 fn rewrite<F: DiskFile>(file: &F, mut from: u64, to: u64) -> std::io::Result<()> {
     let mut bytes = Vec::new();
     while from < to {
@@ -239,7 +233,7 @@ fn rewrite<F: DiskFile>(file: &F, mut from: u64, to: u64) -> std::io::Result<()>
     Ok(())
 }
 
-/// The size of a segment, in bounds.
+/// Returns the configured segment size, clamped and aligned.
 pub(super) fn segment_bytes(config: &WalConfig) -> u64 {
     let bytes = config
         .segment_bytes
@@ -247,8 +241,8 @@ pub(super) fn segment_bytes(config: &WalConfig) -> u64 {
     bytes / ALIGN as u64 * ALIGN as u64
 }
 
-/// Makes an empty first segment in a folder that is begun: of so many bytes, the first `zeros_bytes` of which are written
-/// now. [`Wal::prepare_reserve`] writes the rest while the log is open.
+/// Creates the empty first segment and zero-fills its first `zeros_bytes`. [`Wal::prepare_reserve`] fills the rest
+/// while the log is open.
 pub(super) fn make<D: Disk>(
     disk: &D,
     folder: &Folder,
@@ -284,7 +278,7 @@ pub(super) fn make<D: Disk>(
     write().map_err(|e| OpenError::io("write", &path, e))
 }
 
-/// The newest snapshot that is whole and that the log continues, and why newer ones are not.
+/// Returns the newest intact snapshot that the log continues, and the errors of any newer ones.
 #[allow(clippy::type_complexity)]
 fn choose<D: Disk>(
     disk: &D,
@@ -308,7 +302,7 @@ fn choose<D: Disk>(
     if !found.contains(&(mark.index, mark.term)) {
         refused.push(missing(folder, Some(mark)));
     }
-    // One above the mark was never finished: the log goes on as if it were not there.
+    // A snapshot newer than the mark was never completed and is ignored.
     for name in found
         .into_iter()
         .rev()

@@ -1,4 +1,5 @@
-//! A new folder that begins with a snapshot, made so that it counts whole or not at all.
+//! Creates a new data folder from a snapshot.
+//! The restore is atomic: no store can start on the folder until it has completed.
 
 use std::path::PathBuf;
 
@@ -13,34 +14,30 @@ use crate::record::{Record, Vote};
 use crate::reserve::SLICE_BYTES;
 use crate::wal::Identity;
 
-/// Why a snapshot was not restored. Unless the folder was taken already, it holds at most an interrupted restore,
-/// on which no store starts.
+/// Why a restore failed. Unless the folder was already in use, it contains at most an interrupted restore, on which no
+/// store starts.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// The folder is not empty.
-    #[error("folder {} is not empty: it holds {found:?}", .dir.display())]
+    #[error("folder {} is not empty: it contains {found:?}", .dir.display())]
     Occupied {
-        /// The folder.
         dir: PathBuf,
-        /// One of the names in it.
+        /// The name of one file in the folder.
         found: String,
     },
-    /// It cannot be made.
-    #[error("make the data folder")]
+    #[error("create the data folder")]
     Folder(#[from] OpenError),
-    /// It cannot be filled.
     #[error("write the snapshot")]
     Write(#[from] WalError),
 }
 
 impl RestoreError {
-    /// What a person can do.
+    /// Returns advice for the operator.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Occupied { .. } => {
-                Some("name a folder that is empty or does not exist yet".to_owned())
+                Some("choose a folder that is empty or does not exist yet".to_owned())
             }
             Self::Folder(error) => error.hint(),
             Self::Write(error) => error.hint(),
@@ -49,20 +46,14 @@ impl RestoreError {
 }
 
 impl<D: Disk> Wal<D> {
-    /// What stands in the way of a restore into the folder; nothing does in one that does not exist, is empty, or
-    /// holds a restore that was interrupted.
-    ///
-    /// # Errors
-    /// When the folder cannot be listed.
+    /// Returns the name of a file that prevents a restore. Returns `None` if the folder is missing, empty or contains
+    /// an interrupted restore.
     pub fn occupant(disk: &D, config: &WalConfig) -> Result<Option<String>, OpenError> {
         Folder::of(config.dir.clone(), config.log_dir.clone()).occupant(disk)
     }
 
-    /// Makes a folder whose log begins with a snapshot of everything up to entry `index` of `term`, and with
-    /// that vote. `chunks` gives its content bit by bit.
-    ///
-    /// # Errors
-    /// See [`RestoreError`].
+    /// Creates a data folder whose log starts with a snapshot at `index` and `term`, followed by `vote`. `chunks`
+    /// yields the snapshot's content.
     pub fn restore(
         disk: &D,
         config: WalConfig,

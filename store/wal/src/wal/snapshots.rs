@@ -1,4 +1,5 @@
-//! Snapshots beside the log: begun, finished and marked, dropped when there are more than enough.
+//! The log's snapshot operations.
+//! Starts a snapshot, completes it with a mark in the log, and removes old snapshot files.
 
 use super::Wal;
 use crate::disk::Disk;
@@ -11,7 +12,7 @@ impl<D: Disk> Wal<D> {
     /// Begins a snapshot of everything up to entry `index`, of `term`.
     ///
     /// # Errors
-    /// `NoSpace` and `TooLarge`: there is no snapshot, the log is not harmed. Others are fatal.
+    /// After `NoSpace` or `TooLarge` the log is intact. Other errors are fatal.
     pub fn snapshot_begin(
         &mut self,
         index: u64,
@@ -22,12 +23,12 @@ impl<D: Disk> Wal<D> {
         SnapshotWriter::create(&self.disk, &self.folder, self.identity, (index, term), meta)
     }
 
-    /// Makes the snapshot durable and the one to start from, and syncs the log. One that does not continue
-    /// the log (it came from another member) replaces it: the next entry is `index + 1`. One that is
-    /// older than the newest is dropped.
+    /// Makes the snapshot durable, marks it as the recovery point and syncs the log. A snapshot that does not match the
+    /// log (one from another member) replaces it, and the next entry is `index + 1`. A snapshot that is not newer than
+    /// the current one is discarded.
     ///
     /// # Errors
-    /// `NoSpace`: the snapshot is given up, the log is not harmed. Others are fatal.
+    /// After `NoSpace` the snapshot is discarded and the log is intact. Other errors are fatal.
     pub fn snapshot_finish(&mut self, writer: SnapshotWriter<D>) -> Result<(), WalError> {
         self.check()?;
         let mark = Mark {
@@ -55,7 +56,7 @@ impl<D: Disk> Wal<D> {
         self.drop_snapshots()
     }
 
-    /// Removes the oldest snapshots beyond the bound.
+    /// Removes the oldest snapshots in excess of `snapshots_max`.
     fn drop_snapshots(&mut self) -> Result<(), WalError> {
         let dir = self.folder.snapshots();
         let names = self
@@ -74,9 +75,6 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Opens the newest snapshot, to send it to another member.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
     pub fn snapshot(&self) -> Result<Option<RecoveredSnapshot<D>>, OpenError> {
         self.mark
             .map(|mark| {
