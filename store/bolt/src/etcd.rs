@@ -1,14 +1,13 @@
-//! What etcd keeps in a snapshot, and what of it our machine is.
+//! Converts between etcd's snapshot contents and the state machine.
 //!
-//! The form is that of etcd 3.5, which 3.4 to 3.7 read: it says neither its own version nor the cluster's, which
-//! only later ones insist on. In the bucket `key` stands every version of every key under its revision:
+//! Exports use the layout of etcd 3.5, which 3.4 to 3.7 can read: it omits the storage and cluster versions that only
+//! later layouts require. The `key` bucket stores every version of every key, keyed by revision:
 //!
 //! ```text
-//! main revision 8 | '_' | number within it 8 | 't' if deleted        numbers big-endian, so that they sort
+//! main revision 8 | '_' | sub-revision 8 | 't' if deleted        numbers big-endian, so that they sort
 //! ```
 //!
-//! Behind the pages a snapshot has the SHA-256 of all of them; that is the business of who reads and writes
-//! files and streams.
+//! A snapshot ends with the SHA-256 of all pages. The callers that handle files and streams write and verify it.
 
 mod auth;
 mod export;
@@ -22,10 +21,10 @@ mod tests;
 pub use export::Export;
 pub use import::{ImportError, Imported, import};
 
-/// Bytes of the checksum behind the pages.
+/// Size of the SHA-256 that follows the pages.
 pub const DIGEST_BYTES: u64 = 32;
 
-/// The etcd release from which on a snapshot of ours can be restored with everything in it.
+/// The oldest etcd release that can fully restore an exported snapshot.
 pub const SINCE_RELEASE: &str = "3.5.0";
 
 /// Names of the buckets.

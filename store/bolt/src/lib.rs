@@ -1,10 +1,8 @@
-//! Snapshots in etcd's file format, read and written as bytes.
+//! Reads and writes snapshots in etcd's file format. Does no I/O: input comes from a [`Source`], output is bytes.
 //!
-//! `page.rs` holds the bytes of bbolt's pages, `tree.rs` reads a file of them and believes nothing in it,
-//! `loader.rs` writes one from sorted pairs in a single pass. `etcd/` is what etcd keeps in such a file and
-//! what of it our machine is: start at [`etcd::Export`] and [`etcd::import`].
-//!
-//! Pure: a file is whatever a [`Source`] reads, and what is written comes out as bytes.
+//! `page.rs` defines bbolt's page layout, `tree.rs` reads and validates a file, and `loader.rs` writes one sequentially
+//! from sorted pairs. `etcd/` maps etcd's buckets to the state machine. Start reading at [`etcd::Export`] and
+//! [`etcd::import`].
 
 pub mod etcd;
 mod loader;

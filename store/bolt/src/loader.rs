@@ -1,8 +1,7 @@
-//! Writing a bbolt file from pairs that come sorted: each page once, front to back, never more in memory than
-//! one page of each level.
+//! Bulk-loads a bbolt file from sorted pairs. Pages are written once, in order, with one per tree level in memory.
 //!
-//! A file begins with where everything is, which is known only at its end. So it is loaded twice: a dry run
-//! counts pages, and with the [`Layout`] it finds the second run writes. Both do the same, so the bytes agree.
+//! The meta pages come first but depend on the rest of the file, so loading runs twice: a dry run computes the
+//! [`Layout`], and a second run with the same input writes the bytes.
 //!
 //! ```text
 //! page 0, 1   meta        2   freelist, empty        3 …   leaves and branches as they fill up, the root last
@@ -12,13 +11,13 @@ use std::collections::BTreeMap;
 
 use crate::page::{BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, Head, Meta, flag};
 
-/// The page size of nearly every machine etcd runs on; it reads files of any.
+/// The page size on nearly all of etcd's platforms. etcd reads files with any page size.
 const PAGE_BYTES: usize = 4096;
-/// Behind the meta pages and the freelist.
+/// The first page after the meta pages and the freelist.
 const FIRST_PAGE: u64 = 3;
 const FREELIST_PAGE: u64 = 2;
 
-/// Where what is in a file: all that a dry run finds out.
+/// The page count and root page, as computed by a dry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     pages: u64,
@@ -34,7 +33,7 @@ impl Layout {
     }
 }
 
-/// A file being written; see the module.
+/// A bbolt file being written.
 #[derive(Debug)]
 pub struct Loader {
     page_bytes: usize,
@@ -47,11 +46,11 @@ pub struct Loader {
     levels: Vec<Node>,
     /// The bucket being loaded.
     name: Option<Vec<u8>>,
-    /// Root pages of those before; `None` for one without pairs.
+    /// Root pages of the finished buckets; `None` for an empty bucket.
     roots: BTreeMap<Vec<u8>, Option<u64>>,
 }
 
-/// A page that still fills up.
+/// A page being filled.
 #[derive(Debug, Default)]
 struct Node {
     elements: Vec<Element>,
@@ -59,28 +58,28 @@ struct Node {
     data_bytes: usize,
     /// Key of its first element.
     first: Vec<u8>,
-    /// There is one before it on its level, and so a level above.
+    /// An earlier page exists on this level, so this one is not the root.
     follows: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Element {
-    /// Of a leaf's element.
+    /// Used only in leaves.
     flags: u32,
-    /// Of a branch's element.
+    /// Used only in branches.
     child: u64,
     key_bytes: usize,
     value_bytes: usize,
 }
 
 impl Loader {
-    /// A run that only counts.
+    /// Starts a dry run, which only counts pages.
     #[must_use]
     pub fn dry() -> Self {
         Self::new(PAGE_BYTES, None)
     }
 
-    /// The run that writes, after a dry one with the same pairs.
+    /// Starts the writing run. It must receive the same pairs as the dry run.
     #[must_use]
     pub fn writing(layout: Layout) -> Self {
         let mut loader = Self::new(layout.page_bytes, Some(layout));
@@ -125,37 +124,37 @@ impl Loader {
         }
     }
 
-    /// Begins a bucket; what is put from now on is in it. Buckets come in any order.
+    /// Starts the bucket for the following puts. Buckets may come in any order.
     pub fn bucket(&mut self, name: &[u8]) {
         self.end_bucket();
         self.name = Some(name.to_vec());
     }
 
-    /// Adds a pair, whose key is above those before it in the bucket. `write` appends the value, which has
-    /// `value_bytes`; a dry run does not ask for it.
+    /// Adds a pair; keys must ascend within a bucket. `write` must append exactly `value_bytes` bytes and is not called
+    /// in a dry run.
     pub fn put(&mut self, key: &[u8], value_bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
         self.add_pair(key, 0, value_bytes, write);
     }
 
-    /// Bytes that can be taken.
+    /// Returns the number of bytes that [`Loader::take`] would return.
     #[must_use]
     pub fn ready(&self) -> usize {
         self.out.len()
     }
 
-    /// Takes the bytes written since the last time, in the order of the file.
+    /// Returns the output produced since the last call.
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.out)
     }
 
-    /// Ends the file; the last bytes are ready then.
+    /// Finishes the file. Call [`Loader::take`] afterwards for the last bytes.
     ///
     /// # Panics
-    /// When what was written is not what the dry run counted.
+    /// If the layout differs from the dry run's.
     pub fn finish(&mut self) -> Layout {
         self.end_bucket();
         for (name, root) in std::mem::take(&mut self.roots) {
-            // A bucket without pairs carries its only, empty, page with it, as bbolt writes it.
+            // Like bbolt, store an empty bucket's only page inline.
             let value_bytes = BUCKET_BYTES + root.map_or(HEAD_BYTES, |_| 0);
             self.add_pair(&name, flag::BUCKET, value_bytes, |out| {
                 out.extend_from_slice(&root.unwrap_or(0).to_le_bytes());
@@ -178,7 +177,10 @@ impl Loader {
             page_bytes: self.page_bytes,
         };
         if let Some(layout) = self.layout {
-            assert_eq!(layout, found, "the dry run and the run that wrote differ");
+            assert_eq!(
+                layout, found,
+                "the written layout differs from the dry run's"
+            );
         }
         found
     }
@@ -212,7 +214,7 @@ impl Loader {
         }
     }
 
-    /// Adds an element and its key to the open page of a level; a full one is written before.
+    /// Adds an element and its key to the open page of `level`, first flushing the page if it is full.
     fn add(&mut self, level: usize, key: &[u8], element: Element) {
         if self.levels.len() == level {
             self.levels.push(Node::default());
@@ -235,7 +237,7 @@ impl Loader {
         }
     }
 
-    /// Writes the open page of a level and names it to the level above.
+    /// Writes the open page of `level` and adds it to its parent.
     fn close(&mut self, level: usize) {
         let child = self.write(level);
         let node = &mut self.levels[level];
@@ -250,7 +252,7 @@ impl Loader {
         self.add(level + 1, &first, element);
     }
 
-    /// Writes what is open of the tree; its root page, `None` when nothing was put.
+    /// Flushes all open pages and returns the root page; `None` if the tree is empty.
     fn end_tree(&mut self) -> Option<u64> {
         let mut level = 0;
         while level < self.levels.len() {
@@ -267,7 +269,7 @@ impl Loader {
         None
     }
 
-    /// Writes the open page of a level and empties it; its id.
+    /// Writes and clears the open page of `level`, and returns its id.
     fn write(&mut self, level: usize) -> u64 {
         let id = self.next;
         let node = &mut self.levels[level];
@@ -282,7 +284,7 @@ impl Loader {
         let head = Head {
             id,
             flags: if level == 0 { flag::LEAF } else { flag::BRANCH },
-            // Below its largest value by `add`; a value beyond four GiB is none a store takes.
+            // `add` bounds the count, and the store accepts no value near 4 GiB.
             count: u16::try_from(elements.len()).unwrap_or(u16::MAX),
             overflow: u32::try_from(pages - 1).unwrap_or(u32::MAX),
         };
@@ -310,7 +312,7 @@ impl Loader {
         id
     }
 
-    /// A tree of nothing.
+    /// Writes an empty leaf and returns its id.
     fn empty_leaf(&mut self) -> u64 {
         self.levels.push(Node::default());
         let id = self.write(0);
@@ -318,7 +320,7 @@ impl Loader {
         id
     }
 
-    /// Fills the page up.
+    /// Pads the output to a page boundary.
     fn pad(&mut self) {
         let length = self.out.len().next_multiple_of(self.page_bytes);
         self.out.resize(length, 0);

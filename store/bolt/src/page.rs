@@ -1,5 +1,4 @@
-//! The bytes of bbolt's pages, as its source defines them (go.etcd.io/bbolt, `page.go`, `db.go`, `bucket.go`),
-//! in little-endian order.
+//! bbolt's page layout, as defined in go.etcd.io/bbolt (`page.go`, `db.go`, `bucket.go`). Numbers are little-endian.
 //!
 //! ```text
 //! page      id 8 | flags 2 | count 2 | overflow 4 | content, over 1 + overflow pages
@@ -11,28 +10,28 @@
 //! bucket    root page 8 | sequence 8; with root page 0 its only page, a leaf, follows
 //! ```
 
-/// Before every page's content.
+/// Size of a page header.
 pub(crate) const HEAD_BYTES: usize = 16;
 /// An element of a branch or leaf.
 pub(crate) const ELEMENT_BYTES: usize = 16;
 /// Content of a meta page.
 pub(crate) const META_BYTES: usize = 64;
-/// A bucket as its parent's value.
+/// Size of a bucket header, which is stored as a value in the parent bucket.
 pub(crate) const BUCKET_BYTES: usize = 16;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// Smallest and largest page; bbolt takes the system's page size, which lies between.
+/// The accepted range of page sizes. bbolt uses the system's page size.
 const PAGE_BYTES_MIN: u32 = 512;
 const PAGE_BYTES_MAX: u32 = 64 << 10;
 
-/// What a page is.
+/// Page and element flags.
 pub(crate) mod flag {
     pub(crate) const BRANCH: u16 = 0x01;
     pub(crate) const LEAF: u16 = 0x02;
     pub(crate) const META: u16 = 0x04;
     pub(crate) const FREELIST: u16 = 0x10;
-    /// Of a leaf's element: its value is a bucket.
+    /// Marks a leaf element whose value is a bucket.
     pub(crate) const BUCKET: u32 = 0x01;
 }
 
@@ -48,13 +47,13 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?))
 }
 
-/// The head of a page.
+/// A page header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) id: u64,
     pub(crate) flags: u16,
     pub(crate) count: u16,
-    /// Pages that belong to it beside the first.
+    /// Number of additional pages that this page occupies.
     pub(crate) overflow: u32,
 }
 
@@ -78,29 +77,29 @@ impl Head {
     }
 }
 
-/// A meta page: where everything begins.
+/// A meta page, the entry point of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
     pub(crate) page_bytes: u32,
-    /// Root page of the bucket of buckets.
+    /// Root page of the root bucket.
     pub(crate) root: u64,
     pub(crate) freelist: u64,
-    /// Pages in use, free ones included; the next id to give.
+    /// Total number of pages, including free ones.
     pub(crate) pages: u64,
-    /// The newer of two metas counts.
+    /// Of the two meta pages, the one with the higher transaction id is current.
     pub(crate) transaction: u64,
 }
 
-/// Why bytes are no meta page.
+/// Why a meta page is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoMeta {
-    /// They do not begin like one.
+    /// The magic number is wrong.
     Foreign,
     /// Written by a machine of the other byte order.
     ByteOrder,
-    /// A version of bbolt that is not known.
+    /// The format version is not supported.
     Version(u32),
-    /// Its checksum or page size does not hold.
+    /// The checksum or page size is invalid.
     Damaged,
 }
 

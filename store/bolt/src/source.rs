@@ -1,16 +1,17 @@
-//! Where the bytes of a file come from.
+//! Random access to a bbolt file's bytes.
+//! Callers implement it for real files, which keeps I/O out of this crate.
 
 use std::io;
 
-/// A file to read from; it does not change meanwhile.
+/// A file that must not change while it is being read.
 pub trait Source {
-    /// Its length.
+    /// Returns the file's length.
     fn bytes(&self) -> u64;
 
     /// Fills `buffer` from `offset` on.
     ///
     /// # Errors
-    /// `UnexpectedEof` when the file is shorter, else as the system says.
+    /// `UnexpectedEof` if the file is too short, or any I/O error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 }
 

@@ -140,9 +140,9 @@ fn a_file_says_why_it_is_refused() {
     for (change, wanted) in [
         (
             &(|file: &mut Vec<u8>| file.clear()) as &dyn Fn(&mut Vec<u8>),
-            "does not begin like a bbolt file",
+            "not a bbolt file",
         ),
-        (&both_metas(0, 0), "does not begin like a bbolt file"),
+        (&both_metas(0, 0), "not a bbolt file"),
         (&both_metas(4, 3), "version 3, expected 2"),
         (&both_metas(40, 1), "checksum"),
         (
@@ -153,13 +153,19 @@ fn a_file_says_why_it_is_refused() {
             },
             "big-endian",
         ),
-        (&|file| file.truncate(file.len() - 1), "cut off"),
-        (&|file| file[leaf] = 9, "expected its own id in page 3"),
+        (&|file| file.truncate(file.len() - 1), "truncated"),
+        (
+            &|file| file[leaf] = 9,
+            "expected a matching page id in page 3",
+        ),
         (&|file| file[leaf + 8] = 4, "a branch or a leaf in page 3"),
-        (&|file| file[leaf + 12] = 255, "no more overflow"),
-        (&|file| file[leaf + 11] = 255, "as many elements as fit"),
-        (&|file| file[leaf + 16 + 4] = 0, "one behind the other"),
-        (&|file| file[leaf + 16] = 1, "no bucket inside a bucket"),
+        (
+            &|file| file[leaf + 12] = 255,
+            "an overflow count within the file",
+        ),
+        (&|file| file[leaf + 11] = 255, "an element count that fits"),
+        (&|file| file[leaf + 16 + 4] = 0, "non-overlapping"),
+        (&|file| file[leaf + 16] = 1, "no nested bucket"),
     ] {
         let said = changed(change);
         assert!(said.contains(wanted), "{said} instead of {wanted}");
@@ -190,7 +196,7 @@ fn a_cycle_ends() {
         let id = (branch as u64).to_le_bytes();
         file[at + 16 + 8..][..8].copy_from_slice(&id);
         let said = read(&file).unwrap_err().to_string();
-        assert!(said.contains("each page in one place"), "{said}");
+        assert!(said.contains("no page to be referenced twice"), "{said}");
         tried += 1;
     }
     assert!(tried > 1, "{tried}");

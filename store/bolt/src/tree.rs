@@ -1,8 +1,8 @@
-//! Reading a bbolt file whose every byte may be wrong.
+//! Reads an untrusted bbolt file.
 //!
-//! Believed is nothing but what was checked: a page lies inside the file and says its own id, its elements lie
-//! inside it one behind the other, keys ascend over the whole bucket, and no more pages are visited than there
-//! are. So a cycle ends, memory stays below the size of the file, and a value is never handed out twice.
+//! The reader checks that each page lies within the file and carries its own id, that elements lie within the page
+//! without overlap, that keys ascend across the bucket, and that it visits no more pages than the file has. So cycles
+//! terminate, memory use stays below the file size, and no value is returned twice.
 
 use std::io;
 
@@ -11,44 +11,31 @@ use crate::page::{
 };
 use crate::source::Source;
 
-/// bbolt looks for the second meta page at each of these page sizes when the first is damaged.
+/// Page sizes, as powers of two, at which to look for the second meta page if the first is damaged. bbolt does the
+/// same.
 const PAGE_BYTES_TRIED: std::ops::RangeInclusive<u32> = 9..=16;
 
 /// Why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum TreeError {
-    /// Another kind of file.
-    #[error("it does not begin like a bbolt file")]
+    #[error("not a bbolt file")]
     NotBolt,
-    /// bbolt writes numbers as the machine has them.
-    #[error("its numbers are big-endian, expected little-endian")]
+    /// bbolt writes numbers in the machine's native byte order.
+    #[error("the file is big-endian, expected little-endian")]
     ByteOrder,
-    /// A format of later days.
-    #[error("its bbolt format has version {found}, expected 2")]
-    Version {
-        /// The one found.
-        found: u32,
-    },
-    /// Both meta pages are unusable.
-    #[error("neither of its two meta pages has a checksum that holds")]
+    #[error("unsupported bbolt format version {found}, expected 2")]
+    Version { found: u32 },
+    #[error("neither meta page has a valid checksum and page size")]
     Meta,
-    /// The file ends too early.
-    #[error("it is cut off after {found} bytes, expected {expected}")]
+    #[error("truncated after {found} bytes, expected {expected}")]
     CutOff {
-        /// Bytes by its meta page.
+        /// The size according to the meta page.
         expected: u64,
-        /// Bytes there are.
         found: u64,
     },
-    /// Something is not as bbolt writes it.
+    /// A page is malformed.
     #[error("expected {expected} in page {page}")]
-    Damaged {
-        /// Which page.
-        page: u64,
-        /// What should have been there.
-        expected: &'static str,
-    },
-    /// The system refused.
+    Damaged { page: u64, expected: &'static str },
     #[error("read the file")]
     Io(#[from] io::Error),
 }
@@ -63,20 +50,19 @@ pub struct Tree<S> {
 /// A bucket: sorted pairs under a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
-    /// Its name.
     pub name: Vec<u8>,
     content: Content,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Content {
-    /// In a tree with this root page.
+    /// The id of the bucket's root page.
     Tree(u64),
-    /// In a small leaf of its own; with the page it stands in.
+    /// A single leaf stored inside page `page` of the parent bucket.
     Inline { bytes: Vec<u8>, page: u64 },
 }
 
-/// Is handed one key with its value after the other; an error ends it.
+/// Called with each key and value in order; an error stops the traversal.
 pub type Visit<'v, E> = dyn FnMut(&[u8], &[u8]) -> Result<(), E> + 'v;
 
 /// A page with its content.
@@ -87,15 +73,12 @@ struct Page {
     count: usize,
     /// Next element to look at.
     next: usize,
-    /// No element's data may lie before.
+    /// The lowest offset at which the next element's data may start.
     data: usize,
 }
 
 impl<S: Source> Tree<S> {
-    /// Opens the file.
-    ///
-    /// # Errors
-    /// When it is none, or ends before its last page.
+    /// Reads the meta page. Fails if the source is not a bbolt file or is truncated.
     pub fn open(source: S) -> Result<Self, TreeError> {
         let meta = newest_meta(&source)?;
         let expected = meta.pages.saturating_mul(u64::from(meta.page_bytes));
@@ -106,22 +89,18 @@ impl<S: Source> Tree<S> {
         Ok(Self { source, meta })
     }
 
-    /// Where it is read from.
     #[must_use]
     pub const fn source(&self) -> &S {
         &self.source
     }
 
-    /// Bytes of all pages; behind them, snapshots have a checksum.
+    /// Returns the size of all pages, which excludes a snapshot's trailing checksum.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.meta.pages * u64::from(self.meta.page_bytes)
     }
 
-    /// All buckets, by name.
-    ///
-    /// # Errors
-    /// When the file is damaged.
+    /// Returns all buckets, sorted by name.
     pub fn buckets(&self) -> Result<Vec<Bucket>, TreeError> {
         let mut buckets = Vec::new();
         let root = Content::Tree(self.meta.root);
@@ -131,11 +110,11 @@ impl<S: Source> Tree<S> {
                 expected,
             };
             if element.flags & flag::BUCKET == 0 {
-                return Err(damaged("nothing but buckets at the root"));
+                return Err(damaged("only buckets at the root"));
             }
             let root = u64_at(element.value, 0)
                 .filter(|_| element.value.len() >= BUCKET_BYTES)
-                .ok_or_else(|| damaged("a whole bucket"))?;
+                .ok_or_else(|| damaged("a complete bucket header"))?;
             let content = match root {
                 0 => Content::Inline {
                     bytes: element.value[BUCKET_BYTES..].to_vec(),
@@ -152,10 +131,7 @@ impl<S: Source> Tree<S> {
         Ok(buckets)
     }
 
-    /// Visits every pair of the bucket by key.
-    ///
-    /// # Errors
-    /// When the file is damaged, and what `visit` fails with.
+    /// Visits the bucket's pairs in key order. Fails if the file is damaged or `visit` fails.
     pub fn walk<E: From<TreeError>>(
         &self,
         bucket: &Bucket,
@@ -165,7 +141,7 @@ impl<S: Source> Tree<S> {
             if element.flags & flag::BUCKET != 0 {
                 return Err(E::from(TreeError::Damaged {
                     page: element.page,
-                    expected: "no bucket inside a bucket",
+                    expected: "no nested bucket",
                 }));
             }
             visit(element.key, element.value)
@@ -206,7 +182,7 @@ impl<S: Source> Tree<S> {
                     if child.count == 0 {
                         return Err(TreeError::Damaged {
                             page: from,
-                            expected: "no empty page below",
+                            expected: "no reference to an empty page",
                         }
                         .into());
                     }
@@ -224,22 +200,22 @@ impl<S: Source> Tree<S> {
     fn page(&self, id: u64, pages_left: &mut u64) -> Result<Page, TreeError> {
         let damaged = |expected| TreeError::Damaged { page: id, expected };
         if id < 2 || id >= self.meta.pages {
-            return Err(damaged("an id of a page of the file"));
+            return Err(damaged("a page id within the file"));
         }
         let page_bytes = u64::from(self.meta.page_bytes);
         let mut head = [0; HEAD_BYTES];
         self.source.read_at(&mut head, id * page_bytes)?;
-        let head = Head::decode(&head).ok_or_else(|| damaged("a head"))?;
+        let head = Head::decode(&head).ok_or_else(|| damaged("a page header"))?;
         if head.id != id {
-            return Err(damaged("its own id"));
+            return Err(damaged("a matching page id"));
         }
         let pages = 1 + u64::from(head.overflow);
         if pages > self.meta.pages - id {
-            return Err(damaged("no more overflow than the file has pages"));
+            return Err(damaged("an overflow count within the file"));
         }
         *pages_left = pages_left
             .checked_sub(pages)
-            .ok_or_else(|| damaged("each page in one place of the tree"))?;
+            .ok_or_else(|| damaged("no page to be referenced twice"))?;
         let length = usize::try_from(pages * page_bytes)
             .map_err(|_| damaged("a page that fits into memory"))?;
         let mut bytes = vec![0; length];
@@ -308,7 +284,7 @@ impl Page {
         let count = usize::from(head.count);
         let data = HEAD_BYTES + count * ELEMENT_BYTES;
         if data > bytes.len() {
-            return Err(damaged("as many elements as fit"));
+            return Err(damaged("an element count that fits the page size"));
         }
         Ok(Self {
             id,
@@ -322,9 +298,9 @@ impl Page {
 
     fn inline(bytes: Vec<u8>, page: u64) -> Result<Self, TreeError> {
         let damaged = |expected| TreeError::Damaged { page, expected };
-        let head = Head::decode(&bytes).ok_or_else(|| damaged("a whole bucket"))?;
+        let head = Head::decode(&bytes).ok_or_else(|| damaged("a complete inline bucket"))?;
         if head.flags != flag::LEAF {
-            return Err(damaged("a leaf in a bucket of its own"));
+            return Err(damaged("an inline bucket to be a leaf"));
         }
         Self::new(page, bytes, head)
     }
@@ -338,7 +314,8 @@ impl Page {
         Some(HEAD_BYTES + (self.next - 1) * ELEMENT_BYTES)
     }
 
-    /// Two stretches of data of these lengths at `position` behind the element at `at`.
+    /// Returns the byte ranges of the key and value of the element at `at`; `None` if they leave the page or overlap
+    /// earlier data.
     fn stretches(
         &mut self,
         at: usize,
@@ -366,7 +343,7 @@ impl Page {
             .stretches(at, position, lengths)
             .ok_or(TreeError::Damaged {
                 page,
-                expected: "keys and values inside the page, one behind the other",
+                expected: "in-bounds, non-overlapping keys and values",
             })?;
         Ok(Some(Element {
             page,

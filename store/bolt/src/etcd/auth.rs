@@ -1,4 +1,5 @@
-//! Users, roles and whether they count. The key that signs tokens is not in the file: a backup should not let anybody in.
+//! Reads and writes etcd's auth buckets: users, roles and the enabled flag.
+//! The token signing key is not exported, so a backup cannot be used to forge tokens.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,10 +20,9 @@ use crate::tree::{Bucket, Tree};
 const ENABLED: &[u8] = b"authEnabled";
 const REVISION: &[u8] = b"authRevision";
 
-/// Ends a range that has no end.
+/// The `range_end` of an unbounded range.
 const OPEN: &[u8] = b"\0";
 
-/// Writes what the machine has of them.
 pub(super) fn write(loader: &mut Loader, auth: &Auth) {
     let mut numbers = Small::new();
     if *auth != Auth::default() {
@@ -69,7 +69,7 @@ fn permission_message(permission: &Permission) -> message::Permission {
     }
 }
 
-/// Reads them; the key that signs tokens is all zero then.
+/// Reads the auth state. Its token signing key is all zeros.
 pub(super) fn read<S: Source>(tree: &Tree<S>, buckets: &[Bucket]) -> Result<Auth, ImportError> {
     let (mut enabled, mut revision) = (false, None);
     each(tree, buckets, bucket::AUTH, |key, value| {
@@ -106,7 +106,7 @@ pub(super) fn read<S: Source>(tree: &Tree<S>, buckets: &[Bucket]) -> Result<Auth
     Ok(Auth::of_parts(numbers, [0; TOKEN_KEY_BYTES], roles, users))
 }
 
-/// Hands over the pairs of a bucket, which need not be there; `None` says that one is not what it should be.
+/// Calls `take` for each pair of the bucket, if it exists. `take` returns `None` for an invalid pair.
 fn each<S: Source>(
     tree: &Tree<S>,
     buckets: &[Bucket],
@@ -118,7 +118,7 @@ fn each<S: Source>(
     };
     tree.walk(bucket, &mut |key, value| {
         take(key, value)
-            .ok_or_else(|| ImportError::pair(name, key, "a user, a role or their state"))
+            .ok_or_else(|| ImportError::pair(name, key, "a valid user, role or auth setting"))
     })
 }
 

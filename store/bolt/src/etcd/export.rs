@@ -1,4 +1,5 @@
-//! A snapshot of the machine as etcd's, piece by piece.
+//! Streams a state machine snapshot as an etcd snapshot file.
+//! A first pass computes the layout and size; a second pass produces the bytes.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use super::revision::Numbering;
 use super::{auth, bucket, meta};
 use crate::loader::Loader;
 
-/// A snapshot on its way out in etcd's form; sized before the first byte, and never more than a few pages of it
-/// in memory. Owns all it needs, as the cursor does.
+/// An export in progress. Its size is known before the first byte, and only a few pages are in memory at a time. Like
+/// the cursor, it owns its data.
 #[derive(Debug)]
 pub struct Export {
     pairs: Pairs,
@@ -24,19 +25,19 @@ pub struct Export {
     ended: bool,
 }
 
-/// The pairs that are written, in their order.
+/// Produces the file's key-value pairs in order.
 #[derive(Debug)]
 struct Pairs {
     content: SnapshotCursor,
     state: State,
     numbering: Numbering,
-    /// Highest revision among them.
+    /// The highest revision written so far.
     revision: i64,
 }
 
 impl Export {
-    /// Goes through the snapshot once, to know where everything will be: takes time in proportion to its
-    /// records, a hundred nanoseconds each. `term` is that of the last entry it contains.
+    /// Scans the snapshot once to compute the layout, at about 100 ns per record. `term` is the term of its last
+    /// included entry.
     #[must_use]
     pub fn new(content: SnapshotCursor, term: u64) -> Self {
         let mut loader = Loader::dry();
@@ -56,13 +57,13 @@ impl Export {
         }
     }
 
-    /// Length of the whole, without the checksum behind it.
+    /// Returns the total size, excluding the trailing checksum.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The next piece, of about `bytes_aim` bytes or what a single pair takes; `None` after the last.
+    /// Returns the next chunk of about `bytes_aim` bytes (more for a large pair), or `None` at the end.
     pub fn piece(&mut self, bytes_aim: usize) -> Option<Vec<u8>> {
         while self.loader.ready() < bytes_aim && !self.ended {
             if !self.pairs.write(&mut self.loader) {
@@ -86,7 +87,7 @@ impl Pairs {
         }
     }
 
-    /// Writes some versions of keys; false when there are no more.
+    /// Writes the next batch of key versions. Returns false when none remain.
     fn write(&mut self, loader: &mut Loader) -> bool {
         let Some(records) = self.content.records() else {
             return false;
@@ -105,12 +106,12 @@ impl Pairs {
         loader.put(&key, pair.encoded_len(), |out| pair.encode_raw(out));
     }
 
-    /// Writes everything behind the keys.
+    /// Finishes the `key` bucket and writes all other buckets.
     fn end(&mut self, loader: &mut Loader, term: u64) {
         let state = &self.state;
         let revision = state.revision.0;
-        // etcd takes the last key's revision for the current one, or the last compaction if that is higher; an
-        // empty version is how its own tools raise it.
+        // etcd derives the current revision from the last key, or from the last compaction if that is higher. Raise it
+        // with an empty version, as etcd's own tools do.
         if revision > self.revision.max(state.compacted).max(Revision::FIRST.0) {
             let key = self.numbering.next(revision, false).encode();
             loader.put(&key, 0, |_| {});
@@ -157,10 +158,9 @@ impl Pairs {
     }
 }
 
-/// Pairs that are few, in the order a bucket wants them.
+/// The sorted contents of a bucket that is small enough to hold in memory.
 pub(super) type Small = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Writes a bucket of few pairs.
 pub(super) fn write(loader: &mut Loader, name: &[u8], pairs: &Small) {
     loader.bucket(name);
     for (key, value) in pairs {

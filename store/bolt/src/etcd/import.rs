@@ -1,4 +1,5 @@
-//! A snapshot of etcd as a machine.
+//! Builds a state machine from an etcd snapshot file.
+//! Imports key history, leases, alarms and auth, but not the members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,39 +17,32 @@ use super::{auth, bucket, meta};
 use crate::source::Source;
 use crate::tree::{Bucket, Tree, TreeError};
 
-/// Why a file gives no machine.
+/// Why a file cannot be imported.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// It cannot be read as a bbolt file.
+    /// The file is not a readable bbolt database.
     #[error(transparent)]
     Tree(#[from] TreeError),
-    /// A bbolt file of something else.
-    #[error("it has no bucket {:?}, which every snapshot of etcd has", String::from_utf8_lossy(.name))]
-    Foreign {
-        /// The bucket that is missing.
-        name: &'static [u8],
-    },
-    /// A pair is not what etcd writes.
+    /// A bbolt database that is not etcd's.
+    #[error("not an etcd snapshot: bucket {:?} is missing", String::from_utf8_lossy(.name))]
+    Foreign { name: &'static [u8] },
+    /// A bucket contains an invalid pair.
     #[error(
         "expected {expected} at {:02x?} in bucket {:?}", .key, String::from_utf8_lossy(.name)
     )]
     Pair {
         /// The bucket.
         name: &'static [u8],
-        /// The pair's key, or its beginning.
+        /// The pair's key, possibly truncated.
         key: Vec<u8>,
-        /// What should have been there.
         expected: &'static str,
     },
-    /// The parts do not go together.
+    /// The buckets are inconsistent with each other.
     #[error("expected {expected}")]
-    Whole {
-        /// What should have been there.
-        expected: &'static str,
-    },
+    Whole { expected: &'static str },
 }
 
-/// What is shown of a key in an error.
+/// Keys in error messages are truncated to this length.
 const KEY_BYTES_SHOWN: usize = 32;
 
 impl ImportError {
@@ -60,43 +54,37 @@ impl ImportError {
         }
     }
 
-    /// What a person can do.
+    /// Returns advice for the operator.
     #[must_use]
     pub const fn hint(&self) -> &'static str {
         match self {
             Self::Tree(TreeError::NotBolt) | Self::Foreign { .. } => {
-                "give a file that `snapshot save` wrote, or the file member/snap/db of an etcd that is stopped"
+                "use a file written by `snapshot save`, or member/snap/db of a stopped etcd"
             }
             Self::Tree(TreeError::ByteOrder) => {
                 "save the snapshot again through a member on a little-endian machine"
             }
-            Self::Tree(TreeError::Version { .. }) => {
-                "save it with an etcd of the releases 3.4 to 3.7"
-            }
+            Self::Tree(TreeError::Version { .. }) => "save the snapshot with etcd 3.4 to 3.7",
             Self::Tree(TreeError::Io(_)) => "check that the file can be read",
             Self::Tree(TreeError::CutOff { .. }) => {
                 "copy the file again: saving or copying it was interrupted"
             }
             Self::Tree(_) | Self::Pair { .. } | Self::Whole { .. } => {
-                "take another copy of the snapshot, or one from another member"
+                "use another copy of the snapshot, or a snapshot from another member"
             }
         }
     }
 }
 
-/// What was read.
 pub struct Imported {
     /// Holds the file's keys in all their versions, leases and alarms; no members.
     pub machine: Machine,
-    /// Keys that hang on a lease which the file does not have; they hang on none now.
+    /// Number of keys whose lease is missing from the file. They were imported without a lease.
     pub detached: u64,
 }
 
-/// Reads a snapshot of etcd 3.4 to 3.7. `change` may alter what stands beside the keys: revision and compaction
-/// may rise, members may be named.
-///
-/// # Errors
-/// See [`ImportError`].
+/// Imports a snapshot of etcd 3.4 to 3.7. `change` may adjust the state apart from the keys: it can raise the current
+/// and compacted revisions and set the members.
 pub fn import<S: Source>(
     tree: &Tree<S>,
     limits: Limits,
@@ -130,7 +118,7 @@ pub fn import<S: Source>(
     })
 }
 
-/// Visits all versions of all keys in the order they were written; the last revision.
+/// Visits all key versions in write order and returns the last revision.
 fn versions<S: Source>(
     tree: &Tree<S>,
     keys: &Bucket,
@@ -142,7 +130,7 @@ fn versions<S: Source>(
         let at = RevisionKey::decode(key).ok_or_else(|| damaged("a revision"))?;
         last = at.main;
         if value.is_empty() {
-            // etcd's tools leave one behind when they raise the revision.
+            // etcd's tools write an empty version to raise the revision.
             return Ok(());
         }
         let value = Bytes::copy_from_slice(value);
@@ -160,14 +148,14 @@ fn versions<S: Source>(
             KeyValue::from(pair)
         };
         if pair.mod_revision.0 != at.main || (!at.deleted && pair.version < 1) {
-            return Err(damaged("a key with the revision it stands under"));
+            return Err(damaged("a key-value pair that matches its revision key"));
         }
         visit(at, pair)
     })?;
     Ok(last)
 }
 
-/// Finds the current revision, and the versions that are current but hang on a lease that there is not.
+/// Sets the current revision in `state` and returns the live versions whose lease is missing.
 fn survey<S: Source>(
     tree: &Tree<S>,
     keys: &Bucket,
@@ -203,7 +191,7 @@ fn leases<S: Source>(
                 return Err(ImportError::pair(
                     bucket::LEASE,
                     key,
-                    "a lease under its id",
+                    "a valid lease keyed by its id",
                 ));
             }
         }
@@ -220,7 +208,7 @@ fn alarms<S: Source>(tree: &Tree<S>, bucket: Option<&Bucket>) -> Result<Vec<Alar
     };
     tree.walk(bucket, &mut |key, _| {
         match AlarmMember::decode(key) {
-            // One of a kind that is not known binds nobody here.
+            // Alarms of unknown kinds are ignored.
             Ok(alarm) => alarms.extend(alarm.alarm()),
             Err(_) => return Err(ImportError::pair(bucket::ALARM, key, "an alarm")),
         }
@@ -229,7 +217,7 @@ fn alarms<S: Source>(tree: &Tree<S>, bucket: Option<&Bucket>) -> Result<Vec<Alar
     Ok(alarms)
 }
 
-/// The last compaction, finished or only begun: both forbid reads below.
+/// Returns the last finished or scheduled compaction. Either makes older revisions unreadable.
 fn compacted<S: Source>(tree: &Tree<S>, numbers: &Bucket) -> Result<i64, ImportError> {
     let mut compacted = -1;
     tree.walk(numbers, &mut |key, value| {

@@ -1,4 +1,5 @@
-//! The values of etcd's buckets that are protobuf messages (mvccpb, leasepb, etcdserverpb).
+//! The protobuf messages stored in etcd's buckets (mvccpb, leasepb, authpb, etcdserverpb).
+//! Includes conversions to and from the state machine's types.
 
 use bytes::Bytes;
 use store_machine::LeaseRecord;
@@ -6,7 +7,7 @@ use store_machine::alarm::{Alarm, AlarmKind};
 use store_machine::reply::KeyValue;
 use store_machine::revision::{LeaseId, Revision};
 
-/// `mvccpb.KeyValue`; of a delete, the key alone.
+/// `mvccpb.KeyValue`. A tombstone has only the key.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Pair {
     #[prost(bytes = "bytes", tag = "1")]
@@ -77,7 +78,7 @@ impl From<LeaseRecord> for Lease {
 }
 
 impl Lease {
-    /// The lease, if it can be one.
+    /// Returns `None` if the id or a TTL is invalid.
     pub(super) fn record(self) -> Option<LeaseRecord> {
         (self.id != 0 && self.ttl > 0 && self.remaining_ttl >= 0).then_some(LeaseRecord {
             id: LeaseId(self.id),
@@ -117,7 +118,8 @@ pub(super) struct Role {
     pub(super) permissions: Vec<Permission>,
 }
 
-/// `authpb.Permission`: kind 0 reads, 1 writes, 2 both; no end is a single key, a zero byte all that follow.
+/// `authpb.Permission`. `kind` is 0 for read, 1 for write and 2 for both. An empty `range_end` means a single key; a
+/// zero byte means no upper bound.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Permission {
     #[prost(int32, tag = "1")]

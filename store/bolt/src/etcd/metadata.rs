@@ -1,4 +1,5 @@
-//! The values of etcd's buckets that are JSON: members, and who of them votes.
+//! The JSON values stored in etcd's buckets: members and the raft configuration.
+//! They are only written; an import ignores them.
 
 use serde::Serialize;
 use store_machine::MemberRecord;
@@ -58,7 +59,7 @@ pub(super) fn member_key(id: u64) -> Vec<u8> {
     format!("{id:x}").into_bytes()
 }
 
-/// As JSON; none of these can fail to be.
+/// Serializes `value`. This cannot fail for the types in this module.
 pub(super) fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }

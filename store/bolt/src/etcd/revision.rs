@@ -1,6 +1,7 @@
-//! Revisions as keys of the bucket `key`.
+//! Encodes the keys of etcd's `key` bucket.
+//! Each is a main revision, a sub-revision and an optional tombstone marker.
 
-/// Main revision, separator, number within it.
+/// Main revision, separator and sub-revision.
 const PUT_BYTES: usize = 17;
 const SEPARATOR: u8 = b'_';
 const DELETED: u8 = b't';
@@ -9,7 +10,7 @@ const DELETED: u8 = b't';
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RevisionKey {
     pub(super) main: i64,
-    /// From 0, in the order of the transaction.
+    /// Position within the transaction, starting at 0.
     pub(super) sub: i64,
     pub(super) deleted: bool,
 }
@@ -42,7 +43,7 @@ impl RevisionKey {
     }
 }
 
-/// Gives the versions of one revision their numbers.
+/// Assigns sub-revisions to consecutive versions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Numbering {
     last: Option<(i64, i64)>,

@@ -239,7 +239,7 @@ fn another_file_of_bbolt_is_refused() {
         .err()
         .unwrap();
     assert!(
-        refused.to_string().contains("no bucket \"key\""),
+        refused.to_string().contains("bucket \"key\" is missing"),
         "{refused}"
     );
 }
