@@ -1,43 +1,36 @@
-//! Why a request was refused: etcd 2's codes, texts and HTTP statuses.
+//! Errors of the v2 API.
+//! Codes, messages and HTTP statuses are those of etcd 2, because clients compare them.
 
 use serde_json::json;
 
-/// What is wrong.
+/// etcd 2's `errorCode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
-    /// There is no such key.
     KeyNotFound = 100,
-    /// A condition does not hold.
+    /// `prevValue` or `prevIndex` does not match.
     TestFailed = 101,
-    /// It is a directory.
+    /// The path is a directory.
     NotFile = 102,
-    /// Something on the way is no directory.
+    /// An ancestor of the path is a file.
     NotDir = 104,
-    /// It is there already.
     NodeExists = 105,
     /// `/` cannot be changed.
     RootReadOnly = 107,
-    /// It holds something.
     DirNotEmpty = 108,
-    /// Who calls may not.
     Unauthorized = 110,
-    /// `prevValue` without one.
+    /// `prevValue` is empty.
     PrevValueRequired = 201,
-    /// `ttl` is no number.
     TtlNotANumber = 202,
-    /// An index is no number.
     IndexNotANumber = 203,
-    /// A field makes no sense.
     InvalidField = 209,
-    /// The form cannot be read.
     InvalidForm = 210,
-    /// A value on a refresh.
+    /// A refresh request has a value.
     RefreshValue = 211,
-    /// A refresh without a time.
+    /// A refresh request has no TTL.
     RefreshTtlRequired = 212,
-    /// The store could not do it.
+    /// The store failed to execute the request.
     RaftInternal = 300,
-    /// Nobody leads.
+    /// There is no leader.
     DuringLeaderElect = 301,
     /// History was compacted.
     EventIndexCleared = 401,
@@ -69,7 +62,7 @@ impl Code {
         }
     }
 
-    /// The HTTP status; what etcd has no row for is 400.
+    /// Returns the HTTP status. As in etcd 2, the default is 400.
     #[must_use]
     pub const fn status(self) -> u16 {
         match self {
@@ -83,19 +76,17 @@ impl Code {
     }
 }
 
-/// A refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    /// What.
     pub code: Code,
-    /// Which key or field; empty = nothing to add.
+    /// The affected key or field; omitted from the response if empty.
     pub cause: String,
-    /// Index of the store then; 0 when it was not asked.
+    /// The store's index at the time of the error; 0 if the store was not read.
     pub index: i64,
 }
 
 impl Error {
-    /// A refusal before the store was asked.
+    /// Creates an error for a request that failed before the store was read.
     #[must_use]
     pub fn early(code: Code, cause: impl Into<String>) -> Self {
         Self {
@@ -105,7 +96,7 @@ impl Error {
         }
     }
 
-    /// The body of the answer.
+    /// Returns the response body.
     #[must_use]
     pub fn json(&self) -> String {
         let mut body = json!({ "errorCode": self.code as i32, "message": self.code.message() });

@@ -1,8 +1,8 @@
-//! What watchers are told. A write of version 2 is one event, whatever it took: directories made on the way, or gone
-//! with the one that was deleted, are not told of. A transaction of version 3 is as many events as keys, of one index.
+//! Converts v3 events to v2 watch responses. A v2 write yields one event; implicitly created parents and recursively
+//! deleted children are not reported. A v3 transaction yields one event per key, all with the same index.
 //!
-//! What a write was called when it was made is not kept: whatever puts is `set`, or `create` for what came into being
-//! under a name made by POST; what goes is `expire` when its time was over, else `delete`.
+//! The original action is not stored, so it is inferred: a put is `set`, or `create` for a new key with a POST-style
+//! name; a removal is `expire` if the TTL had elapsed, otherwise `delete`.
 
 use bytes::Bytes;
 use store_machine::reply::{Event, EventKind, KeyValue};
@@ -12,20 +12,19 @@ use crate::node::{Answer, Clock, Lives, Node};
 use crate::path::Path;
 use crate::term::Term;
 
-/// Digits of a name made by POST.
+/// Length of the in-order key names that POST generates.
 const ORDERED_DIGITS: usize = 20;
 
-/// What is watched.
+/// The nodes that a watch covers.
 #[derive(Clone, Debug)]
 pub struct Scope {
-    /// Which node.
     pub path: Path,
-    /// And all below.
+    /// Also watch all descendants.
     pub recursive: bool,
 }
 
 impl Scope {
-    /// The keys to watch: all that matter, and perhaps a few more.
+    /// Returns the v3 range to watch. It may include a few keys outside the scope.
     #[must_use]
     pub fn keys(&self) -> KeyRange {
         let marker = self.path.marker();
@@ -47,7 +46,7 @@ impl Scope {
     }
 }
 
-/// The events that a batch of whole revisions is to a watcher, in order.
+/// Converts the events of complete revisions to the responses for a watcher of `scope`, in order.
 #[must_use]
 pub fn told(scope: &Scope, events: &[&Event], now_ms: i64) -> Vec<Answer> {
     let lives = Lives::new();
@@ -75,7 +74,7 @@ fn of_revision(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Vec<Answe
         let (key, refreshed) = (&event.kv.key, Term::of_lease(event.kv.lease));
         let within = |dir: &Bytes| dir.ends_with(b"/") && key != dir && key.starts_with(dir);
         let part = if put(event) {
-            // A directory on the way to something, or kept when something below it went.
+            // Skip a directory marker that was written only because a descendant was created or deleted.
             let leads = |other: &Bytes| other != key && other.starts_with(key);
             let on_the_way = keys(EventKind::Put).any(leads) || keys(EventKind::Delete).any(leads);
             marker && on_the_way || refreshed.is_some_and(|term| term.refresh)

@@ -1,11 +1,9 @@
-//! The keys API of etcd 2 as a view on the same keys that version 3 shows: requests become a read and one conditional
-//! transaction, answers and events become etcd 2's JSON. Pure: no time, no sockets; the server performs.
+//! The keys API of etcd 2 as a view of the v3 keyspace. Uses no clock or sockets: the server executes the read
+//! (`look.rs`, `tree.rs`) and the conditional transaction (`write.rs`) that a request becomes.
 //!
-//! `/a/b` is the key `/a/b`. A directory is whatever has keys below it; one that is made, so that it may be empty or
-//! have a time to live, also has the key with a slash at its end (`/a/`), which no path of version 2 can name. The index
-//! is the revision. `params.rs` reads requests, `look.rs` a path and what leads to it, `write.rs` decides, `tree.rs`
-//! lists, `event.rs` tells what watchers see, `term.rs` is times to live,
-//! `people.rs` users, `rights.rs` what roles allow.
+//! The path `/a/b` is the key `/a/b`, and the index is the revision. Any path with keys below it is a directory. A
+//! directory created through v2 also has a marker key with a trailing slash (`/a/`), which no v2 path can name; the
+//! marker lets it be empty or have a TTL.
 
 mod error;
 mod event;

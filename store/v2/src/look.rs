@@ -1,4 +1,5 @@
-//! A path and all that leads to it, as one read shows it.
+//! Looks up a path and all its ancestors in one read-only transaction.
+//! Listings and writes start from the result.
 
 use bytes::Bytes;
 use store_machine::reply::{KeyValue, RangeReply, TxnOpReply, TxnReply};
@@ -9,14 +10,14 @@ use crate::error::{Code, Error};
 use crate::path::Path;
 use crate::term::Term;
 
-/// What is at one path.
+/// The keys stored at one path.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seat {
-    /// The pair of the file.
+    /// The pair whose key is exactly the path.
     pub(crate) file: Option<KeyValue>,
-    /// The first pair at or below the marker: with any, it is a directory.
+    /// The first pair at or below the directory marker. If there is one, the path is a directory.
     pub(crate) first: Option<KeyValue>,
-    /// How many there are.
+    /// Number of keys at or below the marker.
     count: u64,
 }
 
@@ -25,22 +26,22 @@ impl Seat {
         self.first.is_some()
     }
 
-    /// The pair that a directory has when it was made.
+    /// Returns the directory's marker pair, if it has one.
     pub(crate) fn marker(&self) -> Option<&KeyValue> {
         self.first.as_ref().filter(|pair| pair.key.ends_with(b"/"))
     }
 
-    /// Whether a directory holds nothing.
+    /// Whether the directory has no children.
     pub(crate) fn is_empty(&self) -> bool {
         self.count == u64::from(self.marker().is_some())
     }
 }
 
-/// See the module.
+/// The state of a path and its ancestors at one revision.
 #[derive(Clone, Debug)]
 pub struct Look {
     pub(crate) path: Path,
-    /// Directories that lead there, with what is at each, the uppermost first.
+    /// The path's ancestors, outermost first.
     pub(crate) ancestors: Vec<(Path, Seat)>,
     pub(crate) seat: Seat,
     /// Revision of the read.
@@ -48,7 +49,7 @@ pub struct Look {
 }
 
 impl Look {
-    /// The read.
+    /// Builds the transaction that looks up `path`.
     #[must_use]
     pub fn request(path: &Path) -> TxnRequest {
         let one = |path: &Path| {
@@ -67,7 +68,7 @@ impl Look {
         }
     }
 
-    /// What it showed, at that revision; nothing if it is no answer to [`Look::request`].
+    /// Parses the reply to [`Look::request`]; `None` if it has the wrong shape.
     #[must_use]
     pub fn of(path: Path, reply: TxnReply, revision: i64) -> Option<Self> {
         let mut ranges = reply.replies.into_iter().map(|reply| match reply {
@@ -96,13 +97,12 @@ impl Look {
         })
     }
 
-    /// The revision it was taken at: the index.
+    /// Returns the revision of the read, which is the v2 index.
     #[must_use]
     pub const fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// Whether a directory is there.
     #[must_use]
     pub fn is_dir(&self) -> bool {
         self.path.is_root() || self.seat.is_dir()
@@ -116,10 +116,7 @@ impl Look {
         }
     }
 
-    /// Refuses a path with nothing there, naming the first part that is missing or no directory.
-    ///
-    /// # Errors
-    /// Not found, or not a directory.
+    /// Checks that the path exists. The error names the first component that is missing or not a directory.
     pub fn found(&self) -> Result<(), Error> {
         for (path, seat) in &self.ancestors {
             if !seat.is_dir() {
@@ -137,14 +134,14 @@ impl Look {
         }
     }
 
-    /// Leases of the directories above.
+    /// Returns the leases of the ancestor directories.
     pub(crate) fn inherited(&self) -> Vec<LeaseId> {
         let markers = self.ancestors.iter().filter_map(|(_, seat)| seat.marker());
         let leases = markers.map(|marker| marker.lease);
         leases.filter(|lease| *lease != LeaseId::NONE).collect()
     }
 
-    /// All pairs it showed.
+    /// Returns all pairs that the lookup read.
     fn pairs(&self) -> impl Iterator<Item = &KeyValue> {
         let seats = self.ancestors.iter().map(|(_, seat)| seat);
         seats
@@ -152,14 +149,14 @@ impl Look {
             .flat_map(|seat| seat.file.iter().chain(&seat.first))
     }
 
-    /// Leases of others whose time to live is to be shown, each once.
+    /// Returns the distinct v3 leases whose TTL must be queried for the response.
     #[must_use]
     pub fn foreign_leases(&self) -> Vec<LeaseId> {
         foreign_leases(self.pairs())
     }
 }
 
-/// Leases that do not say themselves when they end, each once.
+/// Returns the distinct leases of `pairs` whose ids do not encode an expiration.
 #[must_use]
 pub fn foreign_leases<'a>(pairs: impl IntoIterator<Item = &'a KeyValue>) -> Vec<LeaseId> {
     let leases = pairs.into_iter().map(|pair| pair.lease);
@@ -171,7 +168,6 @@ pub fn foreign_leases<'a>(pairs: impl IntoIterator<Item = &'a KeyValue>) -> Vec<
     foreign
 }
 
-/// The same bytes as a range of one key.
 pub(crate) const fn one(key: Bytes) -> KeyRange {
     KeyRange::single(key)
 }

@@ -1,5 +1,6 @@
-//! Keys that no path names (without a slash at the beginning, with empty names, `.` or `..`, not UTF-8) can be read below
-//! `/_v3`, under names in which every byte but letters, digits, `-`, `.` and `_` is `=` and two hex digits.
+//! Exposes v3 keys that are not valid v2 paths (no leading slash; an empty, `.` or `..` component; not UTF-8) read-only
+//! under `/_v3`. In their names, every byte except letters, digits, `-`, `.` and `_` is escaped as `=` and two hex
+//! digits.
 
 use std::fmt::Write as _;
 
@@ -12,16 +13,16 @@ use crate::error::{Code, Error};
 use crate::node::{Answer, Clock, Lives, Node};
 use crate::path::Path;
 
-/// Where they are shown.
+/// The virtual directory that lists these keys.
 const PLACE: &str = "/_v3";
 
-/// Keys asked for at once.
+/// Keys per range request.
 const PAGE_KEYS: u64 = 1000;
 
-/// A read of them, page by page.
+/// A paginated read under `/_v3`.
 #[derive(Debug)]
 pub struct Nameless {
-    /// One that was asked for by name.
+    /// The requested key; `None` lists all of them.
     wanted: Option<Bytes>,
     path: Path,
     next: Option<Bytes>,
@@ -30,7 +31,7 @@ pub struct Nameless {
 }
 
 impl Nameless {
-    /// The read that a path stands for, if it is one of these.
+    /// Returns `None` unless `path` is `/_v3` or below it.
     #[must_use]
     pub fn of(path: &Path) -> Option<Self> {
         let rest = path.as_str().strip_prefix(PLACE)?;
@@ -47,13 +48,13 @@ impl Nameless {
         })
     }
 
-    /// Whether nothing may be written at that path.
+    /// Whether `path` is `/_v3` or below it, and therefore read-only.
     #[must_use]
     pub fn holds(path: &Path) -> bool {
         Self::of(path).is_some()
     }
 
-    /// The next page.
+    /// Returns the request for the next page; `None` when done.
     #[must_use]
     pub fn request(&self) -> Option<RangeRequest> {
         let start = self.next.clone().filter(|start| !start.is_empty())?;
@@ -68,7 +69,7 @@ impl Nameless {
         })
     }
 
-    /// Takes a page that was read at that revision.
+    /// Adds a page that was read at `revision`.
     pub fn take(&mut self, page: RangeReply, revision: i64) {
         if self.revision == 0 {
             self.revision = revision;
@@ -83,10 +84,7 @@ impl Nameless {
         self.found.extend(nameless);
     }
 
-    /// The answer.
-    ///
-    /// # Errors
-    /// There is no such key.
+    /// Builds the response. Fails if the requested key does not exist.
     pub fn done(self, lives: &Lives, now_ms: i64) -> Result<Answer, Error> {
         let clock = Clock { now_ms, lives };
         let place = Path::parse(PLACE);

@@ -1,4 +1,5 @@
-//! Nodes and answers as etcd 2's JSON has them.
+//! Nodes and responses of the v2 API.
+//! They are serialized like etcd 2's JSON, including Go's escaping.
 
 use std::collections::BTreeMap;
 
@@ -12,31 +13,30 @@ use store_machine::revision::LeaseId;
 use crate::path::Path;
 use crate::term::Term;
 
-/// Seconds left of leases that others made, as far as somebody asked.
+/// The remaining seconds of the v3 leases that were queried for a response.
 pub type Lives = BTreeMap<LeaseId, i64>;
 
 /// A file or directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Where it is; empty for `/`, as etcd has it.
+    /// The node's path; empty for `/`, as in etcd.
     pub key: String,
-    /// Of a file; of a directory only when version 3 has a value at the same key.
+    /// A file's value. A directory has one only if a v3 client stored a value at the same key.
     pub value: Option<Bytes>,
-    /// It is a directory.
     pub dir: bool,
-    /// When it ends, and the seconds until then.
+    /// The expiration timestamp and the remaining seconds.
     pub end: Option<(String, i64)>,
-    /// What it holds, if that was asked for and is anything.
+    /// A directory's children, if requested.
     pub nodes: Vec<Self>,
     /// Revision of the last change; 0 for `/`.
     pub modified: i64,
-    /// Revision of its coming into being.
+    /// Revision at which the node was created.
     pub created: i64,
 }
 
 impl Node {
-    /// A node made of the pair that says when it came and when it changed. `inherited`: leases of directories above,
-    /// which say nothing of this node's own time.
+    /// Builds a node with the revisions of `pair`. A lease in `inherited` belongs to an ancestor directory and is not
+    /// shown as this node's TTL.
     pub(crate) fn of(
         path: &Path,
         pair: &KeyValue,
@@ -80,7 +80,7 @@ impl Node {
         }
         if let Some(value) = &self.value {
             fields.put("value", &String::from_utf8_lossy(value).into());
-            // JSON has no bytes: what is shown above is not all then.
+            // `value` is lossy for invalid UTF-8, so add the exact bytes.
             if std::str::from_utf8(value).is_err() {
                 fields.put("valueBase64", &STANDARD.encode(value).into());
             }
@@ -113,7 +113,7 @@ impl Node {
         fields.end();
     }
 
-    /// About how long its text is.
+    /// Estimates the length of the node's JSON.
     fn bytes(&self) -> usize {
         let value = self.value.as_ref().map_or(0, Bytes::len);
         let nodes: usize = self.nodes.iter().map(Self::bytes).sum();
@@ -121,10 +121,10 @@ impl Node {
     }
 }
 
-/// What the text of a node takes beside key and value: names, quotes, two revisions, a moment.
+/// Estimated JSON overhead per node: field names, quotes, two revisions and a timestamp.
 const FIELDS_BYTES: usize = 192;
 
-/// An object that is written field by field: a listing is not in memory once more as a tree of JSON.
+/// Writes a JSON object field by field, so that a large listing is not duplicated in memory as a JSON tree.
 struct Fields<'o> {
     out: &'o mut String,
     begun: bool,
@@ -162,7 +162,7 @@ impl<'o> Fields<'o> {
     }
 }
 
-/// The moment of an answer, and what is known of others' leases.
+/// The inputs for computing TTLs: the current time and the remaining time of v3 leases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock<'a> {
     /// Milliseconds since 1970.
@@ -183,23 +183,23 @@ impl Clock<'_> {
     }
 }
 
-/// What a request that went well answers.
+/// A successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// What was done.
+    /// etcd 2's action name, such as `get` or `set`.
     pub action: &'static str,
-    /// The node as it is now.
+    /// The node after the request.
     pub node: Option<Node>,
-    /// As it was before.
+    /// The node before the request.
     pub prev: Option<Node>,
-    /// Something came into being that was not there.
+    /// The request created a new node.
     pub created: bool,
     /// The store's index.
     pub index: i64,
 }
 
 impl Answer {
-    /// The body, one line.
+    /// Returns the response body as one line.
     #[must_use]
     pub fn json(&self) -> String {
         let nodes = [&self.node, &self.prev].into_iter().flatten();
@@ -223,7 +223,7 @@ pub(crate) fn line(value: &Value) -> String {
     out
 }
 
-/// Adds JSON as Go writes it: what HTML gives a meaning is escaped.
+/// Appends `json` with HTML-significant characters escaped, as Go's encoder does.
 fn escape(json: &str, out: &mut String) {
     for run in json.split_inclusive(['<', '>', '&', '\u{2028}', '\u{2029}']) {
         let mut rest = run.chars();

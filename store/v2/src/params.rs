@@ -1,62 +1,55 @@
-//! What a request asks for: method, path, and fields of the query and the form.
+//! Parses and validates a v2 keys request.
+//! Its fields come from the form body and the query string.
 
 use crate::error::{Code, Error};
 use crate::path::Path;
 
-/// The method.
+/// The HTTP method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     /// GET or HEAD.
     Get,
-    /// PUT.
     Put,
-    /// POST.
     Post,
-    /// DELETE.
     Delete,
 }
 
-/// A request.
+/// A parsed request.
 #[derive(Clone, Debug)]
 pub struct Params {
-    /// The method.
     pub verb: Verb,
-    /// Which node.
     pub path: Path,
     /// The value, empty if none is given.
     pub value: String,
-    /// Seconds to live; `None` = for good.
+    /// Time to live in seconds; `None` never expires.
     pub ttl: Option<u64>,
-    /// A directory is meant.
+    /// The request is for a directory.
     pub dir: bool,
-    /// All that is below, too.
+    /// Include all descendants.
     pub recursive: bool,
     /// Wait for a change.
     pub wait: bool,
-    /// And for those that follow.
+    /// With `wait`: keep sending changes after the first.
     pub stream: bool,
-    /// From this index on; 0 = from now.
+    /// The first index to watch; 0 watches from now.
     pub wait_index: u64,
-    /// The answer sees every write before it.
+    /// Make the read linearizable.
     pub quorum: bool,
     /// Change the time to live only.
     pub refresh: bool,
-    /// Whether it must be there, or must not.
+    /// Precondition: the node must exist (true) or must not exist (false).
     pub prev_exist: Option<bool>,
-    /// What its value must be.
+    /// Precondition on the current value.
     pub prev_value: Option<String>,
-    /// What its index must be; 0 = any.
+    /// Precondition on the modified index; 0 matches any.
     pub prev_index: u64,
-    /// Answer a write without nodes.
+    /// Omit the nodes from a successful write's response.
     pub no_value_on_success: bool,
 }
 
 impl Params {
-    /// Reads a request; `raw` is the path behind `/v2/keys` as the URL has it, `fields` the forms, that of the body
-    /// before that of the URL: the first of a name counts.
-    ///
-    /// # Errors
-    /// A field that makes no sense.
+    /// Parses a request. `raw` is the percent-encoded path after `/v2/keys`. `fields` holds the form body, then the
+    /// query string; the first occurrence of a field wins.
     pub fn parse(verb: Verb, raw: &str, fields: &[&str]) -> Result<Self, Error> {
         let form = Form::parse(fields)?;
         let decoded = unescaped(raw, false)?;
@@ -159,7 +152,7 @@ fn invalid(name: &str, code: Code) -> Error {
     Error::early(code, format!("invalid value for {name:?}"))
 }
 
-/// As Go reads it.
+/// Accepts the same spellings as Go's `strconv.ParseBool`.
 fn boolean(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -168,7 +161,7 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Undoes `%41`, and in forms `+`.
+/// Percent-decodes `text`. With `form`, `+` also becomes a space.
 fn unescaped(text: &str, form: bool) -> Result<String, Error> {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

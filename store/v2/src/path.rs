@@ -1,4 +1,5 @@
-//! Paths of version 2 and the keys they stand for.
+//! Normalized v2 paths.
+//! Maps a path to its v3 key, directory marker and key range, and a key back to its path.
 
 use bytes::Bytes;
 use store_machine::request::{KeyRange, RangeEnd};
@@ -8,7 +9,7 @@ use store_machine::request::{KeyRange, RangeEnd};
 pub struct Path(String);
 
 impl Path {
-    /// Cleans what a URL says as Go's `path.Clean` does.
+    /// Normalizes a path like Go's `path.Clean`.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let mut names: Vec<&str> = Vec::new();
@@ -24,19 +25,16 @@ impl Path {
         Self(format!("/{}", names.join("/")))
     }
 
-    /// Whether it is `/`.
     #[must_use]
     pub fn is_root(&self) -> bool {
         self.0.len() == 1
     }
 
-    /// The text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// One name further.
     #[must_use]
     pub fn child(&self, name: &str) -> Self {
         let slash = if self.is_root() { "" } else { "/" };
@@ -49,7 +47,7 @@ impl Path {
         Bytes::from(self.0.clone())
     }
 
-    /// The key that a directory has when it was made: with a slash at the end.
+    /// Returns the directory marker key: the path with a trailing slash.
     #[must_use]
     pub fn marker(&self) -> Bytes {
         if self.is_root() {
@@ -64,7 +62,7 @@ impl Path {
     pub fn below(&self) -> KeyRange {
         let start = self.marker();
         let mut end = start.to_vec();
-        // The byte behind the slash: the first that is not below.
+        // Incrementing the trailing slash gives the first key outside the directory.
         if let Some(last) = end.last_mut() {
             *last = b'/' + 1;
         }
@@ -74,14 +72,14 @@ impl Path {
         }
     }
 
-    /// The directories that lead to it, the uppermost first, without `/` and itself.
+    /// Returns the ancestors, outermost first, excluding `/`.
     pub(crate) fn ancestors(&self) -> impl Iterator<Item = Self> {
         let slashes = self.0.char_indices().skip(1);
         let ends = slashes.filter(|(_, character)| *character == '/');
         ends.map(|(at, _)| Self(self.0[..at].to_owned()))
     }
 
-    /// The path a key stands for, and whether it is a directory's marker; nothing for keys that no path names.
+    /// Returns the path for `key` and whether the key is a directory marker; `None` if it is not a valid path.
     pub(crate) fn of_key(key: &[u8]) -> Option<(Self, bool)> {
         let text = std::str::from_utf8(key).ok()?;
         let rest = text.strip_prefix('/')?;
@@ -95,7 +93,7 @@ impl Path {
         clean.then(|| (Self(format!("/{names}")), marker))
     }
 
-    /// Whether a name below `base` is hidden: begins with an underscore.
+    /// Whether any component below `base` is hidden, that is, starts with an underscore.
     pub(crate) fn is_hidden_below(&self, base: &Self) -> bool {
         let start = base.marker();
         let rest = self.0.as_bytes().strip_prefix(&start[..]);

@@ -1,5 +1,6 @@
-//! `/v2/auth`: users and roles in the words of version 2. They are those of version 3, so a request becomes the changes
-//! that version 3 has words for, after it was compared with what there is; texts and statuses are etcd 2's.
+//! `/v2/auth`: the v2 API for the users and roles that it shares with v3.
+//! Each request is checked against the current state and translated into v3 auth changes. Messages and statuses are
+//! etcd 2's.
 
 use std::collections::BTreeSet;
 
@@ -8,15 +9,14 @@ use store_machine::auth::{Auth, AuthChange, ROOT, TOKEN_KEY_BYTES};
 
 use crate::rights::{self, Patterns};
 
-/// The role of those who do not say who they are.
+/// The role for requests without credentials.
 pub const GUEST: &str = "guest";
 
-/// A refusal.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denied {
-    /// Of HTTP.
+    /// The HTTP status.
     pub status: u16,
-    /// Why.
     pub text: String,
 }
 
@@ -27,14 +27,13 @@ impl Denied {
     }
 }
 
-/// What a request comes to.
+/// The v3 changes for a request, and the response to send once they are applied.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// One after the other.
+    /// Applied in order.
     pub changes: Vec<AuthChange>,
-    /// Of HTTP, when they are made.
+    /// The HTTP status.
     pub status: u16,
-    /// What is answered then.
     pub body: Option<Value>,
 }
 
@@ -48,7 +47,7 @@ impl Change {
     }
 }
 
-/// Names in a request; nothing if they are something else.
+/// Parses an array of strings. Null counts as empty; any other value returns `None`.
 pub(crate) fn names(value: &Value) -> Option<Vec<String>> {
     match value {
         Value::Null => Some(Vec::new()),
@@ -60,7 +59,7 @@ pub(crate) fn names(value: &Value) -> Option<Vec<String>> {
     }
 }
 
-/// The first value of the body; whatever follows is passed over.
+/// Parses the first JSON value in `body` and ignores trailing data.
 fn parse(body: &[u8]) -> Result<Value, Denied> {
     let mut values = serde_json::Deserializer::from_slice(body).into_iter::<Value>();
     let value = values.next().and_then(Result::ok);
@@ -71,11 +70,11 @@ fn no_json() -> Denied {
     Denied::new(400, "Invalid JSON in request body.")
 }
 
-/// What a user is to be.
+/// A request to create or update a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserRequest {
     name: String,
-    /// In the clear, to be hashed before [`UserRequest::change`].
+    /// Plaintext. The caller hashes it before [`UserRequest::change`].
     pub password: Option<String>,
     roles: Vec<String>,
     grant: Vec<String>,
@@ -83,8 +82,7 @@ pub struct UserRequest {
 }
 
 impl UserRequest {
-    /// # Errors
-    /// It is no JSON, or of somebody else.
+    /// Fails if the body is invalid or names a user other than `name`.
     pub fn parse(name: &str, body: &[u8]) -> Result<Self, Denied> {
         let value = parse(body)?;
         let list = |field: &str| names(&value[field]).ok_or_else(no_json);
@@ -112,8 +110,7 @@ impl UserRequest {
         Ok(request)
     }
 
-    /// # Errors
-    /// Why not.
+    /// Plans the creation or update. `hash` is the hashed password, if one was given.
     pub fn change(self, auth: &Auth, hash: Option<String>) -> Result<Change, Denied> {
         let name = &self.name;
         let updates = !self.grant.is_empty() || !self.revoke.is_empty();
@@ -137,7 +134,7 @@ impl UserRequest {
             let text = format!("auth: Cannot create user {name} with an empty password");
             return Err(Denied::new(400, text));
         }
-        // Asked for with roles it is answered as if it had been there.
+        // Creating a user with roles returns 200, like an update.
         let status = if self.roles.is_empty() { 201 } else { 200 };
         let mut roles: BTreeSet<String> = self.roles.into_iter().collect();
         if name == ROOT {
@@ -196,7 +193,7 @@ impl UserRequest {
     }
 }
 
-/// Version 3 knows no role that is none.
+/// Fails for an unknown role, which v3 cannot grant.
 fn grant(auth: &Auth, user: &str, role: &str) -> Result<AuthChange, Denied> {
     if role != ROOT && auth.role(role).is_none() {
         return Err(no_role(role));
@@ -215,7 +212,7 @@ fn no_role(name: &str) -> Denied {
     Denied::new(404, format!("auth: Role {name} does not exist."))
 }
 
-/// All users with what their roles allow.
+/// Lists all users with their roles and permissions.
 #[must_use]
 pub fn users(auth: &Auth) -> Value {
     let users: Vec<Value> = auth
@@ -225,8 +222,6 @@ pub fn users(auth: &Auth) -> Value {
     json!({ "users": users })
 }
 
-/// # Errors
-/// There is none of that name.
 pub fn user(auth: &Auth, name: &str) -> Result<Value, Denied> {
     shown(auth, name).ok_or_else(|| no_user(name))
 }
@@ -245,8 +240,6 @@ fn shown(auth: &Auth, name: &str) -> Option<Value> {
     Some(shown)
 }
 
-/// # Errors
-/// Why not.
 pub fn delete_user(auth: &Auth, name: &str) -> Result<Change, Denied> {
     if auth.enabled() && name == ROOT {
         let line = "auth: Cannot delete root user while auth is enabled.";
@@ -262,7 +255,7 @@ pub fn delete_user(auth: &Auth, name: &str) -> Result<Change, Denied> {
     Ok(Change::of(vec![AuthChange::UserDelete { name }]))
 }
 
-/// All roles, `root` among them whether or not it was made.
+/// Lists all roles. `root` is included even if it was never created.
 #[must_use]
 pub fn roles(auth: &Auth) -> Value {
     let names: BTreeSet<&str> = auth.roles().chain([ROOT]).collect();
@@ -272,16 +265,11 @@ pub fn roles(auth: &Auth) -> Value {
     json!({ "roles": roles.collect::<Vec<_>>() })
 }
 
-/// # Errors
-/// There is none of that name.
 pub fn role(auth: &Auth, name: &str) -> Result<Value, Denied> {
     rights::shown(auth, name).ok_or_else(|| no_role(name))
 }
 
-/// Makes a role, or gives it patterns and takes some from it.
-///
-/// # Errors
-/// Why not.
+/// Creates a role, or grants and revokes patterns on an existing one.
 pub fn put_role(auth: &Auth, name: &str, body: &[u8]) -> Result<Change, Denied> {
     let value = parse(body)?;
     let patterns = |field: &str| Patterns::parse(&value[field]).ok_or_else(no_json);
@@ -333,8 +321,6 @@ fn not_root(name: &str) -> Result<(), Denied> {
     Ok(())
 }
 
-/// # Errors
-/// Why not.
 pub fn delete_role(auth: &Auth, name: &str) -> Result<Change, Denied> {
     not_root(name)?;
     if auth.role(name).is_none() {
@@ -347,11 +333,11 @@ pub fn delete_role(auth: &Auth, name: &str) -> Result<Change, Denied> {
     Ok(Change::of(vec![AuthChange::RoleDelete { name }]))
 }
 
-/// From now on people are asked who they are. As with etcd 2 those who do not say go on reading and writing by version
-/// 2, until their role is changed.
+/// Enables authentication. As in etcd 2, anonymous clients keep v2 read and write access until the `guest` role is
+/// changed.
 ///
 /// # Errors
-/// It is so already, or there is no user `root`.
+/// Fails if authentication is already enabled or the user `root` does not exist.
 pub fn enable(auth: &Auth, token_key: [u8; TOKEN_KEY_BYTES]) -> Result<Change, Denied> {
     if auth.enabled() {
         return Err(Denied::new(409, "auth: already enabled"));
@@ -377,8 +363,6 @@ pub fn enable(auth: &Auth, token_key: [u8; TOKEN_KEY_BYTES]) -> Result<Change, D
     Ok(Change::of(changes))
 }
 
-/// # Errors
-/// It is so already.
 pub fn disable(auth: &Auth) -> Result<Change, Denied> {
     if !auth.enabled() {
         return Err(Denied::new(409, "auth: already disabled"));

@@ -1,6 +1,5 @@
-//! Roles as version 2 shows them: patterns of paths to be read and written, a last `*` standing for whatever follows,
-//! for the ranges of keys that version 3 keeps. Both say the same, and a pattern comes back as it was given; a range that
-//! no pattern names is shown as it is, with the reason.
+//! Converts between v2 permission patterns, where a trailing `*` matches any suffix, and v3 key ranges.
+//! Patterns round-trip unchanged. A range that no pattern can express is listed as a range, with the reason.
 
 use std::collections::BTreeMap;
 
@@ -13,22 +12,25 @@ use store_machine::request::{KeyRange, RangeEnd};
 
 use crate::people::Denied;
 
-/// What is allowed with a pattern: reading, writing.
+/// Maps each pattern to `[read, write]`.
 type Rights = BTreeMap<String, [bool; 2]>;
 
-/// Names of the two in answers and requests.
+/// The JSON field names, in the same order.
 const KINDS: [&str; 2] = ["read", "write"];
 
-/// The keys that a pattern names.
+/// Returns the key range that `pattern` matches.
 pub(crate) fn keys_of(pattern: &str) -> Result<KeyRange, Denied> {
     let Some(prefix) = pattern.strip_suffix('*') else {
         if pattern.is_empty() {
-            return Err(Denied::new(400, "auth: An empty pattern names no key."));
+            return Err(Denied::new(
+                400,
+                "auth: A permission pattern must not be empty.",
+            ));
         }
         return Ok(KeyRange::single(Bytes::from(pattern.to_owned())));
     };
     if prefix.is_empty() {
-        // All keys: those of version 3 begin behind the empty one.
+        // All keys. The empty key is invalid in v3, so the range starts at a zero byte.
         return Ok(KeyRange {
             start: Bytes::from_static(b"\0"),
             end: RangeEnd::Open,
@@ -40,7 +42,7 @@ pub(crate) fn keys_of(pattern: &str) -> Result<KeyRange, Denied> {
     })
 }
 
-/// The first key behind all that begin with the prefix. Text has no byte that could not be one more.
+/// Returns the range end for `prefix`. UTF-8 never contains 0xff, so the last byte can always be incremented.
 fn behind(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     if let Some(last) = end.last_mut() {
@@ -49,24 +51,23 @@ fn behind(prefix: &[u8]) -> Bytes {
     end.into()
 }
 
-/// The pattern that names a range.
-///
-/// # Errors
-/// Why there is none.
+/// Returns the pattern for a range, or the reason why no pattern can express it.
 pub(crate) fn pattern_of(keys: &KeyRange) -> Result<String, &'static str> {
     if keys.start == b"\0"[..] && keys.end == RangeEnd::Open {
         return Ok("*".to_owned());
     }
     let text = std::str::from_utf8(&keys.start).map_err(|_| "the key is not UTF-8")?;
     match &keys.end {
-        RangeEnd::Single if text.ends_with('*') => Err("a pattern with * at its end is a prefix"),
+        RangeEnd::Single if text.ends_with('*') => {
+            Err("the key ends with *, which v2 reads as a wildcard")
+        }
         RangeEnd::Single => Ok(text.to_owned()),
         RangeEnd::Before(end) if *end == behind(&keys.start) => Ok(format!("{text}*")),
-        RangeEnd::Before(_) | RangeEnd::Open => Err("the range is no prefix"),
+        RangeEnd::Before(_) | RangeEnd::Open => Err("the range is not a prefix"),
     }
 }
 
-/// A role as version 2 shows it; nothing if there is none of that name.
+/// Returns a role's v2 JSON; `None` if it does not exist.
 pub(crate) fn shown(auth: &Auth, name: &str) -> Option<Value> {
     if name == ROOT {
         let all = json!({ "read": ["/*"], "write": ["/*"] });
@@ -119,12 +120,12 @@ const fn allowed(kind: PermissionKind) -> [bool; 2] {
     }
 }
 
-/// Patterns of a request: to be read, to be written.
+/// The read patterns and the write patterns of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Patterns([Vec<String>; 2]);
 
 impl Patterns {
-    /// Of `{"kv": {"read": […], "write": […]}}`; nothing if it is something else.
+    /// Parses `{"kv": {"read": […], "write": […]}}`; `None` if the shape is wrong.
     pub(crate) fn parse(value: &Value) -> Option<Self> {
         let mut patterns = Self::default();
         if value.is_null() {
@@ -145,7 +146,7 @@ impl Patterns {
     }
 }
 
-/// What gives a role these patterns and takes those from it.
+/// Returns the v3 changes that apply `grant` and `revoke` to a role whose permissions are `before`.
 pub(crate) fn changes(
     role: &str,
     before: &[Permission],
@@ -223,13 +224,13 @@ mod tests {
         for (keys, reason) in [
             (
                 range(b"/a*", RangeEnd::Single),
-                "a pattern with * at its end is a prefix",
+                "the key ends with *, which v2 reads as a wildcard",
             ),
             (range(b"\xff", RangeEnd::Single), "the key is not UTF-8"),
-            (range(b"/a", RangeEnd::Open), "the range is no prefix"),
+            (range(b"/a", RangeEnd::Open), "the range is not a prefix"),
             (
                 range(b"/a", RangeEnd::Before("/c".into())),
-                "the range is no prefix",
+                "the range is not a prefix",
             ),
         ] {
             assert_eq!(pattern_of(&keys), Err(reason), "{keys:?}");

@@ -1,34 +1,34 @@
-//! Times to live. A key with one has a lease, and the lease's id says when it ends, so that every answer shows the same
-//! moment without asking whoever keeps the deadlines.
+//! TTLs of v2 keys. Such a key has a lease whose id encodes the expiration time, so every response shows the same
+//! timestamp without a query to the leader.
 
 use store_machine::revision::LeaseId;
 
-/// The highest sixteen bits of such an id, below a sign that is never set. Other clients take ids by chance or from a
-/// clock: one in 32,768 looks alike, and then shows a wrong time to live, nothing worse.
+/// The top 16 bits of such a lease id; the sign bit is clear. Other clients use random or clock-based ids, of which 1
+/// in 32,768 collides. The only effect is that v2 shows a wrong TTL.
 const MARK: u64 = 0x7632;
-/// Tenths of a second since 2020 have this many bits: until 2047.
+/// Bits for the expiration, in tenths of a second since 2020. Enough until 2047.
 const TENTHS_BITS: u32 = 33;
-/// And this many tell ids apart that end in the same tenth.
+/// Bits that distinguish leases with the same expiration.
 const SALT_BITS: u32 = 14;
 /// 2020-01-01 in milliseconds since 1970.
 const BEGIN_MS: i64 = 1_577_836_800_000;
 
-/// When something ends.
+/// An expiration time that can be encoded in a lease id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term {
     /// Milliseconds since 1970, whole tenths of a second.
     pub ends_ms: i64,
-    /// Only the time was changed, which watchers are not told.
+    /// The write only refreshed the TTL, so watchers are not notified.
     pub refresh: bool,
 }
 
 impl Term {
-    /// So many seconds from now on.
+    /// Returns the expiration `seconds` after `now_ms`.
     #[must_use]
     pub fn after(now_ms: i64, seconds: u64, refresh: bool) -> Self {
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX / 2_000);
         let ends_ms = now_ms.saturating_add(seconds.saturating_mul(1000)) / 100 * 100;
-        // Beyond what an id holds there is no end that anybody would see.
+        // Clamp to the latest time that a lease id can encode.
         let last = BEGIN_MS + ((1 << TENTHS_BITS) - 1) * 100;
         Self {
             ends_ms: ends_ms.clamp(BEGIN_MS, last),
@@ -36,7 +36,7 @@ impl Term {
         }
     }
 
-    /// The id of a lease that ends then; `salt` is any number.
+    /// Encodes the expiration as a lease id. `salt` can be any number.
     #[must_use]
     pub const fn lease(self, salt: u64) -> LeaseId {
         let tenths = ((self.ends_ms - BEGIN_MS) / 100).cast_unsigned();
@@ -45,7 +45,7 @@ impl Term {
         LeaseId(id.cast_signed())
     }
 
-    /// What the id of a lease says, if it says anything.
+    /// Decodes a lease id; `None` if it does not encode an expiration.
     #[must_use]
     pub const fn of_lease(lease: LeaseId) -> Option<Self> {
         let id = lease.0.cast_unsigned();
@@ -66,7 +66,7 @@ impl Term {
         if left <= 0 { 0 } else { (left + 999) / 1000 }
     }
 
-    /// The moment as Go writes it: `2026-11-20T11:28:16.1Z`.
+    /// Formats the time as Go does: `2026-11-20T11:28:16.1Z`.
     #[must_use]
     pub fn moment(self) -> String {
         let (days, millis) = (
@@ -89,7 +89,7 @@ impl Term {
     }
 }
 
-/// Year, month and day of a day since 1970, in the Gregorian calendar of which 400 years have 146,097 days.
+/// Converts days since 1970 to a Gregorian year, month and day. 400 years have 146,097 days.
 const fn date(days: i64) -> (i64, i64, i64) {
     // Counted from 1 March of the year 0, so that a leap day is the last of its year.
     let days = days + 719_468;
@@ -98,7 +98,7 @@ const fn date(days: i64) -> (i64, i64, i64) {
     let year_of_era =
         (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    // Months from March on have 153 days in five.
+    // From March on, every five months have 153 days.
     let shifted = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * shifted + 2) / 5 + 1;
     let month = if shifted < 10 {

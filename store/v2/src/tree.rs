@@ -1,5 +1,5 @@
-//! Listing a directory: pages of keys in order become a tree. Without `recursive` what lies below a directory in it is
-//! passed over, however much it is.
+//! Lists a directory by building a tree from pages of sorted keys.
+//! Without `recursive`, paging skips the contents of subdirectories, however large they are.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use crate::look::Look;
 use crate::node::{Answer, Clock, Lives, Node};
 use crate::path::Path;
 
-/// Keys asked for at once: some hundred kilobytes of what is usual.
+/// Keys per range request: typically a few hundred kilobytes.
 const PAGE_KEYS: u64 = 1000;
 
-/// What is known at one name.
+/// The keys found at and below one path.
 #[derive(Debug, Default)]
 struct Entry {
     file: Option<KeyValue>,
@@ -24,18 +24,18 @@ struct Entry {
     below: BTreeMap<String, Self>,
 }
 
-/// A directory, or a file, on its way into an answer.
+/// A paginated read of a directory or file.
 #[derive(Debug)]
 pub struct Listing {
     look: Look,
     recursive: bool,
-    /// Where the next page begins; `None` = there is none.
+    /// The start key of the next page; `None` when done.
     next: Option<Bytes>,
     root: Entry,
 }
 
 impl Listing {
-    /// Begins with a look at the path, where something must be.
+    /// Starts a listing from the lookup of a path, which must exist.
     #[must_use]
     pub fn new(look: Look, recursive: bool) -> Self {
         let next = look.is_dir().then(|| look.path.marker());
@@ -47,7 +47,7 @@ impl Listing {
         }
     }
 
-    /// The next page, at the revision of the look.
+    /// Returns the request for the next page, at the lookup's revision; `None` when done.
     #[must_use]
     pub fn request(&self) -> Option<RangeRequest> {
         let start = self.next.clone()?;
@@ -59,7 +59,7 @@ impl Listing {
         })
     }
 
-    /// Takes a page.
+    /// Adds a page to the tree.
     pub fn take(&mut self, page: RangeReply) {
         self.next = None;
         let base = self.look.path.marker();
@@ -71,7 +71,7 @@ impl Listing {
             let rest = &last[base.len()..];
             let slash = rest.iter().position(|byte| *byte == b'/');
             self.next = Some(match slash {
-                // All else below that name begins with the same, and a slash.
+                // Skip the rest of this subdirectory, whose keys all start with its name and a slash.
                 Some(at) if !self.recursive && at > 0 => {
                     let mut next = last[..=base.len() + at].to_vec();
                     if let Some(last) = next.last_mut() {
@@ -90,7 +90,7 @@ impl Listing {
         };
         let base = self.look.path.marker().len();
         let Some(rest) = path.as_str().get(base..) else {
-            // Its own marker.
+            // This is the listed directory's own marker.
             return;
         };
         let mut entry = &mut self.root;
@@ -108,7 +108,7 @@ impl Listing {
         }
     }
 
-    /// Leases of others whose time to live is to be shown.
+    /// Returns the distinct v3 leases whose TTL must be queried for the response.
     #[must_use]
     pub fn foreign_leases(&self) -> Vec<LeaseId> {
         let mut leases = self.look.foreign_leases();
@@ -118,7 +118,7 @@ impl Listing {
         leases
     }
 
-    /// The answer.
+    /// Builds the response.
     #[must_use]
     pub fn done(self, lives: &Lives, now_ms: i64) -> Answer {
         let clock = Clock { now_ms, lives };
@@ -154,7 +154,7 @@ impl Entry {
         self.below.values().for_each(|entry| entry.leases(leases));
     }
 
-    /// What it holds, without what is hidden.
+    /// Returns the children, except hidden ones.
     fn nodes(&self, path: &Path, clock: &Clock<'_>, inherited: &[LeaseId]) -> Vec<Node> {
         let shown = self.below.iter().filter(|(name, _)| !name.starts_with('_'));
         shown

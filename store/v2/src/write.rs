@@ -1,5 +1,5 @@
-//! What a write does: from what is there to one conditional transaction, which fails when anything it was decided by has
-//! changed, and the answer if it does not.
+//! Plans a v2 write as one conditional transaction and prepares its response.
+//! The transaction fails if any key that the plan relied on has changed since the lookup.
 
 use bytes::Bytes;
 use store_machine::reply::KeyValue;
@@ -15,21 +15,21 @@ use crate::params::{Params, Verb};
 use crate::path::Path;
 use crate::term::Term;
 
-/// A decided write.
+/// A planned write.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The lease to grant first, and for how many seconds.
     pub lease: Option<(Term, i64)>,
     compare: Vec<Compare>,
     ops: Vec<TxnOp>,
-    /// Lease of what is put, unless one is granted.
+    /// The lease inherited from an ancestor directory. Puts use it unless a new lease is granted.
     inherited: LeaseId,
     answer: Answer,
     silent: bool,
 }
 
 impl Plan {
-    /// The transaction, once the lease is granted.
+    /// Builds the transaction. `lease` is the newly granted lease, if the plan asked for one.
     #[must_use]
     pub fn txn(&self, lease: Option<LeaseId>) -> TxnRequest {
         let mut success = self.ops.clone();
@@ -38,7 +38,7 @@ impl Plan {
                 put.lease = self.inherited;
             }
         }
-        // The node itself comes last; what leads to it lives on.
+        // Only the last put, the node itself, gets the new lease. Its parent directories outlive it.
         if let (Some(TxnOp::Put(put)), Some(lease)) = (success.last_mut(), lease) {
             put.lease = lease;
         }
@@ -49,7 +49,7 @@ impl Plan {
         }
     }
 
-    /// The answer, once it was done at that revision.
+    /// Returns the response after the transaction has succeeded at `revision`.
     #[must_use]
     pub fn done(mut self, revision: i64) -> Answer {
         self.answer.index = revision;
@@ -67,10 +67,7 @@ impl Plan {
     }
 }
 
-/// Decides a write by what is there.
-///
-/// # Errors
-/// Why not.
+/// Plans a write from the looked-up state, or returns the error that etcd 2 would.
 pub fn decide(params: &Params, look: &Look, lives: &Lives, now_ms: i64) -> Result<Plan, Error> {
     let writing = Writing {
         params,
@@ -95,8 +92,8 @@ pub fn decide(params: &Params, look: &Look, lives: &Lives, now_ms: i64) -> Resul
 }
 
 impl Params {
-    /// The path a write is about: that of a POST is a new one below, named so that names are in order. The store's next
-    /// index it is, unless somebody else writes at the same moment.
+    /// Returns the path to write. POST creates an in-order child named `index + 1`, which is the write's own index
+    /// unless another write comes first.
     #[must_use]
     pub fn target(&self, index: i64) -> Path {
         if self.verb == Verb::Post {
@@ -114,7 +111,7 @@ struct Writing<'a> {
 }
 
 impl Writing<'_> {
-    /// Puts a node where one may be, or may not.
+    /// Plans a `create`, for which the node must not exist, or a `set`, which may replace a file.
     fn create(&self, action: &'static str) -> Result<Plan, Error> {
         let (params, look) = (self.params, self.look);
         for (path, seat) in &look.ancestors {
@@ -139,7 +136,7 @@ impl Writing<'_> {
             if seat.is_dir() {
                 continue;
             }
-            // Made in the same revision as what it is made for, unless somebody was quicker.
+            // Create the missing parent in the same revision, unless another client has written that key meanwhile.
             plan.compare.push(unchanged(path.key(), None));
             plan.ops.push(put(path.marker(), Bytes::new()));
         }
@@ -157,7 +154,7 @@ impl Writing<'_> {
         Ok(plan)
     }
 
-    /// Changes value or time of what is there.
+    /// Updates the value or TTL of an existing node.
     fn update(&self) -> Result<Plan, Error> {
         let look = self.look;
         look.found()?;
@@ -170,7 +167,7 @@ impl Writing<'_> {
         Ok(self.overwrite("update"))
     }
 
-    /// Changes a file if it is the one that is meant.
+    /// Plans a compare-and-swap.
     fn swap(&self) -> Result<Plan, Error> {
         self.is_meant()?;
         Ok(self.overwrite("compareAndSwap"))
@@ -198,7 +195,8 @@ impl Writing<'_> {
             node.end = None;
             node.dir = dir;
         }
-        // A directory is gone with its last key: those above stay, even if version 3 made this one.
+        // An implicit directory vanishes with its last key. Add markers so that the ancestors remain, even if v3
+        // created them.
         for (path, seat) in &look.ancestors {
             plan.compare.push(unchanged(path.marker(), seat.marker()));
             if seat.marker().is_none() {
@@ -224,7 +222,7 @@ impl Writing<'_> {
         Ok(plan)
     }
 
-    /// Gives a directory another time to live, or none. What was made below it keeps the one it had.
+    /// Sets or removes a directory's TTL. Existing descendants keep their old lease.
     fn renew_dir(&self) -> Plan {
         let created = self.pair().map_or(0, |pair| pair.create_revision.0);
         let mut plan = self.plan("update", created);
@@ -243,7 +241,7 @@ impl Writing<'_> {
         let created = self.pair().map_or(0, |pair| pair.create_revision.0);
         let mut plan = self.plan(action, created);
         if let Some(node) = &mut plan.answer.node {
-            // What a condition is about is a file, whatever else is asked.
+            // A conditional write always targets a file, even if `dir` is set.
             node.dir = false;
             node.value = Some(self.value());
         }
@@ -258,7 +256,7 @@ impl Writing<'_> {
         }
     }
 
-    /// Whether value and index are those that the request names.
+    /// Checks `prevValue` and `prevIndex` against the current file.
     fn is_meant(&self) -> Result<(), Error> {
         let (params, look) = (self.params, self.look);
         look.found()?;
@@ -283,13 +281,13 @@ impl Writing<'_> {
         }
     }
 
-    /// The pair that says when the node came and changed.
+    /// Returns the pair that supplies the node's created and modified indexes.
     fn pair(&self) -> Option<&KeyValue> {
         let Seat { file, first, .. } = &self.look.seat;
         first.as_ref().or(file.as_ref())
     }
 
-    /// What all writes have in common. `created`: 0 = by this write.
+    /// Builds the parts common to all writes. `created` is 0 if this write creates the node.
     fn plan(&self, action: &'static str, created: i64) -> Plan {
         let (params, look) = (self.params, self.look);
         let inherited = look.inherited();
@@ -305,7 +303,7 @@ impl Writing<'_> {
         let there = look.seat.is_dir() || look.seat.file.is_some();
         let end = term.map(|(term, _)| (term.moment(), term.seconds_left(self.clock.now_ms)));
         let prev = self.pair().filter(|_| there);
-        // Whatever is below a directory goes with it: no lease outlives that one's.
+        // A node expires with its directory, so it gets no lease that would outlive an ancestor's.
         let outlived = |term: &Term| {
             let terms = inherited.iter().filter_map(|lease| Term::of_lease(*lease));
             terms.into_iter().any(|above| above.ends_ms < term.ends_ms)
@@ -343,7 +341,7 @@ impl Writing<'_> {
     }
 }
 
-/// The store's longest time to live, as etcd's.
+/// The maximum lease TTL, as in etcd.
 const TTL_SECONDS_MAX: i64 = 9_000_000_000;
 
 fn put(key: Bytes, value: Bytes) -> TxnOp {
@@ -364,7 +362,7 @@ const fn delete(keys: KeyRange) -> TxnOp {
     })
 }
 
-/// The pair is as it was, or there is none, as before.
+/// Returns a compare that holds if `key` is unmodified, or still absent.
 fn unchanged(key: Bytes, pair: Option<&KeyValue>) -> Compare {
     Compare {
         keys: one(key),
@@ -373,7 +371,7 @@ fn unchanged(key: Bytes, pair: Option<&KeyValue>) -> Compare {
     }
 }
 
-/// There is nothing at all.
+/// Returns a compare that holds if the range is empty.
 const fn nothing(keys: KeyRange) -> Compare {
     Compare {
         keys,
