@@ -1,4 +1,5 @@
-//! A small HTTP API over the latest status: does it live, does it answer, what are its numbers.
+//! The DNS server's status API: liveness, readiness, metrics and the latest status.
+//! The HTTP server itself is in `diagnostics`.
 
 use std::sync::Arc;
 
@@ -10,10 +11,9 @@ use crate::desk::Desk;
 use crate::metrics::metrics;
 use crate::status::Status;
 
-/// Paths of the API.
 pub(crate) const ROUTES: [&str; 5] = ["/healthz", "/livez", "/readyz", "/metrics", "/status"];
 
-/// Serves for ever. Safe to cancel at any time.
+/// Serves forever. Cancel-safe.
 pub(crate) async fn serve(listener: TcpListener, desk: Arc<Desk>, status: watch::Receiver<Status>) {
     http::serve(listener, move |path| {
         std::future::ready(answer(path, &desk, &status))
@@ -32,7 +32,7 @@ fn answer(path: &str, desk: &Desk, status: &watch::Receiver<Status>) -> Response
             let why = match (&status.store.error, desk.freshness.age()) {
                 (Some(error), _) => error.as_str(),
                 (None, None) => "the store has not been read yet",
-                (None, Some(_)) => "the store has been out of reach for longer than --stale-max",
+                (None, Some(_)) => "the store has been unreachable for longer than --stale-max",
             };
             response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n"))
         }

@@ -1,16 +1,17 @@
-//! Flags of `muster dns` and `muster explain`, as clap reads them.
+//! Flags of `muster dns` and `muster explain`.
+//! `config.rs` validates them.
 
 use std::path::PathBuf;
 
 /// Flags of `muster dns`.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(after_help = "\
-Names below each domain:
+Names under each domain:
   shop                   the instances of service shop that take traffic (A, AAAA, SRV, TXT)
   v2.shop                those with the tag v2, or the instance of that name
   _http._tcp.shop        port and address of each (SRV)
   host-1.node            addresses of a host
-and back from addresses (PTR).
+Reverse lookups (PTR) work too.
 
 Examples:
   muster dns                                       every address of this host, port 53
@@ -18,54 +19,54 @@ Examples:
   dig -p 5353 @127.0.0.1 shop.muster.internal
   docker run --dns 172.17.0.1 …                    a container that finds services by name
 
-A service whose name is no DNS label is found in lower case with dashes for other characters: \"API v2\" is api-v2.
-Exit statuses: 0 stopped as asked, 1 could not start, 2 wrong usage, 130 stopped by a second signal.")]
+A service name that is not a DNS label is served in lower case, with dashes for other characters: \"API v2\" is api-v2.
+Exit statuses: 0 clean stop, 1 failed to start, 2 usage error, 130 stopped by a second signal.")]
 pub struct Args {
-    /// Addresses to answer at, with commas, each with :port if it is not 53; 0.0.0.0 and [::] stand for all of this host's
-    /// [default: [::]:53]
+    /// Addresses to listen on, comma-separated, with :port unless it is 53; 0.0.0.0 and [::] mean all addresses of this
+    /// host [default: [::]:53]
     #[arg(long, value_name = "ADDRESSES", env = "MUSTER_DNS_LISTEN")]
     pub listen: Option<String>,
-    /// Networks whose questions are answered, with commas, such as 10.0.0.0/8; local stands for this host and its container
-    /// networks [default: local]
+    /// Networks that may query, comma-separated, such as 10.0.0.0/8; local means this host and its container networks
+    /// [default: local]
     #[arg(long, value_name = "NETWORKS", env = "MUSTER_DNS_ALLOW")]
     pub allow: Option<String>,
-    /// Who is asked for other names: host (the name servers in /etc/resolv.conf), off, or addresses with commas
-    /// [default: host]
+    /// Upstream servers for other names: host (those in /etc/resolv.conf), off, or comma-separated addresses [default:
+    /// host]
     #[arg(long, value_name = "SERVERS", env = "MUSTER_DNS_FORWARD")]
     pub forward: Option<String>,
-    /// How long answers may be kept, 0s to 1h [default: 1s]
+    /// How long clients may cache answers, 0s to 1h [default: 1s]
     #[arg(long, value_name = "TIME", env = "MUSTER_DNS_TTL")]
     pub ttl: Option<String>,
-    /// How long to go on answering while the store is out of reach, such as 10m [default: as long as it takes]
+    /// How long to keep answering while the store is unreachable, such as 10m [default: no limit]
     #[arg(long, value_name = "TIME", env = "MUSTER_DNS_STALE_MAX")]
     pub stale_max: Option<String>,
-    /// Questions a client may ask in a second; 0: any number [default: 5000]
+    /// Queries per second allowed for each client; 0 for no limit [default: 5000]
     #[arg(long, value_name = "NUMBER", env = "MUSTER_DNS_RATE")]
     pub rate: Option<u32>,
-    /// Name of this host in the registry, whose instances are told first [default: its host name]
+    /// Name of this host in the registry; its instances come first in answers [default: the host name]
     #[arg(long, value_name = "NAME", env = "MUSTER_DNS_NODE")]
     pub node: Option<String>,
-    /// Zone of this host, whose instances come next (attribute zone of a record) [default: that of its instances]
+    /// Zone of this host; instances with this zone attribute come next [default: the zone of this host's instances]
     #[arg(long, value_name = "NAME", env = "MUSTER_DNS_ZONE")]
     pub zone: Option<String>,
     /// Address to serve /healthz, /readyz, /metrics and /status at [default: none]
     #[arg(long, value_name = "ADDRESS", env = "MUSTER_DNS_STATUS_LISTEN")]
     pub status_listen: Option<String>,
-    /// Where names come from.
+    /// The registry to serve.
     #[command(flatten)]
     pub registry: RegistryArgs,
 }
 
-/// The registry that names come from, and the domains they are below.
+/// The registry to serve, and its domains.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct RegistryArgs {
-    /// Domains that services are found under, with commas [default: muster.internal]
+    /// Domains to serve services under, comma-separated [default: muster.internal]
     #[arg(long, value_name = "DOMAINS", env = "MUSTER_DNS_DOMAIN")]
     pub domain: Option<String>,
-    /// Where keys of registrations begin [default: /services]
+    /// Key prefix of the registrations [default: /services]
     #[arg(long, value_name = "PATH", env = "MUSTER_DNS_PREFIX")]
     pub prefix: Option<String>,
-    /// Store members, with commas [default: http://127.0.0.1:2379]
+    /// Store members, comma-separated [default: http://127.0.0.1:2379]
     #[arg(long, value_name = "URLS", env = "MUSTER_DNS_ENDPOINTS")]
     pub endpoints: Option<String>,
     /// User of the store, as NAME or NAME:PASSWORD
@@ -79,10 +80,10 @@ pub struct RegistryArgs {
         hide_env_values = true
     )]
     pub password: Option<String>,
-    /// Certificates that may have signed the store's (PEM)
+    /// CA certificates to verify the store with (PEM)
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
-    /// Our certificate towards the store (PEM)
+    /// Client certificate for the store (PEM)
     #[arg(long, value_name = "FILE", requires = "key")]
     pub cert: Option<PathBuf>,
     /// Key of that certificate (PEM)

@@ -1,4 +1,5 @@
-//! Flags, checked. Reads the certificates that they name; everything after works on [`Config`] alone.
+//! Validates the flags and loads the certificates they name.
+//! The rest of the crate uses only [`Config`].
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -13,68 +14,56 @@ use crate::args::{Args, RegistryArgs};
 use crate::forward::Servers;
 use crate::table::Settings;
 
-/// A domain for private use (ICANN, 2024): no name of the public DNS ends so.
+/// `.internal` is reserved for private use (ICANN, 2024), so it cannot collide with a public name.
 const DOMAIN_DEFAULT: &str = "muster.internal";
-/// Port of DNS.
 const PORT_DEFAULT: u16 = 53;
 const PREFIX_DEFAULT: &str = "/services";
-/// 1 s: an address that is gone is asked for again within a second, and a busy client asks once in it.
+/// 1 s: clients drop a removed address within a second, and a busy client sends one query per second.
 const TTL_DEFAULT: Duration = Duration::from_secs(1);
 const TTL_MAX: Duration = Duration::from_secs(3_600);
-/// 5,000 a second: more than an application asks, and a tenth of what a core answers.
+/// 5,000 queries per second: more than an application sends, and a tenth of what one core can serve.
 const RATE_DEFAULT: u32 = 5_000;
 
-/// Everything the server needs to know.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// What names are made of.
     pub settings: Settings,
-    /// Where to listen; an unspecified address stands for all of this host's.
+    /// An unspecified address means all addresses of this host.
     pub listen: Vec<SocketAddr>,
-    /// Networks whose questions are answered.
+    /// Networks that may query.
     pub allow: Vec<IpNet>,
-    /// Whether this host and its containers are answered, too.
+    /// Whether this host and its containers may query as well.
     pub allow_local: bool,
-    /// Who is asked for other names.
+    /// Upstream servers for names outside the registry.
     pub forward: Option<Servers>,
-    /// How long answers go on without the store; `None`: for ever.
+    /// How long to keep answering while the store is unreachable; `None` for no limit.
     pub stale_max: Option<Duration>,
-    /// Questions a client may ask in a second; 0: any number.
+    /// Queries per second for each client; 0 for no limit.
     pub rate: u32,
     /// Where to serve the HTTP API.
     pub status_listen: Option<SocketAddr>,
-    /// The way to the store.
     pub store: Options,
 }
 
-/// What is wrong with a flag.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// An endpoint cannot be read.
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
-    /// A value does not fit its flag.
-    #[error("--{name} {text}: not {want}")]
+    #[error("--{name} {text}: expected {want}")]
     Value {
         /// Name of the flag.
         name: &'static str,
         /// The value as given.
         text: String,
-        /// Which values are allowed.
         want: &'static str,
     },
-    /// A file cannot be read.
     #[error("read {path}: {source}", path = path.display())]
     Read {
-        /// The file.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
 }
 
 impl ConfigError {
-    /// What a person can do about it.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -86,10 +75,7 @@ impl ConfigError {
 }
 
 impl Config {
-    /// Checks flags.
-    ///
-    /// # Errors
-    /// The first thing that is wrong.
+    /// Validates the flags and returns the first error.
     pub fn resolve(args: &Args) -> Result<Self, ConfigError> {
         let registry = &args.registry;
         let listen = match &args.listen {
@@ -179,7 +165,7 @@ fn domains(text: &str) -> Result<Vec<Name>, ConfigError> {
     }
 }
 
-/// Addresses, with port 53 unless they name one.
+/// Parses a list of addresses. The default port is 53.
 fn places(text: &str, name: &'static str) -> Result<Vec<SocketAddr>, ConfigError> {
     let place = |part: &str| {
         let bare = part.trim_start_matches('[').trim_end_matches(']');
@@ -212,7 +198,7 @@ fn duration(text: Option<&str>, name: &'static str) -> Result<Option<Duration>, 
     text.map(read).transpose()
 }
 
-/// As registrators name their host: by what its engine says, which is this.
+/// The kernel's host name. Registrators get the same name from the container engine.
 fn host_name() -> String {
     let name = rustix::system::uname();
     name.nodename().to_string_lossy().into_owned()
@@ -223,7 +209,7 @@ fn store(args: &RegistryArgs) -> Result<Options, ConfigError> {
     let mut store = Options::new(Endpoint::parse_list(endpoints)?);
     // A password without a user is ignored: the environment may set it for another program.
     if let Some(user) = &args.user {
-        let missing = || wrong("user", user, "NAME:PASSWORD, or --password beside it");
+        let missing = || wrong("user", user, "NAME:PASSWORD, or a separate --password");
         store.user = Some(login(user, args.password.as_deref()).ok_or_else(missing)?);
     }
     let files = Files {
@@ -289,47 +275,47 @@ mod tests {
             (
                 |args, text| args.registry.domain = text,
                 "..",
-                "--domain ..: not a domain such as muster.internal",
+                "--domain ..: expected a domain such as muster.internal",
             ),
             (
                 |args, text| args.registry.domain = text,
                 "",
-                "--domain : not a domain such as muster.internal",
+                "--domain : expected a domain such as muster.internal",
             ),
             (
                 |args, text| args.listen = text,
                 "eth0",
-                "--listen eth0: not addresses such as 172.17.0.1 or 127.0.0.1:5353",
+                "--listen eth0: expected addresses such as 172.17.0.1 or 127.0.0.1:5353",
             ),
             (
                 |args, text| args.allow = text,
                 "10.0.0.0/40",
-                "--allow 10.0.0.0/40: not networks such as 10.0.0.0/8, or local",
+                "--allow 10.0.0.0/40: expected networks such as 10.0.0.0/8, or local",
             ),
             (
                 |args, text| args.forward = text,
                 "on",
-                "--forward on: not addresses such as 172.17.0.1 or 127.0.0.1:5353",
+                "--forward on: expected addresses such as 172.17.0.1 or 127.0.0.1:5353",
             ),
             (
                 |args, text| args.ttl = text,
                 "1500ms",
-                "--ttl 1500ms: not whole seconds from 0s to 1h",
+                "--ttl 1500ms: expected whole seconds from 0s to 1h",
             ),
             (
                 |args, text| args.ttl = text,
                 "2h",
-                "--ttl 2h: not whole seconds from 0s to 1h",
+                "--ttl 2h: expected whole seconds from 0s to 1h",
             ),
             (
                 |args, text| args.stale_max = text,
                 "long",
-                "--stale-max long: not a time such as 30s",
+                "--stale-max long: expected a time such as 30s",
             ),
             (
                 |args, text| args.registry.user = text,
                 "root",
-                "--user root: not NAME:PASSWORD, or --password beside it",
+                "--user root: expected NAME:PASSWORD, or a separate --password",
             ),
         ];
         for (change, text, wanted) in cases {

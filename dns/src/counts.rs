@@ -1,4 +1,5 @@
-//! What is counted: questions by type and outcome, and how long answers took.
+//! Query counters by type and outcome, and a histogram of response times.
+//! `metrics.rs` formats them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,32 +9,30 @@ use hickory_proto::rr::RecordType;
 
 use crate::lookup::Answer;
 
-/// Types of questions, by the name in metrics. The last one is for all others.
+/// Metric labels of the query types. The last one covers all other types.
 pub(crate) const TYPES: [&str; 8] = ["A", "AAAA", "SRV", "PTR", "TXT", "SOA", "NS", "other"];
 
-/// What became of questions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Records were told.
+    /// The response had records.
     Answered,
     /// The name exists and has no such record.
     NoData,
     /// No such name.
     NoName,
-    /// Another server was asked.
+    /// Sent to an upstream server.
     Forwarded,
-    /// Not for this client, or nobody's name.
+    /// The client is not allowed, or the name is neither served nor forwarded.
     Refused,
-    /// Not understood.
     Malformed,
-    /// No answer could be had: the store has not been seen, or for too long; other servers do not answer.
+    /// SERVFAIL: the table is not loaded or too stale, or the upstream servers failed.
     Failed,
-    /// The client asked too much.
+    /// The client exceeded its rate limit.
     Limited,
 }
 
 impl Outcome {
-    /// All there are, with the name in metrics.
+    /// Every outcome with its metric label.
     pub(crate) const ALL: [(Self, &str); 8] = [
         (Self::Answered, "answered"),
         (Self::NoData, "nodata"),
@@ -45,7 +44,6 @@ impl Outcome {
         (Self::Limited, "limited"),
     ];
 
-    /// What an answer from the table is.
     pub(crate) fn of(answer: &Answer) -> Self {
         match answer.code {
             ResponseCode::NXDomain => Self::NoName,
@@ -55,21 +53,21 @@ impl Outcome {
     }
 }
 
-/// Upper bounds of answers' durations in microseconds: from the table some 10, from others some 10,000.
+/// Bucket bounds of response times in microseconds. A local answer takes about 10, a forwarded one about 10,000.
 pub(crate) const BOUNDS_US: [u64; 9] = [10, 25, 50, 100, 1_000, 5_000, 25_000, 100_000, 1_000_000];
 
-/// See the module. Never blocks anybody.
+/// Lock-free counters shared by all sockets.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     questions: [[AtomicU64; Outcome::ALL.len()]; TYPES.len()],
-    /// Answers within each bound and above the one before.
+    /// Non-cumulative count for each bucket.
     within: [AtomicU64; BOUNDS_US.len()],
     answers: AtomicU64,
     nanos: AtomicU64,
 }
 
 impl Counts {
-    /// A question was settled.
+    /// Records a completed query.
     pub(crate) fn settled(&self, kind: Option<RecordType>, outcome: Outcome, took: Duration) {
         let at = match kind {
             Some(RecordType::A) => 0,
@@ -91,7 +89,7 @@ impl Counts {
         self.answers.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Every type and outcome with its number.
+    /// The count for each type and outcome.
     pub(crate) fn questions(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> {
         let types = TYPES.iter().zip(&self.questions);
         types.flat_map(|(kind, outcomes)| {
@@ -100,14 +98,14 @@ impl Counts {
         })
     }
 
-    /// Questions that were settled, and the sum of their durations.
+    /// The number of completed queries and their total duration.
     pub(crate) fn total(&self) -> (u64, Duration) {
         let nanos = self.nanos.load(Ordering::Relaxed);
         let answers = self.answers.load(Ordering::Relaxed);
         (answers, Duration::from_nanos(nanos))
     }
 
-    /// Number of answers within each of [`BOUNDS_US`], and above the one before.
+    /// Non-cumulative count for each of [`BOUNDS_US`].
     pub(crate) fn within(&self) -> [u64; BOUNDS_US.len()] {
         std::array::from_fn(|at| self.within[at].load(Ordering::Relaxed))
     }

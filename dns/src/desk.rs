@@ -1,5 +1,5 @@
-//! Where questions arrive, whichever way they came: who may ask, what is answered from the table, what others are asked.
-//! Holds what all sockets share. Never waits but for a lock that is held for microseconds.
+//! Handles queries from UDP and TCP: checks access and rate limit, then answers from the table or forwards.
+//! Local answers wait only for locks that are held for microseconds.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -18,23 +18,23 @@ use crate::lookup::Question;
 use crate::message::{Asked, Incoming, Source, Transport};
 use crate::table::Table;
 
-/// What all sockets share.
+/// State shared by all sockets.
 #[derive(Debug)]
 pub(crate) struct Desk {
     table: RwLock<Table>,
     clients: RwLock<Vec<IpNet>>,
     limiter: Mutex<Limiter>,
-    /// How long answers go on without the store; `None`: for ever.
+    /// How long to keep answering while the store is unreachable; `None` for no limit.
     stale_max: Option<Duration>,
     began: Instant,
-    /// Told after every change of the table, or of the way to the store.
+    /// Notified after each change of the table or the store connection.
     pub(crate) changed: Notify,
     pub(crate) freshness: Freshness,
     pub(crate) counts: Counts,
     pub(crate) forwarder: Option<Forwarder>,
 }
 
-/// A message, from whom, and where it came in.
+/// A received message with its source and destination addresses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Letter<'m> {
     pub(crate) bytes: &'m [u8],
@@ -43,18 +43,17 @@ pub(crate) struct Letter<'m> {
     pub(crate) stream: bool,
 }
 
-/// What is to be done about a message.
+/// The socket's next action for a message.
 #[derive(Debug)]
 pub(crate) enum Reply {
-    /// Send this.
     Send(Vec<u8>),
-    /// Let [`Desk::forwarded`] make the answer.
+    /// Get the response from [`Desk::forwarded`].
     Forward(Box<Forward>),
-    /// Say nothing.
+    /// Send no response.
     Nothing,
 }
 
-/// A question for other servers.
+/// A query for the upstream servers.
 #[derive(Debug)]
 pub(crate) struct Forward {
     asked: Asked,
@@ -90,7 +89,7 @@ impl Desk {
         self.table.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on these are answered.
+    /// Replaces the networks that may query.
     pub(crate) fn set_clients(&self, clients: &[IpNet]) {
         let mut known = self.clients.write().unwrap_or_else(PoisonError::into_inner);
         if *known != clients {
@@ -98,7 +97,7 @@ impl Desk {
         }
     }
 
-    /// Whose questions are answered.
+    /// The networks that may query.
     pub(crate) fn clients(&self) -> Vec<String> {
         let known = self.clients.read().unwrap_or_else(PoisonError::into_inner);
         known.iter().map(ToString::to_string).collect()
@@ -109,13 +108,13 @@ impl Desk {
         known.iter().any(|network| network.contains(&address))
     }
 
-    /// Whether names of services can be answered.
+    /// Whether the table is loaded and fresh enough to answer from.
     pub(crate) fn is_ready(&self) -> bool {
         let age = self.freshness.age();
         age.is_some_and(|age| self.stale_max.is_none_or(|max| age <= max))
     }
 
-    /// Settles a message, or says who does.
+    /// Answers, drops or hands back a message for forwarding.
     pub(crate) fn take(&self, letter: Letter<'_>, dice: &mut SmallRng) -> Reply {
         let came = Instant::now();
         let (asked, refused) = match Incoming::read(letter.bytes) {
@@ -134,7 +133,7 @@ impl Desk {
             (false, true) => Transport::Loopback,
             (false, false) => Transport::Udp,
         };
-        // Only addresses of datagrams can be forged, and nobody else sends from loopback.
+        // Rate-limit only where the source address can be forged: UDP from outside loopback.
         if transport == Transport::Udp {
             let second = self.began.elapsed().as_secs();
             let mut limiter = self.limiter.lock().unwrap_or_else(PoisonError::into_inner);
@@ -193,7 +192,7 @@ impl Desk {
         }
     }
 
-    /// The answer of other servers; empty when there is nothing to say.
+    /// Queries the upstream servers and returns the encoded response; empty if there is nothing to send.
     pub(crate) async fn forwarded(&self, question: Forward) -> Vec<u8> {
         let Forward {
             asked,

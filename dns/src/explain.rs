@@ -1,4 +1,5 @@
-//! [pure] Why a name is answered as it is: each step from the name to the answer, up to the first that fails.
+//! [pure] Explains the answer for a DNS name.
+//! Lists each step from the name to its records, up to the first step that fails.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -12,7 +13,6 @@ use registrator_catalog::record::State;
 use crate::lookup::Question;
 use crate::table::{Member, Table};
 
-/// What people are told about a name, and whether it leads anywhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
     /// A line for each step.
@@ -22,7 +22,7 @@ pub struct Explanation {
 }
 
 impl Table {
-    /// Explains a name; one without a domain stands for the first.
+    /// Explains a name. A single label gets the first domain appended.
     #[must_use]
     pub fn explain(&self, name: &Name) -> Explanation {
         let mut text = String::new();
@@ -51,7 +51,7 @@ impl Table {
                 server: Ipv4Addr::LOCALHOST.into(),
                 records_max: usize::MAX,
             };
-            // Any order will do.
+            // The seed does not matter: the lines are sorted below.
             let answer = self.answer(question, &mut SmallRng::seed_from_u64(0));
             let Some(answer) = answer else { continue };
             code = Some(answer.code);
@@ -75,7 +75,7 @@ impl Table {
                 let all = all.join(", ");
                 let _ = writeln!(
                     text,
-                    "  domain    none of {all}: others are asked (--forward)"
+                    "  domain    not under {all}: left to the upstream servers (--forward)"
                 );
             }
             Some(code) => {
@@ -91,7 +91,7 @@ impl Table {
         Explanation { text, answers }
     }
 
-    /// The service that a name is about, and each of its instances.
+    /// Describes the service that a name refers to, and each of its instances.
     fn explain_service(&self, name: &Name, text: &mut String) {
         let domains = self
             .settings
@@ -156,15 +156,15 @@ impl Table {
     }
 }
 
-/// Whether an instance is told, or why not.
+/// Describes whether an instance appears in answers, or why it does not.
 fn state(member: &Member, best: Option<u32>) -> String {
     let priority = member.instance.priority;
     match member.weight {
         0 if member.state == State::Up => "left out: its weight is 0".to_owned(),
         0 => format!("left out: {}", member.state),
-        weight if Some(priority) == best => format!("told, weight {weight}"),
+        weight if Some(priority) == best => format!("served, weight {weight}"),
         weight => format!(
-            "told in SRV records only, weight {weight}: its priority is {priority}, the best is {}",
+            "served in SRV records only, weight {weight}: its priority is {priority}, the best is {}",
             best.unwrap_or(priority)
         ),
     }

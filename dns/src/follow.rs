@@ -1,5 +1,5 @@
-//! Keeps the table of names as the store is. Registrations have a connection of their own: a change of them waits for
-//! nothing else.
+//! Keeps the name table in sync with the store.
+//! Registrations use a separate connection, so their changes never wait for other keys.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::desk::Desk;
 use crate::table::HOSTS;
 
-/// Follows the store for ever; `told` is how the way to it is.
+/// Watches the store forever and publishes the connection status to `told`.
 pub(crate) async fn follow(
     desk: Arc<Desk>,
     connect: connect::Options,
@@ -21,7 +21,7 @@ pub(crate) async fn follow(
     told: watch::Sender<FeedStatus>,
 ) {
     let mut registrations = Feed::start(options(&connect, KeyRange::tree(&format!("{prefix}/"))));
-    // Overrides and hosts stand close to each other, and one range is one watch.
+    // The override and host keys sort close together, so one watch covers both.
     let around = KeyRange {
         start: Bytes::from_static(overrides::PREFIX.as_bytes()),
         end: KeyRange::prefix(HOSTS.as_bytes()).end,
@@ -31,21 +31,21 @@ pub(crate) async fn follow(
     let mut next_ms = None;
     loop {
         tokio::select! {
-            // Both hand out an event or nothing.
+            // Cancel-safe: neither feed loses an event.
             Some(event) = registrations.next() => {
                 next_ms = apply(&desk, &event, true);
                 desk.freshness.read();
-                // What was under way when the store was lost arrives after the loss.
+                // A queued event may arrive after the connection was lost.
                 desk.freshness.connected(status.borrow().endpoint.is_some());
             }
             Some(event) = others.next() => next_ms = apply(&desk, &event, false),
-            // A change stays pending until taken.
+            // Cancel-safe: a change stays pending until it is read.
             Ok(()) = status.changed() => {
                 let now = status.borrow_and_update().clone();
                 desk.freshness.connected(now.endpoint.is_some());
                 told.send_replace(now);
             }
-            // Only waits.
+            // Cancel-safe: a timer.
             () = after(next_ms) => next_ms = desk.change_table().settle(now_ms()),
             else => return,
         }
@@ -61,7 +61,7 @@ fn options(connect: &connect::Options, range: KeyRange) -> FeedOptions {
     }
 }
 
-/// Puts an event into the table.
+/// Applies an event to the table. Returns the milliseconds until the next override expires.
 fn apply(desk: &Desk, event: &Event, is_registry: bool) -> Option<u64> {
     let (Event::Listed {
         snapshot, changes, ..

@@ -1,5 +1,5 @@
-//! Names that are not in the registry: asked of the host's own name servers, or of those that were named. Answers are kept
-//! for as long as they may be (by `hickory-resolver`), the same question is asked once at a time, and this server never asks
+//! Forwards queries outside the registry to the host's name servers or to configured ones. `hickory-resolver` caches
+//! responses for their TTL. Concurrent identical queries share one upstream request, and the server never forwards to
 //! itself.
 
 use std::collections::BTreeMap;
@@ -20,29 +20,26 @@ use tokio::sync::OnceCell;
 
 use crate::lookup::Answer;
 
-/// 2 s, twice: clients wait for 5 s (resolv.conf(5)).
+/// 2 s for each of two attempts: clients time out after 5 s (resolv.conf(5)).
 const TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPTS: usize = 1;
-/// 4,096 answers, some megabytes: the names that the containers of a host talk to.
+/// 4,096 responses, a few megabytes: enough for the names that one host's containers use.
 const CACHED_MAX: u64 = 4_096;
-/// 1,024 questions wait for others at once; more are told that it failed, and ask again.
+/// 1,024 distinct queries in flight. Further ones get SERVFAIL, and the client retries.
 const WAITING_MAX: usize = 1_024;
-/// Port of name servers.
 const PORT: u16 = 53;
 
-/// Which servers are asked.
+/// The upstream name servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Servers {
-    /// Those in `/etc/resolv.conf`, as it is now.
+    /// The servers currently listed in `/etc/resolv.conf`.
     OfHost,
-    /// These.
     Named(Vec<SocketAddr>),
 }
 
-/// The answer to a question that was sent on. Clients that ask the same meanwhile wait for this answer.
+/// The pending response to a forwarded query, shared by all clients with the same query.
 type Coming = Arc<OnceCell<Answer>>;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     servers: Servers,
@@ -51,7 +48,7 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    /// Asks nobody before [`Forwarder::look`].
+    /// Has no upstream servers until [`Forwarder::look`] is called.
     pub(crate) fn new(servers: Servers) -> Self {
         Self {
             servers,
@@ -60,8 +57,7 @@ impl Forwarder {
         }
     }
 
-    /// Looks up who is to be asked now. A list that is empty, or holds only places where this server itself listens,
-    /// changes nothing.
+    /// Updates the upstream servers, excluding this server's own addresses. Keeps the old list if the new one is empty.
     pub(crate) fn look(&self, own: impl Fn(SocketAddr) -> bool) {
         let mut servers = match &self.servers {
             Servers::Named(servers) => servers.clone(),
@@ -75,11 +71,13 @@ impl Forwarder {
         }
         match resolver(&servers) {
             Ok(resolver) => *current = Some((servers, resolver)),
-            Err(error) => tracing::warn!(%error, "name servers cannot be asked"),
+            Err(error) => {
+                tracing::warn!(%error, "failed to set up the resolver for the upstream name servers")
+            }
         }
     }
 
-    /// The name servers that questions are sent on to.
+    /// The current upstream servers.
     pub(crate) fn servers(&self) -> Vec<SocketAddr> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         current
@@ -88,11 +86,11 @@ impl Forwarder {
             .unwrap_or_default()
     }
 
-    /// What others answer; "failed" where nobody does.
+    /// Returns the upstream response, or SERVFAIL if no server responds.
     pub(crate) async fn ask(&self, query: &Query) -> Answer {
         let key = (query.name.to_lowercase(), u16::from(query.query_type));
-        // Who asks while the answer is under way waits for the same one. So does a question that comes back to this server
-        // from one it asked: it ends there instead of going round.
+        // Identical queries wait for the same response. This also breaks forwarding loops: a query that comes back from
+        // an upstream server is not sent again.
         let cell = {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
             if waiting.len() >= WAITING_MAX && !waiting.contains_key(&key) {
@@ -141,7 +139,7 @@ impl Forwarder {
             },
             Err(NetError::Dns(DnsError::ResponseCode(code))) => failure(code),
             Err(error) => {
-                tracing::debug!(%name, %kind, %error, "no answer from other name servers");
+                tracing::debug!(%name, %kind, %error, "no response from the upstream name servers");
                 failure(ResponseCode::ServFail)
             }
         }
@@ -157,7 +155,7 @@ fn failure(code: ResponseCode) -> Answer {
     }
 }
 
-/// The name servers in `/etc/resolv.conf`; none where it cannot be read.
+/// The name servers in `/etc/resolv.conf`; empty if the file is unreadable.
 fn of_host() -> Vec<SocketAddr> {
     let servers = match system_conf::read_system_conf() {
         Ok((config, _)) => config.name_servers().to_vec(),
@@ -189,7 +187,7 @@ fn options() -> ResolverOpts {
     options.timeout = TIMEOUT;
     options.attempts = ATTEMPTS;
     options.cache_size = CACHED_MAX;
-    // This host's own file is not for containers.
+    // The host's `/etc/hosts` does not apply to containers.
     options.use_hosts_file = ResolveHosts::Never;
     options
 }

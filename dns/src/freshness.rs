@@ -1,14 +1,15 @@
-//! How far the table of names can be believed: the store has been read or not yet, and is followed or out of reach.
+//! Tracks the age of the name table: not loaded yet, current, or stale since the store became unreachable.
+//! One atomic, because every query reads it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The store has not been read yet.
 const UNREAD: u64 = u64::MAX;
-/// The store is followed.
+/// The store is connected.
 const CURRENT: u64 = 0;
 
-/// See the module. Any other value is the moment when the store was lost, in milliseconds since `began`, plus one.
+/// `state` is [`UNREAD`], [`CURRENT`], or the time of the disconnect in milliseconds since `began`, plus one.
 #[derive(Debug)]
 pub(crate) struct Freshness {
     began: Instant,
@@ -23,12 +24,12 @@ impl Freshness {
         }
     }
 
-    /// All names are as in the store.
+    /// Marks the table as current.
     pub(crate) fn read(&self) {
         self.state.store(CURRENT, Ordering::Relaxed);
     }
 
-    /// The store is out of reach, or back.
+    /// Records a disconnect or a reconnect.
     pub(crate) fn connected(&self, connected: bool) {
         let elapsed = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(0);
         let (from, to) = match connected {
@@ -37,13 +38,13 @@ impl Freshness {
         };
         let change =
             |state| (state != UNREAD && from.is_none_or(|from| state == from)).then_some(to);
-        // Nothing to change is no failure.
+        // An error only means that the state needs no change.
         let _ = self
             .state
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
     }
 
-    /// For how long nobody has known of changes; `None` before the store was read.
+    /// Time since the store was disconnected; `None` before the first read.
     pub(crate) fn age(&self) -> Option<Duration> {
         match self.state.load(Ordering::Relaxed) {
             UNREAD => None,

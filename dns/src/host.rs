@@ -1,5 +1,5 @@
-//! This machine's addresses, and who its clients are by default: itself and the containers on its bridges. Read from the
-//! kernel again and again, for networks of containers come and go.
+//! This host's addresses and its default clients: itself and the containers on its bridges.
+//! Polled from the kernel, because container networks come and go.
 
 use std::fs;
 use std::net::IpAddr;
@@ -8,23 +8,18 @@ use std::path::Path;
 use if_addrs::IfAddr;
 use ipnet::IpNet;
 
-/// Where the kernel shows its interfaces.
 const INTERFACES: &str = "/sys/class/net";
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Host {
-    /// Addresses that a socket can be bound to, in order.
+    /// Addresses that a socket can bind to, sorted.
     pub(crate) addresses: Vec<IpAddr>,
-    /// Networks whose questions are answered.
+    /// Networks that `--allow local` stands for.
     pub(crate) clients: Vec<IpNet>,
 }
 
 impl Host {
-    /// As it is now.
-    ///
-    /// # Errors
-    /// The kernel does not say.
+    /// Reads the current interfaces from the kernel.
     pub(crate) fn look() -> std::io::Result<Self> {
         let mut host = Self::default();
         for interface in if_addrs::get_if_addrs()? {
@@ -37,7 +32,7 @@ impl Host {
             let network = network.ok().filter(|_| is_near);
             host.clients
                 .push(network.map_or_else(|| address.into(), |network| network.trunc()));
-            // Addresses of one link name the link as well, which no resolver's configuration does.
+            // A link-local address needs an interface name, which resolver configurations do not carry.
             if !interface.is_link_local() {
                 host.addresses.push(address);
             }
@@ -50,7 +45,7 @@ impl Host {
     }
 }
 
-/// Whether an interface is a bridge that leads nowhere but to containers and virtual machines of this host.
+/// Whether an interface is a bridge that connects only this host's containers and virtual machines.
 fn is_of_containers(name: &str) -> bool {
     let interface = Path::new(INTERFACES).join(name);
     if !interface.join("bridge").exists() {
@@ -60,7 +55,7 @@ fn is_of_containers(name: &str) -> bool {
     !ports.flatten().any(|port| leads_out(&port.file_name()))
 }
 
-/// Whether there is a device below an interface, or another interface (a bond's, a VLAN's).
+/// Whether an interface is backed by a device or by another interface (a bond or VLAN).
 fn leads_out(name: &std::ffi::OsStr) -> bool {
     let interface = Path::new(INTERFACES).join(name);
     let entries = fs::read_dir(&interface).into_iter().flatten().flatten();

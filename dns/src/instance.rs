@@ -1,5 +1,5 @@
-//! [pure] What DNS needs of a registration: addresses, port, tags, share of traffic. Reads both forms of keys and values
-//! that stand below a prefix, native and registrator's.
+//! [pure] The parts of a registration that DNS needs: addresses, port, tags and weight.
+//! Parses both the native and the registrator layout.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -10,12 +10,12 @@ use registrator_catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, WEIGHT
 
 use crate::spelling::spellings;
 
-/// Attribute whose value is the answer to a question for TXT. Only this one: the others may be nobody else's business.
+/// The only attribute served in TXT records. The others may be confidential.
 const TEXT: &str = "txt";
 /// Attribute that names the zone an instance runs in.
 const ZONE: &str = "zone";
 
-/// Ports that nobody named, with the names that RFC 6335 registers for them.
+/// Default names for unnamed ports, as registered under RFC 6335.
 const WELL_KNOWN: [(u16, &str); 2] = [(80, "http"), (443, "https")];
 
 /// One instance of a service.
@@ -23,7 +23,7 @@ const WELL_KNOWN: [(u16, &str); 2] = [(80, "http"), (443, "https")];
 pub(crate) struct Instance {
     /// Name of the service, as registered.
     pub(crate) service: String,
-    /// Its own label below the service.
+    /// The instance's DNS label under the service.
     pub(crate) label: String,
     pub(crate) node: String,
     pub(crate) zone: Option<String>,
@@ -31,20 +31,20 @@ pub(crate) struct Instance {
     pub(crate) v6: Option<Ipv6Addr>,
     pub(crate) port: u16,
     pub(crate) proto: Proto,
-    /// Labels that stand for the port, without their underscore.
+    /// DNS labels of the port, without the underscore.
     pub(crate) ports: Vec<String>,
     pub(crate) priority: u32,
-    /// Labels that stand for its tags.
+    /// DNS labels of the tags.
     pub(crate) tags: Vec<String>,
     pub(crate) text: Option<String>,
-    /// Name and id of the container. `None` for a static service: no container of ours runs behind its address.
+    /// Name and id of the container; `None` for a static service.
     container: Option<(String, String)>,
     weight: u32,
     state: State,
 }
 
 impl Instance {
-    /// Reads one key below `prefix`; `None` when it is no registration.
+    /// Parses a key under `prefix`; `None` if it is not a registration.
     pub(crate) fn read(prefix: &str, key: &str, value: &[u8]) -> Option<Self> {
         let read = |kind| Layout::new(kind, prefix).read(key, value).ok();
         let found = read(Kind::Native).or_else(|| read(Kind::Registrator))?;
@@ -81,7 +81,7 @@ impl Instance {
         }
     }
 
-    /// Registrator's form: `<host>:<container>:<port>[:udp]` and an address.
+    /// From the registrator layout: the id `<host>:<container>:<port>[:udp]` and an address.
     fn of_address(found: Found) -> Self {
         let mut parts = found.id.split(':');
         let node = parts.next().unwrap_or_default().to_owned();
@@ -110,8 +110,7 @@ impl Instance {
         }
     }
 
-    /// Its state and its share of traffic under these overrides; 0 when it takes none: unhealthy, starting, draining, in
-    /// maintenance.
+    /// State and weight after applying overrides. The weight is 0 unless the instance is up.
     pub(crate) fn standing(&self, overrides: &Overrides) -> (State, u32) {
         let (name, id) = match &self.container {
             Some((name, id)) => (name.as_str(), id.as_str()),
@@ -125,13 +124,13 @@ impl Instance {
         }
     }
 
-    /// The addresses that a reverse lookup leads back from.
+    /// The addresses that get a PTR record. Static services get no PTR records.
     pub(crate) fn own_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let is_ours = self.container.is_some();
         self.addresses().filter(move |_| is_ours)
     }
 
-    /// Its address of each family.
+    /// At most one address per family.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let v4 = self.v4.map(IpAddr::V4);
         let v6 = self.v6.map(IpAddr::V6);
@@ -153,7 +152,7 @@ fn v6(address: IpAddr) -> Option<Ipv6Addr> {
     }
 }
 
-/// The labels of a port: its name, its number inside the container, and the registered name of a number nobody named.
+/// The labels of a port: its name, its number inside the container and, if it is unnamed, its well-known name.
 fn ports(name: &str, inside: u16) -> Vec<String> {
     let bare = ["-udp", "-sctp", "-tcp"]
         .iter()

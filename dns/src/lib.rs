@@ -1,9 +1,9 @@
-//! Answers DNS questions from the registry.
+//! Answers DNS queries from the registry.
 //!
-//! Pure: `table` holds the names, `lookup` answers from them, `message` reads questions and fits answers in, `limiter` says
-//! who asks too much. Shells: `sockets` takes questions to the `desk`, `follow` keeps the table as the store is, `forward`
-//! asks other name servers, `host` reads this machine's addresses, `api` answers HTTP, `run` ties them
-//! together, `verb` answers people.
+//! Pure: `table` holds the names, `lookup` answers from it, `message` parses queries and encodes responses, `limiter`
+//! limits each client's rate. I/O: `sockets` passes queries to `handler`, `follow` syncs the table with the store,
+//! `forward` queries upstream servers, `host` reads the host's addresses, `api` serves the status, `run` starts them
+//! all, and `verb` implements `muster explain`.
 
 mod api;
 mod args;

@@ -1,27 +1,26 @@
-//! [pure] How many questions one client may ask in a second.
+//! [pure] Limits the queries per second of each client.
+//! The caller supplies the time.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
-/// 10,000 clients are told apart in a second, about 1 MiB. Beyond that, new ones share one allowance.
+/// 10,000 clients are tracked per second, about 1 MiB. Further clients share one allowance.
 const CLIENTS_MAX: usize = 10_000;
 
-/// What becomes of a question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Allowance {
-    /// It is answered.
     Answer,
-    /// Over the limit: an empty answer that says "ask over TCP", no longer than the question. A client that exists comes
-    /// back that way; one whose address was forged gets nothing worth having.
+    /// Over the limit: an empty truncated response, no longer than the query. A real client retries over TCP; a forged
+    /// source address gains no amplification.
     Shorten,
-    /// Far over the limit: no answer.
+    /// Over twice the limit: no response.
     Drop,
 }
 
-/// Counts questions by client in the current second.
+/// Counts queries per client in the current second.
 #[derive(Debug)]
 pub(crate) struct Limiter {
-    /// Questions in a second; 0: no limit.
+    /// Queries per second; 0 for no limit.
     rate: u32,
     second: u64,
     counts: BTreeMap<IpAddr, u32>,
@@ -36,7 +35,7 @@ impl Limiter {
         }
     }
 
-    /// A question came from `client` in this second, of any clock.
+    /// Counts a query from `client`. `second` may have any epoch.
     pub(crate) fn asked(&mut self, second: u64, client: IpAddr) -> Allowance {
         if self.rate == 0 {
             return Allowance::Answer;
@@ -61,7 +60,7 @@ impl Limiter {
     }
 }
 
-/// One client with IPv6 has 64 bits of addresses to itself (RFC 4291 2.5.4).
+/// An IPv6 client owns a whole /64 (RFC 4291 2.5.4).
 fn network(client: IpAddr) -> IpAddr {
     match client {
         IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),

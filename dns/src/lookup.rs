@@ -1,16 +1,16 @@
-//! [pure] Answers a question from the table of names. What a name below a domain means is read from its end:
+//! [pure] Answers a query from the name table. A name under a domain is parsed from right to left:
 //!
 //! ```text
 //! shop                      addresses of the service's instances; SRV: one record for each of their ports
-//! v2.shop                   only instances with this tag, or the one instance of this name; several tags may stand in a row
+//! v2.shop                   only instances with this tag, or the one instance of this name; tags can be chained
 //! _http._tcp.shop           SRV records of one port; `_http._tcp.v2.shop` as above
 //! _shop._tcp                SRV records of a service's ports (RFC 2782 with the service's own name)
 //! host-1.node               addresses of a host
 //! (the domain itself)       SOA, NS, and the address of this server
 //! ```
 //!
-//! Only instances that take traffic are told, for A and AAAA those of the best priority. A name exists as long as something
-//! is registered under it, healthy or not: then there are no records (NODATA), else no such name (NXDOMAIN).
+//! Answers contain only instances that take traffic; A and AAAA only those with the best priority. A name whose
+//! instances are all unhealthy gets NODATA. A name with no registration gets NXDOMAIN.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,43 +24,40 @@ use registrator_catalog::record::Proto;
 use crate::order::{Distance, first};
 use crate::table::{Member, Owner, Service, Table};
 
-/// Below this label stand the hosts.
+/// The parent label of host names.
 const HOSTS: &str = "node";
-/// 500 records in one answer: with names of usual length as many as fit into a message over TCP (64 KiB).
+/// 500 records with names of typical length fit into one TCP message (64 KiB).
 pub const RECORDS_MAX: usize = 500;
-/// A text in a TXT record is cut into pieces of this size (RFC 1035 3.3.14).
+/// TXT data is split into strings of this size (RFC 1035 3.3.14).
 const TEXT_BYTES_MAX: usize = 255;
-/// 3 hours, 1 hour, 2 weeks: what RFC 1912 2.2 recommends to secondaries, of which there are none.
+/// Refresh 3 hours, retry 1 hour, expire 2 weeks, as RFC 1912 2.2 recommends. Only secondary servers would use them.
 const SOA_TIMES: (i32, i32, i32) = (10_800, 3_600, 1_209_600);
 
-/// What is asked, and by whom.
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'q> {
-    /// The name, in the case in which it came.
+    /// The name, in the client's letter case.
     pub name: &'q Name,
-    /// The type of record.
     pub kind: RecordType,
-    /// The address of this server that was asked.
+    /// The local address that received the query.
     pub server: IpAddr,
-    /// More records than this do not fit into the answer.
+    /// Upper bound on the records that fit into the response.
     pub records_max: usize,
 }
 
-/// An answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// Whether the name exists.
     pub code: ResponseCode,
-    /// Records of the asked name and type.
+    /// Records of the queried name and type.
     pub answers: Vec<Record>,
-    /// For answers without records: how long that may be believed.
+    /// The SOA record of a negative answer, which sets how long it may be cached.
     pub authorities: Vec<Record>,
     /// Addresses of the names in `answers`.
     pub additionals: Vec<Record>,
 }
 
 impl Table {
-    /// The answer; `None` for names that are not this table's.
+    /// Returns `None` if the table is not authoritative for the name.
     #[must_use]
     pub fn answer(&self, question: Question<'_>, dice: &mut SmallRng) -> Option<Answer> {
         let domains = self.settings.domains.iter();
@@ -77,7 +74,7 @@ impl Table {
         };
         let below = question.name.iter().len() - depth;
         let labels = question.name.iter().take(below);
-        // A label that is no text is nobody's.
+        // A label that is not UTF-8 matches nothing.
         let labels: Option<Vec<String>> = labels
             .map(|label| String::from_utf8(label.to_ascii_lowercase()).ok())
             .collect();
@@ -85,7 +82,7 @@ impl Table {
         Some(answering.whole(told))
     }
 
-    /// Who has an address. Others than ours are asked elsewhere.
+    /// Answers a reverse lookup; `None` for addresses outside the registry.
     fn reverse(&self, question: Question<'_>) -> Option<Answer> {
         let end = question.name.iter().next_back()?;
         if !end.eq_ignore_ascii_case(b"arpa") {
@@ -100,7 +97,7 @@ impl Table {
         let is_host = matches!(owners.first(), Some(Owner::Host(_)));
         let names = owners.iter().filter_map(|owner| match owner {
             Owner::Host(host) => named(&[host, HOSTS], domain),
-            // Ports of containers are published at the host's address.
+            // Instances with published ports share the host's address. Return only the host.
             Owner::Instance(..) if is_host => None,
             Owner::Instance(service, instance) => {
                 named(&[instance, &self.label_of(service)?], domain)
@@ -140,7 +137,7 @@ impl Told {
     }
 }
 
-/// A question with the domain it is about.
+/// A query and the domain it falls under.
 struct Answering<'t> {
     table: &'t Table,
     question: Question<'t>,
@@ -150,13 +147,13 @@ struct Answering<'t> {
     depth: usize,
 }
 
-/// Which instances of a service are asked for.
+/// The instances of a service that a query selects.
 struct Selection<'t> {
     service: &'t Service,
-    /// Labels of a port, or any.
+    /// A port label; `None` matches any port.
     port: Option<&'t str>,
     proto: Option<Proto>,
-    /// Tags that all must have. The first may be the name of an instance instead.
+    /// Required tags. The label next to the service may be an instance name instead.
     tags: &'t [String],
 }
 
@@ -183,7 +180,7 @@ impl<'t> Selection<'t> {
 }
 
 impl Answering<'_> {
-    /// The whole answer; `None` stands for "no such name".
+    /// Builds the answer; `None` yields NXDOMAIN.
     fn whole(&self, told: Option<Told>) -> Answer {
         let code = match told {
             Some(_) => ResponseCode::NoError,
@@ -207,7 +204,7 @@ impl Answering<'_> {
         }
     }
 
-    /// What a name below the domain has, by its labels from left to right.
+    /// Looks up a name by its labels under the domain, left to right.
     fn records(&self, labels: &[String], dice: &mut SmallRng) -> Option<Told> {
         let Some((last, rest)) = labels.split_last() else {
             return Some(self.of_domain());
@@ -229,7 +226,7 @@ impl Answering<'_> {
             return hosts_are_below.then(Told::default);
         };
         let base = self.question.name.trim_to(self.depth + 1).to_lowercase();
-        // Underscores stand left of everything else: `_http._tcp.v2.shop`.
+        // Labels with an underscore come first: `_http._tcp.v2.shop`.
         let marked = rest
             .iter()
             .take_while(|label| label.starts_with('_'))
@@ -261,10 +258,10 @@ impl Answering<'_> {
         })
     }
 
-    /// `_shop._tcp` below the domain.
+    /// Answers `_shop._tcp` directly under the domain.
     fn of_protocol(&self, proto: Proto, rest: &[String], dice: &mut SmallRng) -> Option<Told> {
         let [service] = rest else {
-            // Something stands below it, so the name exists: resolvers ask for names from their end (RFC 9156).
+            // `_tcp` exists if it has children. Resolvers query it on their way down (RFC 9156).
             let is_end = rest.is_empty() && !self.table.services.is_empty();
             return is_end.then(Told::default);
         };
@@ -303,7 +300,7 @@ impl Answering<'_> {
     fn soa(&self) -> RData {
         let mailbox = self.apex.prepend_label(b"hostmaster".as_slice());
         let (refresh, retry, expire) = SOA_TIMES;
-        // Serial numbers go round (RFC 1982).
+        // Serial numbers wrap around (RFC 1982).
         let serial = u32::try_from(self.table.revision & i64::from(u32::MAX)).unwrap_or(0);
         RData::SOA(SOA::new(
             self.apex.clone(),
@@ -316,7 +313,7 @@ impl Answering<'_> {
         ))
     }
 
-    /// An address, if it is of the family that is asked for.
+    /// The address as a record, if its family matches the query type.
     fn address(&self, address: IpAddr) -> Option<RData> {
         match (self.question.kind, address) {
             (RecordType::A, IpAddr::V4(v4)) => Some(RData::A(A(v4))),
@@ -325,7 +322,7 @@ impl Answering<'_> {
         }
     }
 
-    /// Each address once, however many instances are there.
+    /// One record per address, even if several instances share it.
     fn addresses(&self, selection: &Selection<'_>, dice: &mut SmallRng) -> Vec<RData> {
         let serving = || selection.members().filter(|member| member.weight > 0);
         let best = serving().map(|member| member.instance.priority).min();
@@ -347,7 +344,7 @@ impl Answering<'_> {
         told.into_iter().filter_map(|ip| self.address(ip)).collect()
     }
 
-    /// One record for each port, with the addresses of the names in them.
+    /// One SRV record per instance, with the targets' addresses as additional records.
     fn srv(&self, selection: &Selection<'_>, base: &Name, dice: &mut SmallRng) -> Told {
         let serving = selection.members().filter(|member| member.weight > 0);
         let all = serving.map(|member| (member.distance, member.weight.into(), member));
@@ -371,7 +368,7 @@ impl Answering<'_> {
         told
     }
 
-    /// What instances say in their attribute `txt`, each text once.
+    /// The distinct values of the instances' `txt` attribute.
     fn texts(&self, selection: &Selection<'_>) -> Vec<RData> {
         let serving = selection.members().filter(|member| member.weight > 0);
         let mut texts: Vec<&str> = serving
@@ -392,7 +389,6 @@ impl Answering<'_> {
     }
 }
 
-/// `_tcp`, `_udp`, `_sctp`.
 fn protocol(label: &str) -> Option<Proto> {
     match label {
         "_tcp" => Some(Proto::Tcp),
@@ -402,12 +398,12 @@ fn protocol(label: &str) -> Option<Proto> {
     }
 }
 
-/// All that a question for "any" type is told (RFC 8482, section 4.2).
+/// The minimal response to an ANY query (RFC 8482, section 4.2).
 fn minimal() -> RData {
     RData::HINFO(HINFO::new("RFC8482".to_owned(), String::new()))
 }
 
-/// Labels in front of a domain.
+/// Prepends labels to a domain.
 fn named(labels: &[&str], domain: &Name) -> Option<Name> {
     let prepend = |name: Name, label: &&str| name.prepend_label(label.as_bytes()).ok();
     labels.iter().rev().try_fold(domain.clone(), prepend)

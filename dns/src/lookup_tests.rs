@@ -567,11 +567,11 @@ fn a_name_is_explained_up_to_the_step_that_fails() {
             true,
             "shop.muster.internal
   service   shop, 5 instance(s)
-  instance  a at 10.0.0.1 port 8080 on n1: told, weight 100
-  instance  b at 10.0.0.2 port 80 on n2: told, weight 50
+  instance  a at 10.0.0.1 port 8080 on n1: served, weight 100
+  instance  b at 10.0.0.2 port 80 on n2: served, weight 50
   instance  down at 10.0.0.3 port 8080 on n2: left out: draining
   instance  idle at 10.0.0.5 port 8080 on n2: left out: its weight is 0
-  instance  spare at 10.0.0.4 port 8080 on n2: told in SRV records only, weight 100: its priority is 20, the best is 10
+  instance  spare at 10.0.0.4 port 8080 on n2: served in SRV records only, weight 100: its priority is 20, the best is 10
   answer    A 10.0.0.1
   answer    A 10.0.0.2
   answer    AAAA fd00::1
@@ -602,7 +602,7 @@ fn a_name_is_explained_up_to_the_step_that_fails() {
             "example.com",
             false,
             "example.com
-  domain    none of muster.internal., consul., service.consul.: others are asked (--forward)
+  domain    not under muster.internal., consul., service.consul.: left to the upstream servers (--forward)
 ",
         ),
     ] {

@@ -1,5 +1,5 @@
-//! [pure] Messages of the wire (RFC 1035 section 4, RFC 6891): which are answered at all, which are refused and how, and how
-//! an answer is made to fit. The bytes themselves are read and written by `hickory-proto`.
+//! [pure] DNS messages (RFC 1035 section 4, RFC 6891): validates requests and fits responses into the size limit.
+//! `hickory-proto` does the encoding and decoding.
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::{
@@ -12,59 +12,52 @@ use hickory_proto::serialize::binary::{
 
 use crate::lookup::Answer;
 
-/// Size of an answer over UDP to a client that names none (RFC 1035 4.2.1).
+/// UDP response limit for a client without EDNS (RFC 1035 4.2.1).
 const ROOM_PLAIN: u16 = 512;
-/// 1,232 bytes pass every network in one piece (IPv6's smallest packet without its headers).
+/// 1,232 bytes are never fragmented: IPv6's minimum MTU minus the headers.
 const ROOM_UDP: u16 = 1_232;
-/// 8,192 bytes, the most haproxy takes: loopback cuts nothing, and nobody far away is sent an answer there.
+/// 8,192 bytes, haproxy's maximum. Loopback does not fragment, and its responses cannot reach a remote host.
 const ROOM_LOOPBACK: u16 = 8_192;
 /// Bytes of an OPT record without options.
 const EDNS_BYTES: u16 = 11;
-/// Bytes that any record takes: a pointer to its name, type, class, time, length, and the smallest data, an address.
+/// Smallest record: name pointer, type, class, TTL, length and an IPv4 address.
 const RECORD_BYTES_MIN: u16 = 16;
 
-/// How a question came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
-    /// A datagram from this machine itself.
+    /// UDP from this host.
     Loopback,
-    /// A datagram.
     Udp,
-    /// A stream.
     Tcp,
 }
 
-/// A message as it came in.
+/// The result of parsing a received message.
 #[derive(Debug)]
 pub enum Incoming {
-    /// Nothing to be answered: no message, or itself an answer.
+    /// Gets no response: not a DNS message, or itself a response.
     Noise,
-    /// A question that is not taken, with what to say.
+    /// An invalid or unsupported request.
     Refused(Refusal),
-    /// A question.
     Asked(Asked),
 }
 
-/// A message that is not taken.
 #[derive(Debug)]
 pub struct Refusal {
-    /// The code that says why.
     pub code: ResponseCode,
     asked: Asked,
 }
 
-/// A question with what its answer has to repeat.
+/// A query and the fields that its response must echo.
 #[derive(Clone, Debug)]
 pub struct Asked {
     metadata: Metadata,
-    /// Absent where it could not be read.
+    /// `None` if parsing stopped before the question.
     query: Option<Query>,
-    /// What the client said it takes, if it speaks EDNS.
+    /// The client's EDNS payload size, if it sent one.
     room: Option<u16>,
 }
 
 impl Incoming {
-    /// Reads a message.
     #[must_use]
     pub fn read(bytes: &[u8]) -> Self {
         let mut decoder = BinDecoder::new(bytes);
@@ -83,7 +76,7 @@ impl Incoming {
         if header.op_code != OpCode::Query {
             return refused(ResponseCode::NotImp, asked);
         }
-        // One question is all there ever is (RFC 9619).
+        // A query has exactly one question (RFC 9619).
         if header.counts.queries != 1 {
             return refused(ResponseCode::FormErr, asked);
         }
@@ -93,7 +86,7 @@ impl Incoming {
         let kind = query.query_type;
         let class = query.query_class;
         asked.query = Some(query);
-        // A request for changes since a version has that version as authority (RFC 1995).
+        // Checked before the counts, because a valid IXFR request has an authority record (RFC 1995).
         if matches!(kind, RecordType::AXFR | RecordType::IXFR) {
             return refused(ResponseCode::Refused, asked);
         }
@@ -126,7 +119,7 @@ impl Incoming {
 }
 
 impl Refusal {
-    /// The whole message, and the question in it, if it could be read.
+    /// The response code and the request as far as it was parsed.
     #[must_use]
     pub fn into_parts(self) -> (ResponseCode, Asked) {
         (self.code, self.asked)
@@ -134,19 +127,19 @@ impl Refusal {
 }
 
 impl Asked {
-    /// The question itself; absent in a message that could not be read so far.
+    /// `None` if parsing stopped before the question.
     #[must_use]
     pub fn query(&self) -> Option<&Query> {
         self.query.as_ref()
     }
 
-    /// Whether the client wants others to be asked, too.
+    /// Whether the RD flag is set.
     #[must_use]
     pub fn wants_recursion(&self) -> bool {
         self.metadata.recursion_desired
     }
 
-    /// Bytes that the answer may have.
+    /// Size limit of the response in bytes.
     fn room(&self, transport: Transport) -> u16 {
         let most = match transport {
             Transport::Loopback => ROOM_LOOPBACK,
@@ -156,13 +149,13 @@ impl Asked {
         self.room.unwrap_or(ROOM_PLAIN).min(most)
     }
 
-    /// More records than this never fit into the answer; one more than do, so that a cut is noticed.
+    /// A record count above what can fit into the response, so that the encoder detects truncation.
     #[must_use]
     pub fn records_max(&self, transport: Transport) -> usize {
         usize::from(self.room(transport) / RECORD_BYTES_MIN) + 1
     }
 
-    /// An answer with a code and nothing else.
+    /// Encodes a response with a code and no records.
     #[must_use]
     pub fn refusal(&self, code: ResponseCode) -> Vec<u8> {
         let answer = Answer {
@@ -174,30 +167,30 @@ impl Asked {
         self.answered(&answer, Source::Nobody, Transport::Udp)
     }
 
-    /// An answer that says "ask over TCP" and nothing else.
+    /// Encodes an empty truncated response, which makes the client retry over TCP.
     #[must_use]
     pub fn shortened(&self) -> Vec<u8> {
         let mut bytes = self.refusal(ResponseCode::NoError);
-        // The bit TC of the third byte.
+        // Set the TC bit.
         if let Some(flags) = bytes.get_mut(2) {
             *flags |= 0b10;
         }
         bytes
     }
 
-    /// The whole answer. Records that do not fit are left out: answers with the mark that says so, additional ones without.
+    /// Encodes the response and omits records that do not fit. Sets TC unless only additional records were omitted.
     #[must_use]
     pub fn answered(&self, answer: &Answer, source: Source, transport: Transport) -> Vec<u8> {
         let mut metadata = Metadata::response_from_request(&self.metadata);
         metadata.response_code = answer.code;
         metadata.authoritative = source == Source::Table;
-        // Answers about the registry are whole: there is nobody to be asked next.
+        // Answers from the registry are complete too: they never refer to another server.
         metadata.recursion_available = source != Source::Nobody;
         let room = self.room(transport);
         let mut bytes = Vec::with_capacity(usize::from(ROOM_PLAIN));
         match self.encoded(metadata, answer, room, &mut bytes) {
             Ok(()) => bytes,
-            // A name or text that cannot be written; there is none that could be read.
+            // A name or text cannot be encoded. This should not happen for data that was parsed.
             Err(_) if answer.code != ResponseCode::ServFail => self.refusal(ResponseCode::ServFail),
             Err(_) => Vec::new(),
         }
@@ -250,14 +243,14 @@ impl Asked {
     }
 }
 
-/// A record in an answer. Mostly its name is that of the question, which takes two bytes; the library looks for repeated
-/// names itself, and gives up after 120.
+/// Encodes a record's name as a two-byte pointer if it equals the question's. The library's own name compression stops
+/// after 120 names.
 struct Told<'a> {
     record: &'a Record,
     asked: Option<&'a Name>,
 }
 
-/// Points to the name of the question, right behind the header (RFC 1035 4.1.4).
+/// Pointer to the question's name, directly after the header (RFC 1035 4.1.4).
 const QUESTION: u16 = 0xc000 + Header::LEN as u16;
 
 impl BinEncodable for Told<'_> {
@@ -277,18 +270,18 @@ impl BinEncodable for Told<'_> {
     }
 }
 
-/// Who knew the answer.
+/// The origin of a response, which determines its AA and RA flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// The table of names, which has the last word about its domains.
+    /// The name table, which is authoritative for its domains.
     Table,
-    /// Other name servers.
+    /// An upstream server.
     Others,
-    /// It is none.
+    /// No lookup was made.
     Nobody,
 }
 
-/// How many records were written, and whether these are all.
+/// Returns the number of records written and whether all of them fit.
 fn fitting(written: Result<usize, ProtoError>) -> Result<(u16, bool), ProtoError> {
     let short = |count| u16::try_from(count).unwrap_or(u16::MAX);
     match written {

@@ -1,4 +1,5 @@
-//! Numbers of the server in Prometheus' text format 0.0.4.
+//! The DNS server's Prometheus metrics.
+//! Built from the latest status and the query counters.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use diagnostics::metrics::{Exposition, Kind};
 use crate::counts::{BOUNDS_US, Counts};
 use crate::status::Status;
 
-/// The whole page. `age` is that of the names, `None` before the store was read.
+/// Renders the metrics page. `age` is the age of the name table, `None` before the first read.
 pub(crate) fn metrics(status: &Status, counts: &Counts, age: Option<Duration>) -> String {
     let mut page = Exposition::default();
     let flag = |value| f64::from(u8::from(value));
@@ -16,17 +17,17 @@ pub(crate) fn metrics(status: &Status, counts: &Counts, age: Option<Duration>) -
     for (name, help, value) in [
         (
             "ready",
-            "Whether names of services are answered.",
+            "Whether the server answers queries for services.",
             flag(status.ready),
         ),
         (
             "store_up",
-            "Whether the store is followed.",
+            "Whether the store is connected.",
             flag(status.store.endpoint.is_some()),
         ),
         (
             "mirror_age_seconds",
-            "For how long nobody has known of changes in the store; 0 while it is followed.",
+            "Time since the store connection was lost; 0 while connected.",
             age.unwrap_or_default().as_secs_f64(),
         ),
         (
@@ -36,20 +37,20 @@ pub(crate) fn metrics(status: &Status, counts: &Counts, age: Option<Duration>) -
         ),
         (
             "instances",
-            "Their instances, in any state.",
+            "Instances in the registry, in any state.",
             number(status.instances),
         ),
         ("hosts", "Hosts with a name.", number(status.hosts)),
         (
             "nameless_services",
-            "Services that no name leads to.",
+            "Services without a DNS name.",
             number(status.nameless.len()),
         ),
     ] {
         page.single(&format!("muster_dns_{name}"), Kind::Gauge, help, value);
     }
     let name = "muster_dns_queries_total";
-    page.metric(name, Kind::Counter, "Questions by type and outcome.");
+    page.metric(name, Kind::Counter, "Queries by type and outcome.");
     for (kind, outcome, count) in counts.questions().filter(|(.., count)| *count > 0) {
         page.sample(name, &[("type", kind), ("outcome", outcome)], count);
     }
@@ -57,7 +58,7 @@ pub(crate) fn metrics(status: &Status, counts: &Counts, age: Option<Duration>) -
     page.metric(
         name,
         Kind::Histogram,
-        "From a question's arrival to its answer.",
+        "Time from receiving a query to its response.",
     );
     let bounds = BOUNDS_US.map(|bound| Duration::from_micros(bound).as_secs_f64());
     let buckets = bounds.into_iter().zip(counts.within());

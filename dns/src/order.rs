@@ -1,21 +1,21 @@
-//! [pure] In which order several answers stand: nearest first, and among equally near ones by chance, where a heavier one
-//! comes first more often. Clients mostly take the first.
+//! [pure] Orders the records of an answer: nearest first, then randomly by weight.
+//! The order matters because most clients use the first record.
 
 use rand::Rng as _;
 use rand::rngs::SmallRng;
 
-/// How far an instance is from who asks.
+/// Distance of an instance from this server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Distance {
     /// On this host.
     Host,
     /// In the same zone.
     Zone,
-    /// Elsewhere, or nobody knows.
+    /// Elsewhere or unknown.
     Far,
 }
 
-/// The first `count` of these, in the order in which they are to be told. `O(n)` for many.
+/// Returns the first `count` items in answer order. `O(n)` when `count` is small.
 pub(crate) fn first<T>(
     all: impl Iterator<Item = (Distance, u64, T)>,
     count: usize,

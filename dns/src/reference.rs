@@ -1,11 +1,12 @@
-//! What the DNS server tells beside the flags that clap declares, for `muster reference`.
+//! The DNS server's routes and metrics for `muster reference`.
+//! Its flags come from the clap declarations.
 
 use crate::api::ROUTES;
 use crate::counts::Counts;
 use crate::metrics::metrics;
 use crate::status::Status;
 
-/// Every entry, as its kind and its text.
+/// Returns (kind, text) pairs.
 #[must_use]
 pub fn entries() -> Vec<(&'static str, String)> {
     let routes = ROUTES.map(|path| ("route", format!("dns GET {path}")));

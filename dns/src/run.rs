@@ -1,4 +1,5 @@
-//! Ties the parts together: sockets, the store's copy, other name servers and the HTTP API. Decides nothing.
+//! Starts and stops the DNS server: sockets, store mirror, forwarder and status API.
+//! Query handling is in `handler.rs`.
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -22,40 +23,33 @@ use crate::sockets::{BindError, Sockets};
 use crate::status::{Status, Store};
 use crate::table::Table;
 
-/// 3 s between two looks at the host's addresses and name servers: a network of containers is served before the first of
-/// them has started its program.
+/// 3 s between polls of the host's addresses and name servers, so a new container network is served by the time its
+/// first program starts.
 const LOOK: Duration = Duration::from_secs(3);
-/// 100 ms between two pictures: people and tests see changes at once, and a burst of them costs ten pictures a second.
+/// 100 ms between status updates: fast enough for users and tests, and at most ten per second during a burst.
 const PICTURE: Duration = Duration::from_millis(100);
 
-/// A running server. Dropping it ends it.
+/// A running server. Stops when dropped.
 #[derive(Debug)]
 pub struct Agent {
     status: watch::Receiver<Status>,
     tasks: JoinSet<()>,
 }
 
-/// Why it did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A place to answer at cannot be had.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The kernel does not tell this host's addresses.
     #[error("list the addresses of this host: {0}")]
     Host(#[source] std::io::Error),
-    /// The address of the HTTP API cannot be had.
     #[error("listen on {address} for the status of the DNS server: {source}")]
     Status {
-        /// The address.
         address: SocketAddr,
-        /// Why.
         source: std::io::Error,
     },
 }
 
 impl StartError {
-    /// What a person can do about it.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -67,10 +61,8 @@ impl StartError {
 }
 
 impl Agent {
-    /// Starts it inside the current tokio runtime: its sockets at once, the store is tried for ever in the background.
-    ///
-    /// # Errors
-    /// An address cannot be listened on.
+    /// Binds the sockets and spawns the tasks on the current tokio runtime. Connects to the store in the background and
+    /// retries forever.
     pub fn start(config: Config) -> Result<Self, StartError> {
         let table = Table::new(config.settings.clone());
         let forwarder = config.forward.clone().map(Forwarder::new);
@@ -87,8 +79,7 @@ impl Agent {
             && forwarder.servers().is_empty()
         {
             tracing::warn!(
-                "other names are not answered: no name server but this one is known; name one with --forward 192.0.2.53, or \
-                 say --forward off"
+                "no upstream name server found, so queries for other names fail; set --forward 192.0.2.53 or --forward off"
             );
         }
         let mut tasks = JoinSet::new();
@@ -105,19 +96,19 @@ impl Agent {
         Ok(Self { status, tasks })
     }
 
-    /// The latest picture, and every later one.
+    /// Subscribes to the status.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<Status> {
         self.status.clone()
     }
 
-    /// Stops it; returns when nothing of it runs any more.
+    /// Returns when the server's tasks have stopped.
     pub async fn stop(mut self) {
         self.tasks.shutdown().await;
     }
 }
 
-/// What faces clients.
+/// The sockets and the list of allowed clients.
 struct Front {
     sockets: Sockets,
     desk: Arc<Desk>,
@@ -126,7 +117,7 @@ struct Front {
 }
 
 impl Front {
-    /// Follows the host's addresses and name servers.
+    /// Applies the host's current addresses and name servers.
     fn look(&mut self) -> Result<(), StartError> {
         let host = Host::look().map_err(StartError::Host)?;
         let mut clients = self.allow.clone();
@@ -141,10 +132,10 @@ impl Front {
         Ok(())
     }
 
-    /// Looks again for ever, and publishes how all is doing.
+    /// Polls the host and publishes the status, forever.
     async fn keep(mut self, way: watch::Receiver<FeedStatus>, publish: watch::Sender<Status>) {
         let mut looks = interval(LOOK);
-        // The first one comes at once, and was at the start.
+        // Skip the immediate first tick: `start` has just polled.
         looks.tick().await;
         loop {
             let status = self.status(&way.borrow());
@@ -154,7 +145,7 @@ impl Front {
                 changed
             });
             tokio::select! {
-                // Both only wait.
+                // Both arms are cancel-safe.
                 _ = looks.tick() => if let Err(error) = self.look() {
                     tracing::warn!("{error}");
                 },
@@ -194,8 +185,8 @@ fn listen(address: SocketAddr) -> std::io::Result<tokio::net::TcpListener> {
     tokio::net::TcpListener::from_std(listener)
 }
 
-/// The program: runs until SIGTERM or Ctrl-C. Exit codes: 0 stopped as asked, 1 could not start, 2 wrong configuration, 130
-/// ended by a second signal.
+/// Runs until SIGTERM or Ctrl-C. Exit codes: 0 clean stop, 1 failed to start, 2 invalid configuration, 130 second
+/// signal.
 #[must_use]
 pub fn main(args: &Args) -> ExitCode {
     let config = match Config::resolve(args) {
@@ -228,17 +219,14 @@ async fn asked_to_stop() -> std::io::Result<()> {
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;
     tokio::select! {
-        // Safe to cancel: a signal that comes meanwhile is kept for the next listener or ends us.
+        // Cancel-safe: a signal that arrives meanwhile is kept for the next listener or ends the process.
         _ = term.recv() => {}
         _ = int.recv() => {}
     }
     Ok(())
 }
 
-#[expect(
-    clippy::print_stderr,
-    reason = "the one line a person needs when nothing runs yet"
-)]
+#[expect(clippy::print_stderr, reason = "start-up errors go to stderr")]
 fn fail(code: u8, error: &dyn std::error::Error, hint: Option<String>) -> ExitCode {
     eprintln!("error: {error}");
     if let Some(hint) = hint {

@@ -1,5 +1,5 @@
-//! The sockets that questions come through: UDP and TCP on one port, a pair for each address, so that an answer leaves from
-//! the address that was asked. Follows the host's addresses while it runs.
+//! The listening sockets: a UDP and TCP pair for each address, so that a response leaves from the queried address.
+//! Opens and closes sockets as the host's addresses change.
 
 use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind};
@@ -17,11 +17,11 @@ use tokio::time::timeout;
 use crate::desk::{Desk, Letter, Reply};
 use crate::host::Host;
 
-/// 4 KiB: a question with every option there is takes a few hundred bytes. What is longer is cut, and so malformed.
+/// 4 KiB: a query with every option takes a few hundred bytes. A longer datagram is cut off and fails to parse.
 const QUESTION_BYTES_MAX: usize = 4_096;
-/// 1 MiB of questions wait in the kernel: some thousand, which are answered within 50 ms.
+/// 1 MiB of receive buffer holds a few thousand queries, which take under 50 ms to answer.
 const WAITING_BYTES: usize = 1 << 20;
-/// 10 s without a question end a connection (RFC 7766 6.2.3 asks for "a few seconds").
+/// A connection is closed after 10 s without a query (RFC 7766 6.2.3 asks for "a few seconds").
 const IDLE: Duration = Duration::from_secs(10);
 /// 1,024 connections at once, and 64 from one client. Beyond that they are closed unread.
 const STREAMS_MAX: usize = 1_024;
@@ -29,7 +29,7 @@ const STREAMS_PER_CLIENT_MAX: usize = 64;
 /// 10 ms before trying again when the kernel has no memory or file descriptors left.
 const BREATH: Duration = Duration::from_millis(10);
 
-/// A port that is taken, forbidden, or of an address that is not there.
+/// The port is in use or privileged, or the address does not exist.
 #[derive(Debug, thiserror::Error)]
 #[error("listen on {address} for DNS: {source}{}", occupant(self))]
 pub struct BindError {
@@ -37,7 +37,7 @@ pub struct BindError {
     source: Error,
 }
 
-/// Names who has the port, where that is known.
+/// Names the process that holds the port, if known.
 fn occupant(error: &BindError) -> String {
     let taken = error.source.kind() == ErrorKind::AddrInUse;
     let found = taken.then(|| store_transport::occupant::of_port(error.address.port()));
@@ -48,13 +48,11 @@ fn occupant(error: &BindError) -> String {
 }
 
 impl BindError {
-    /// What a person can do about it.
     #[must_use]
     pub fn hint(&self) -> String {
         match self.source.kind() {
             ErrorKind::PermissionDenied => {
-                "ports below 1024 are root's: run as root, allow it with CAP_NET_BIND_SERVICE, or choose another with \
-                 --listen 127.0.0.1:5353"
+                "ports below 1024 are privileged: run as root, grant CAP_NET_BIND_SERVICE, or use --listen 127.0.0.1:5353"
                     .to_owned()
             }
             _ => "choose an address or port that is free with --listen, such as --listen 172.17.0.1 or --listen \
@@ -63,19 +61,19 @@ impl BindError {
         }
     }
 
-    /// Whether the address may come later, as those of networks of containers do.
+    /// Whether the address may appear later, like that of a container network.
     fn may_come(&self) -> bool {
         self.source.kind() == ErrorKind::AddrNotAvailable
     }
 }
 
-/// Every socket there is, by its address.
+/// All open sockets, by address.
 #[derive(Debug)]
 pub(crate) struct Sockets {
-    /// As told: an unspecified address stands for all of the host's.
+    /// The configured addresses. An unspecified address means all addresses of the host.
     places: Vec<SocketAddr>,
     open: BTreeMap<SocketAddr, JoinSet<()>>,
-    /// Addresses that could not be listened on, so that it is told once.
+    /// The last bind error of each address, so that it is logged once.
     refused: BTreeMap<SocketAddr, String>,
     streams: Streams,
 }
@@ -90,20 +88,18 @@ impl Sockets {
         }
     }
 
-    /// Where questions are taken now.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         self.open.keys().copied().collect()
     }
 
-    /// Whether a question sent there would come back here.
+    /// Whether this server listens on the address.
     pub(crate) fn has(&self, address: SocketAddr) -> bool {
         self.open.contains_key(&address)
     }
 
-    /// Opens what is missing and closes what the host has no more.
+    /// Opens missing sockets and closes those whose address is gone.
     ///
-    /// # Errors
-    /// A place that was named cannot be had; or none of the host's addresses, where all were named.
+    /// Fails if an explicit address exists but cannot be bound, or if a wildcard yields no socket at all.
     pub(crate) fn look(&mut self, host: &Host, desk: &Arc<Desk>) -> Result<(), BindError> {
         let mut failed = None;
         let mut wanted = Vec::new();
@@ -140,7 +136,7 @@ impl Sockets {
                 Err(error) => {
                     let text = error.to_string();
                     if self.refused.get(&place) != Some(&text) {
-                        tracing::warn!("{text}; tried again as long as it takes");
+                        tracing::warn!("{text}; will keep retrying");
                         self.refused.insert(place, text);
                     }
                     failed = failed.or(Some(error).filter(|_| !is_named));
@@ -154,13 +150,13 @@ impl Sockets {
     }
 }
 
-/// Both sockets of a port.
+/// Binds TCP and UDP to the same port.
 fn pair(place: SocketAddr) -> Result<(SocketAddr, UdpSocket, TcpListener), BindError> {
     let bind = || {
         let tcp = TcpListener::bind(place)?;
         let address = tcp.local_addr()?;
         let udp = UdpSocket::bind(address)?;
-        // Fewer wait where the kernel allows no more.
+        // The kernel may grant a smaller buffer.
         let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&udp, WAITING_BYTES);
         tcp.set_nonblocking(true)?;
         udp.set_nonblocking(true)?;
@@ -186,7 +182,7 @@ fn serve(
     ) {
         (Ok(udp), Ok(tcp)) => (Arc::new(udp), tcp),
         (udp, tcp) => {
-            tracing::error!(udp = ?udp.err(), tcp = ?tcp.err(), "{address}: sockets cannot be watched");
+            tracing::error!(udp = ?udp.err(), tcp = ?tcp.err(), "{address}: failed to register the sockets with the runtime");
             return tasks;
         }
     };
@@ -211,7 +207,7 @@ async fn datagrams(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, desk: Arc
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
-                tracing::debug!(%error, "no question received");
+                tracing::debug!(%error, "failed to receive a query");
                 tokio::time::sleep(BREATH).await;
                 continue;
             }
@@ -223,7 +219,7 @@ async fn datagrams(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, desk: Arc
             stream: false,
         };
         match desk.take(letter, &mut dice) {
-            // An answer that is lost on its way is asked for again.
+            // Send errors are ignored: the client retries.
             Reply::Send(bytes) if bytes.is_empty() => {}
             Reply::Send(bytes) => _ = socket.send_to(&bytes, from).await,
             Reply::Forward(question) => {
@@ -240,7 +236,7 @@ async fn datagrams(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, desk: Arc
     }
 }
 
-/// Takes connections for ever.
+/// Accepts TCP connections forever.
 async fn connections(
     server: IpAddr,
     listener: tokio::net::TcpListener,
@@ -257,14 +253,14 @@ async fn connections(
         };
         let desk = desk.clone();
         tokio::spawn(async move {
-            // A client that breaks off is its own business.
+            // A client that disconnects is not worth a log line.
             let _ = answer_stream(server, from.ip(), stream, &desk).await;
             drop(place);
         });
     }
 }
 
-/// Answers one question after the other, each with its length in front (RFC 1035 4.2.2).
+/// Answers length-prefixed queries one at a time (RFC 1035 4.2.2).
 async fn answer_stream(
     server: IpAddr,
     client: IpAddr,
@@ -277,7 +273,7 @@ async fn answer_stream(
     loop {
         let length = usize::from(timeout(IDLE, stream.read_u16()).await??);
         let Some(question) = buffer.get_mut(..length) else {
-            // Nobody asks that much.
+            // Too long for a real query.
             return Ok(());
         };
         timeout(IDLE, stream.read_exact(question)).await??;
@@ -298,18 +294,18 @@ async fn answer_stream(
     }
 }
 
-/// Connections by client.
+/// Number of open connections per client.
 #[derive(Clone, Debug, Default)]
 struct Streams(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
 
-/// One connection; given back when dropped.
+/// Counts as one open connection until dropped.
 struct Place {
     streams: Streams,
     client: IpAddr,
 }
 
 impl Streams {
-    /// Room for one more of this client, if there is any.
+    /// Returns `None` if the total or per-client limit is reached.
     fn take(&self, client: IpAddr) -> Option<Place> {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = open.values().sum();

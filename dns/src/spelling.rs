@@ -1,16 +1,16 @@
-//! [pure] How a text that is no DNS label is asked for: the labels that stand for the name of a service, host or tag.
+//! [pure] Converts the name of a service, host or tag to DNS labels.
 //!
-//! Three spellings, each left out where it does not exist:
-//! 1. the name in lower case, if it can stand in a host name as it is (`shop_web`);
-//! 2. with a dash for each run of other characters than letters, digits and dashes (`shop-web`, `api-v2` of `API v2`);
-//! 3. as internationalised names are sent over the wire (`xn--mnchen-3ya` of `münchen`, RFC 5891).
+//! A name has up to three spellings:
+//! 1. lower case, if that is usable in a host name (`shop_web`);
+//! 2. with a dash for each run of characters other than letters and digits (`shop-web`; `api-v2` for `API v2`);
+//! 3. Punycode (`xn--mnchen-3ya` for `münchen`, RFC 5891).
 //!
-//! Nothing is ever cut: two long names that differ at their end would become one.
+//! Names are never truncated, because two long names could then collide.
 
 use hickory_proto::rr::Name;
 use registrator_catalog::instance::{LABEL_BYTES_MAX, label};
 
-/// How close a label is to the name it stands for; the closest claim to a label wins.
+/// How closely a label matches its name. If several names share a label, the closest wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Closeness {
     /// The name is this label.
@@ -21,7 +21,7 @@ pub(crate) enum Closeness {
     Replaced,
 }
 
-/// The labels of a name: the one that others are told first. Empty where no label can stand for it.
+/// The labels of a name, starting with the one used in answers. Empty if the name has no valid label.
 pub(crate) fn spellings(name: &str) -> Vec<(Closeness, String)> {
     let mut all: Vec<(Closeness, String)> = Vec::new();
     let mut add = |closeness, label: String| {

@@ -1,41 +1,37 @@
-//! How the server is doing, for people and programs around it.
+//! The DNS server's status.
+//! Served at `/status` and shown by `muster up`.
 
 use std::net::SocketAddr;
 
 use serde::Serialize;
 
-/// A picture of the server at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Status {
-    /// Whether names of services are answered.
+    /// Whether the server answers queries for services.
     pub ready: bool,
-    /// The domains that services are found under.
     pub domains: Vec<String>,
-    /// Where questions are taken.
     pub listening: Vec<SocketAddr>,
-    /// Who is asked for other names; empty: nobody.
+    /// Upstream servers; empty if nothing is forwarded.
     pub forward: Vec<SocketAddr>,
-    /// Whose questions are answered.
+    /// Networks that may query.
     pub clients: Vec<String>,
-    /// The way to the store.
     pub store: Store,
-    /// Services, instances and hosts with a name.
+    /// Services in the registry.
     pub services: usize,
-    /// Their instances, in any state.
+    /// Instances in any state.
     pub instances: usize,
     /// Hosts with a name.
     pub hosts: usize,
-    /// Services that no name leads to: theirs is too long, or another service has it.
+    /// Services without a DNS name: the name is too long or taken by another service.
     pub nameless: Vec<String>,
 }
 
-/// The way to the store.
+/// Status of the store connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Store {
-    /// The member in use; `None` while there is none.
+    /// The connected member; `None` while disconnected.
     pub endpoint: Option<String>,
-    /// Why there is none.
+    /// The last connection error.
     pub error: Option<String>,
-    /// What to do about it.
     pub hint: Option<String>,
 }

@@ -1,8 +1,7 @@
-//! [pure] The table of names: which services, instances, hosts and addresses there are. Fed with keys and values as the
-//! store has them, one by one; [`crate::lookup`] answers questions from it.
+//! [pure] The name table: services, instances, hosts and addresses. It is updated one store key at a time;
+//! [`crate::lookup`] answers queries from it.
 //!
-//! A change costs what the touched instance costs, whatever the number of the others: names follow the store within
-//! microseconds also beside a service with ten thousand instances.
+//! A change touches only its own instance, so it takes microseconds even in a service with ten thousand instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,51 +15,50 @@ use crate::instance::Instance;
 use crate::order::Distance;
 use crate::spelling::{Closeness, spellings};
 
-/// Where registrators say who they are, and so which addresses a host has.
+/// Prefix of the registrators' status keys, which list each host's addresses.
 pub const HOSTS: &str = "/muster/status/registrator/";
 
-/// What does not follow from the store.
+/// The table's configuration.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The domains that services are found under, at least one; the first is that of reverse lookups.
+    /// At least one domain. Reverse lookups return names under the first.
     pub domains: Vec<Name>,
-    /// Where keys of registrations begin.
+    /// Key prefix of the registrations.
     pub prefix: String,
-    /// Name of this host in the registry; its instances are told first.
+    /// Name of this host in the registry. Its instances come first in answers.
     pub node: String,
-    /// Zone of this host; `None`: that of its instances, where they name one.
+    /// Zone of this host; `None` uses the zone of its instances, if any.
     pub zone: Option<String>,
-    /// How long an answer may be kept, in seconds.
+    /// TTL of all records, in seconds.
     pub ttl: u32,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Table {
     pub(crate) settings: Settings,
-    /// Revision of the store that this shows; the serial number of all domains.
+    /// The store revision that the table reflects; also the SOA serial of all domains.
     pub(crate) revision: i64,
     pub(crate) services: BTreeMap<String, Service>,
-    /// Label to the services that it may stand for. The first one has it.
+    /// The services that claim each label. The first one wins.
     labels: BTreeMap<String, BTreeSet<(Closeness, String)>>,
     /// Label of a host to its addresses.
     pub(crate) hosts: BTreeMap<String, Vec<IpAddr>>,
-    /// Address to what is there, hosts first.
+    /// The hosts and instances at each address, hosts first.
     owners: BTreeMap<IpAddr, BTreeSet<Owner>>,
     /// Key of a registration to its service and instance.
     keys: BTreeMap<String, (String, String)>,
     /// Key of a registrator's status to the label of its host.
     host_keys: BTreeMap<String, String>,
-    /// Overrides as they stand in the store; some end by themselves.
+    /// Raw overrides from the store, including expired ones.
     said: BTreeMap<String, Vec<u8>>,
     overrides: Overrides,
-    /// When the next override ends, in milliseconds since 1970.
+    /// When the next override expires, in Unix milliseconds.
     overrides_end_ms: Option<u64>,
-    /// Zone that an instance of this host named last.
+    /// The latest zone seen on an instance of this host.
     zone_seen: Option<String>,
     /// Services and labels of instances that changed since the last [`Table::settle`].
     stale: BTreeSet<(String, String)>,
-    /// Something changed that concerns all instances.
+    /// A change affects all instances.
     all_are_stale: bool,
 }
 
@@ -79,32 +77,28 @@ pub(crate) struct Service {
     pub(crate) members: BTreeMap<String, Member>,
 }
 
-/// An instance, and what follows from the rest of the table for it.
+/// An instance with its effective state, weight and distance.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) instance: Instance,
     pub(crate) state: State,
-    /// Share of traffic; 0: takes none.
+    /// 0 if the instance takes no traffic.
     pub(crate) weight: u32,
     pub(crate) distance: Distance,
     key: String,
 }
 
-/// How much there is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Services with a name.
     pub services: usize,
-    /// Their instances.
     pub instances: usize,
     /// Hosts with a name.
     pub hosts: usize,
-    /// Services that no name leads to: theirs is too long, or another service has it.
+    /// Services without a DNS name: the name is too long or taken by another service.
     pub nameless: Vec<String>,
 }
 
 impl Table {
-    /// An empty one.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
@@ -125,7 +119,7 @@ impl Table {
         }
     }
 
-    /// What the store holds for a key now, `None` when it is gone. Counts after the next [`Table::settle`].
+    /// Records a put, or a delete if `value` is `None`. Call [`Table::settle`] before the next lookup.
     pub fn change(&mut self, key: &[u8], value: Option<&[u8]>) {
         let Ok(key) = std::str::from_utf8(key) else {
             return;
@@ -185,7 +179,7 @@ impl Table {
         let Some(service) = self.services.get_mut(name) else {
             return;
         };
-        // Two ids of registrator's form may have one label; the later one has it.
+        // Two ids in the registrator layout may map to one label; the later one owns it.
         if service
             .members
             .get(label)
@@ -227,8 +221,8 @@ impl Table {
         self.host_keys.insert(key.to_owned(), label);
     }
 
-    /// Puts all changes in force, as of a time in milliseconds since 1970. Gives the milliseconds after which it is to be
-    /// called again without any change: an override ends then.
+    /// Applies pending changes as of `now_ms` (Unix time). Returns the milliseconds until the next override expires;
+    /// the caller must call again then.
     pub fn settle(&mut self, now_ms: u64) -> Option<u64> {
         if self.all_are_stale || self.overrides_end_ms.is_some_and(|end| end <= now_ms) {
             let said = self.said.iter();
@@ -266,18 +260,18 @@ impl Table {
         self.overrides_end_ms.map(|end| end.saturating_sub(now_ms))
     }
 
-    /// The store is known up to this revision.
+    /// Records the store revision that the table reflects.
     pub fn reached(&mut self, revision: i64) {
         self.revision = revision;
     }
 
-    /// The service that a label leads to.
+    /// The service that owns a label.
     pub(crate) fn service(&self, label: &str) -> Option<&Service> {
         let (_, name) = self.labels.get(label)?.first()?;
         self.services.get(name)
     }
 
-    /// The label that leads to a service.
+    /// The first label that a service owns.
     pub(crate) fn label_of(&self, name: &str) -> Option<String> {
         let has = |label: &String| {
             let first = self.labels.get(label).and_then(BTreeSet::first);
@@ -287,12 +281,11 @@ impl Table {
         labels.into_iter().find(has)
     }
 
-    /// What is at an address.
+    /// The hosts and instances at an address.
     pub(crate) fn owners(&self, address: &IpAddr) -> Option<&BTreeSet<Owner>> {
         self.owners.get(address)
     }
 
-    /// How much there is.
     #[must_use]
     pub fn counts(&self) -> Counts {
         let named = |name: &&String| self.label_of(name).is_none();
@@ -305,7 +298,7 @@ impl Table {
     }
 }
 
-/// Takes a value out of a set, and the set with its last value.
+/// Removes a value from a set, and removes the set if it becomes empty.
 fn take<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
     if let Some(set) = sets.get_mut(key) {
         set.remove(value);

@@ -1,4 +1,5 @@
-//! Answers people: `muster explain` reads the registry once and says what follows for a name.
+//! `muster explain` for DNS names: reads the registry once and prints the explanation.
+//! `explain.rs` builds the text.
 
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,7 +13,7 @@ use crate::args::{Args, RegistryArgs};
 use crate::config::{Config, ConfigError};
 use crate::table::{HOSTS, Table};
 
-/// 10 s: a registry of ten thousand keys is read in less than one.
+/// 10 s: reading ten thousand keys takes under a second.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 fn config(registry: &RegistryArgs) -> Result<Config, ConfigError> {
@@ -38,8 +39,8 @@ pub fn is_own_name(registry: &RegistryArgs, name: &str) -> bool {
             || ends.any(|end| name.ends_with(&end)))
 }
 
-/// Explains a name. Exit codes: 0 it has records, 1 it has none or the store does not answer, 2 wrong usage.
-#[expect(clippy::print_stdout, clippy::print_stderr, reason = "its answer")]
+/// Explains a name. Exit codes: 0 it has records, 1 no records or the store is unreachable, 2 usage error.
+#[expect(clippy::print_stdout, clippy::print_stderr, reason = "command output")]
 pub async fn explain(registry: &RegistryArgs, name: &str) -> ExitCode {
     let config = match config(registry) {
         Ok(config) => config,
@@ -55,7 +56,7 @@ pub async fn explain(registry: &RegistryArgs, name: &str) -> ExitCode {
     let Ok(name) = Name::from_utf8(name) else {
         eprintln!("error: {name:?} is not a DNS name");
         eprintln!(
-            "hint: labels of at most 63 characters with dots between them, such as shop.muster.internal"
+            "hint: use dot-separated labels of at most 63 characters, such as shop.muster.internal"
         );
         return ExitCode::from(2);
     };
@@ -70,18 +71,18 @@ pub async fn explain(registry: &RegistryArgs, name: &str) -> ExitCode {
         }
         Err(why) => {
             eprintln!("error: read the registry: {why}");
-            eprintln!("hint: say where the store is with --endpoints http://host:2379");
+            eprintln!("hint: set the store's address with --endpoints http://host:2379");
             ExitCode::FAILURE
         }
     }
 }
 
-/// The table of names as it is now.
+/// Loads the current name table from the store.
 async fn read(config: Config) -> Result<Table, String> {
     let prefix = config.settings.prefix.trim_end_matches('/');
     let mut ranges = vec![KeyRange::tree(&format!("{prefix}/"))];
     let others = [overrides::PREFIX, HOSTS].map(|prefix| KeyRange::prefix(prefix.as_bytes()));
-    // A user who may not read them is told what follows from registrations alone.
+    // If the user may not read overrides or hosts, explain from the registrations alone.
     let allowed = may_read(&config.store, &others).await?;
     let others = others.into_iter().zip(allowed);
     ranges.extend(others.filter_map(|(range, allowed)| allowed.then_some(range)));
@@ -94,7 +95,7 @@ async fn read(config: Config) -> Result<Table, String> {
     let Some(Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) = first else {
         let status = feed.status();
         let error = status.borrow().error.clone();
-        return Err(error.unwrap_or_else(|| format!("no answer within {PATIENCE:?}")));
+        return Err(error.unwrap_or_else(|| format!("no response within {PATIENCE:?}")));
     };
     let mut table = Table::new(config.settings);
     for (key, entry) in snapshot.iter() {
