@@ -1,5 +1,5 @@
-//! `muster explain`: hands a name to the part that knows it. The registrator explains addresses and containers, the DNS server its
-//! names.
+//! `muster explain`: dispatches a name to the right component.
+//! The registrator explains addresses and containers; the DNS server explains DNS names.
 
 use std::process::ExitCode;
 
@@ -13,7 +13,7 @@ Examples:
 
 An address is checked with one GET through each front end. Without --endpoints, the ETCDCTL_… variables apply.
 
-Exit statuses: 0 all steps hold, 1 a step fails or the store does not answer, 2 wrong usage.")]
+Exit statuses: 0 all steps pass, 1 a step fails or the store is unreachable, 2 usage error.")]
 pub(crate) struct Args {
     /// An address or URL, a container, or a DNS name
     #[arg(value_name = "NAME")]
@@ -36,7 +36,7 @@ pub(crate) async fn run(args: Args) -> ExitCode {
         docker_host,
         prefix: registry.prefix,
         endpoints: registry.endpoints,
-        // The environment may hold a password that is meant for something else.
+        // A password without a user is ignored: the environment may set it for another program.
         password: registry.password.filter(|_| registry.user.is_some()),
         user: registry.user,
         cacert: registry.cacert,

@@ -1,20 +1,18 @@
-//! How the program ends when it fails: one line saying what and where, one with a hint, and an exit status that scripts
-//! can rely on. The statuses stand in one table, [`STATUSES`], which `muster --help` prints.
+//! Reports a fatal error: an error line, a hint line and an exit status that scripts can rely on.
+//! `muster --help` prints the table [`STATUSES`].
 
 use std::error::Error;
 use std::process::ExitCode;
 
 use store_server::process::fatal::Exit;
 
-/// The program did what it was asked to do.
 pub(crate) const DONE: u8 = 0;
-/// It could not; the message says why.
 const FAILED: u8 = 1;
-/// It did not understand what it was asked to do; clap's status for the same.
+/// Invalid command line; clap uses the same status.
 const USAGE: u8 = 2;
 /// The member was removed from its cluster.
 const REMOVED: u8 = Exit::Removed as u8;
-/// The store broke a promise of its own design.
+/// The store violated an internal invariant.
 const INVARIANT: u8 = Exit::Invariant as u8;
 /// The store's disk failed a write or a sync.
 const DISK_FAILED: u8 = Exit::DiskFailed as u8;
@@ -23,17 +21,11 @@ pub(crate) const FORCED: u8 = 130;
 
 /// Every exit status, with its meaning.
 pub(crate) const STATUSES: &[(u8, &str)] = &[
-    (
-        DONE,
-        "done; after SIGTERM or Ctrl-C: everything was drained and stopped in order",
-    ),
-    (
-        FAILED,
-        "failed: the error line says what, the hint what to do",
-    ),
+    (DONE, "success; after SIGTERM or Ctrl-C: clean shutdown"),
+    (FAILED, "failure: see the error line and the hint"),
     (
         USAGE,
-        "wrong usage: unknown command or flag, or a value that cannot be",
+        "usage error: unknown command or flag, or an invalid value",
     ),
     (
         REMOVED,
@@ -41,7 +33,7 @@ pub(crate) const STATUSES: &[(u8, &str)] = &[
     ),
     (
         INVARIANT,
-        "the store found itself broken and stopped: please report what it logged",
+        "the store hit an internal error and stopped: please report it with the log",
     ),
     (
         DISK_FAILED,
@@ -50,7 +42,7 @@ pub(crate) const STATUSES: &[(u8, &str)] = &[
     (FORCED, "a second Ctrl-C or SIGTERM cut the shutdown short"),
 ];
 
-/// A failure as a person reads it.
+/// A fatal error for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     line: String,
@@ -59,7 +51,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Something did not work.
+    /// A runtime failure.
     pub(crate) fn new(line: impl Into<String>) -> Self {
         Self {
             line: line.into(),
@@ -68,7 +60,7 @@ impl Failure {
         }
     }
 
-    /// What was asked cannot be.
+    /// A usage error.
     pub(crate) fn usage(line: impl Into<String>) -> Self {
         Self {
             line: line.into(),
@@ -82,7 +74,7 @@ impl Failure {
         Self::new(diagnostics::chain(error).replace('\n', " "))
     }
 
-    /// What was asked cannot be, as this error has it.
+    /// A usage error made from an error and its causes.
     pub(crate) fn misuse(error: &dyn Error) -> Self {
         Self {
             status: USAGE,
@@ -90,19 +82,17 @@ impl Failure {
         }
     }
 
-    /// With what to do about it.
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// With what to do about it, if that is known.
     pub(crate) fn maybe_hint(mut self, hint: Option<String>) -> Self {
         self.hint = hint;
         self
     }
 
-    /// Prints it and gives the exit status.
+    /// Prints the failure and returns the exit status.
     pub(crate) fn report(&self) -> ExitCode {
         eprintln!("error: {}", self.line);
         if let Some(hint) = &self.hint {

@@ -1,6 +1,6 @@
-//! `muster health`: asks the programs of ours that run here whether they are well. Made for the health check of an image
-//! without a shell. Owns how they are found (the process table) and where each can be asked (its own words and
-//! environment); the answers are those of `/readyz`.
+//! `muster health`: checks the muster processes that run here, for the health check of an image without a shell. It
+//! finds them in the process table, derives their addresses from their arguments and environment, and requests
+//! `/readyz`.
 
 use std::ffi::OsString;
 use std::io::{Read as _, Write as _};
@@ -13,47 +13,45 @@ use std::time::Duration;
 use crate::failure::Failure;
 use crate::name;
 
-/// Where a store listens unless told otherwise.
+/// The store's default client URL.
 const STORE_DEFAULT: &str = "http://localhost:2379";
-/// What every part answers with 200 when it is well.
+/// Every component returns 200 here when it is healthy.
 const PATH: &str = "/readyz";
-/// 4 KiB: a status line, some headers and what is wrong.
+/// 4 KiB: enough for a status line, a few headers and an error message.
 const ANSWER_BYTES_MAX: u64 = 4096;
 
 /// `muster health`
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Without a URL it asks every muster that runs in this container (or, outside of one, on this machine): a store at its
---listen-metrics-urls, else its --listen-client-urls; a registrator or confd at its --listen, a DNS server at its
---status-listen, and without that it is enough that it runs. Only words and variables are looked at: where a file says it, give the URL.
+Without a URL, checks every muster process in this container (or, outside containers, on this machine): a store at
+its --listen-metrics-urls, else its --listen-client-urls; a registrator or confd at its --listen; a DNS server at its
+--status-listen. A process without such an address is healthy if it runs. Addresses are taken from arguments and
+environment variables only; if a configuration file sets one, pass the URL.
 
-Exit statuses: 0 all are well, 1 one is not, or nothing runs.
+Exit statuses: 0 all are healthy, 1 a process is unhealthy or no process was found.
 
 Examples:
   HEALTHCHECK CMD [\"muster\", \"health\"]
   muster health http://10.0.0.5:2379/readyz")]
 pub(crate) struct Args {
-    /// What to ask instead: http://host:port, with a path if it is not /readyz
+    /// URLs to check instead: http://host:port, with a path unless it is /readyz
     #[arg(value_name = "URL")]
     urls: Vec<String>,
-    /// Longest wait for each answer, in milliseconds
+    /// Timeout for each response, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 3000)]
     timeout_ms: u64,
 }
 
-/// A program that was found, and where to ask it.
+/// A component to check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Found {
     part: String,
-    /// None when it listens nowhere: then it is well as long as it runs.
+    /// `None` if the component has no status address. It is then healthy as long as it runs.
     url: Option<String>,
 }
 
 impl Args {
-    /// Asks, and says what each answers.
-    ///
-    /// # Errors
-    /// Nothing is there to be asked.
+    /// Checks each component and prints the result. Fails if there is nothing to check.
     pub(crate) fn run(&self) -> Result<ExitCode, Failure> {
         let given = self.urls.iter().map(|url| Found {
             part: url.clone(),
@@ -64,8 +62,8 @@ impl Args {
             all = running();
         }
         if all.is_empty() {
-            return Err(Failure::new("no muster runs here").hint(
-                "it looks for processes of its own program in its own container; else give a URL",
+            return Err(Failure::new("no running muster process found").hint(
+                "only processes of this executable in this container are found; pass a URL to check others",
             ));
         }
         let patience = Duration::from_millis(self.timeout_ms.max(1));
@@ -91,7 +89,7 @@ impl Args {
     }
 }
 
-/// The parts that run as this same program in the same mount namespace, which is what one container has for itself.
+/// Finds processes with the same executable and the same mount namespace, that is, in this container.
 fn running() -> Vec<Found> {
     let own = Path::new("/proc/self");
     let (Ok(program), Ok(mounts)) = (own.join("exe").read_link(), mounts(own)) else {
@@ -105,7 +103,7 @@ fn running() -> Vec<Found> {
     pids.sort_unstable();
     let found = pids.into_iter().filter_map(|pid| {
         let folder = Path::new("/proc").join(pid.to_string());
-        // One of another user is not to be looked at, and is not ours.
+        // Skip processes of other users, whose links are unreadable.
         let same = folder.join("exe").read_link().ok()? == program;
         if !same || self::mounts(&folder).ok()? != mounts {
             return None;
@@ -121,7 +119,7 @@ fn mounts(folder: &Path) -> std::io::Result<std::path::PathBuf> {
     folder.join("ns/mnt").read_link()
 }
 
-/// What the kernel keeps with a NUL behind each.
+/// Splits a list of NUL-terminated strings.
 fn list(bytes: &[u8]) -> Vec<OsString> {
     let words = bytes
         .strip_suffix(b"\0")
@@ -132,7 +130,7 @@ fn list(bytes: &[u8]) -> Vec<OsString> {
         .collect()
 }
 
-/// Which part a process is and where it can be asked, by its words and environment.
+/// Derives a process's component and status URL from its arguments and environment.
 fn place(words: Vec<OsString>, environment: &[OsString]) -> Option<Found> {
     let words = name::spelled_out(words);
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
@@ -153,7 +151,7 @@ fn place(words: Vec<OsString>, environment: &[OsString]) -> Option<Found> {
             Some(askable(said))
         }
         "up" => {
-            // With a store elsewhere there is none here.
+            // With `--endpoints` there is no embedded store to check.
             let elsewhere = flag(&words, "endpoints").is_some();
             let said = flag(&words, "listen-client-urls").unwrap_or(STORE_DEFAULT);
             (!elsewhere).then(|| askable(said))
@@ -169,7 +167,7 @@ fn place(words: Vec<OsString>, environment: &[OsString]) -> Option<Found> {
             .or_else(|| variable("MUSTER_DNS_STATUS_LISTEN"))
             .map(askable),
         "pause" | "gateway" | "grpc-proxy" => None,
-        // A command that somebody runs beside it.
+        // A client command, not a server.
         _ => return None,
     };
     Some(Found {
@@ -178,7 +176,7 @@ fn place(words: Vec<OsString>, environment: &[OsString]) -> Option<Found> {
     })
 }
 
-/// The value of a flag, with one dash or two, behind it or behind an equals sign.
+/// The value of `-name` or `--name`, given as the next argument or after `=`.
 fn flag<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
@@ -192,7 +190,7 @@ fn flag<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
     None
 }
 
-/// The first of several URLs that speaks in the clear, with an address that leads here where it names all of them.
+/// Picks a URL, preferring plain HTTP, and replaces a wildcard address with loopback.
 fn askable(urls: &str) -> String {
     let mut all = urls.split(',').map(str::trim);
     let clear = all.clone().find(|url| !url.starts_with("https:"));
@@ -205,7 +203,7 @@ fn askable(urls: &str) -> String {
         .replacen("0.0.0.0:", "127.0.0.1:", 1)
 }
 
-/// One request. Behind TLS an accepted connection is as much as can be asked without a certificate.
+/// Sends one request. For HTTPS it only checks the TCP connection, because it has no client certificate.
 fn ask(url: &str, patience: Duration) -> Result<(), String> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let (host, path) = match rest.find('/') {
@@ -214,7 +212,7 @@ fn ask(url: &str, patience: Duration) -> Result<(), String> {
         None => (rest, PATH),
     };
     if !matches!(scheme, "http" | "https") {
-        return Err(format!("{scheme} is nothing to ask by"));
+        return Err(format!("unsupported scheme {scheme}"));
     }
     let addresses = host.to_socket_addrs().map_err(|cause| cause.to_string())?;
     let mut refusal = "no address".to_owned();
@@ -247,7 +245,7 @@ fn ask(url: &str, patience: Duration) -> Result<(), String> {
     Err(refusal)
 }
 
-/// 200 is well; else what it says, in a line.
+/// Accepts status 200. Otherwise returns the status and body as one line.
 fn verdict(answer: &str) -> Result<(), String> {
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
     let status = head.split_whitespace().nth(1).unwrap_or("no HTTP");

@@ -1,5 +1,5 @@
-//! What the program says while it runs: lines for people or JSON for machines, on stderr, so that stdout stays free for
-//! answers. One set-up for all parts: `--log-format`, `--log-level` and `--log-file` are understood wherever they stand.
+//! Log set-up: text or JSON on stderr, so that stdout stays free for command output.
+//! `--log-format`, `--log-level` and `--log-file` are accepted anywhere on any command line.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -14,28 +14,24 @@ use crate::failure::Failure;
 const FORMAT: &str = "log-format";
 const LEVEL: &str = "log-level";
 const FILE: &str = "log-file";
-/// What libraries say below a warning helps nobody who did not ask for them by name.
+/// Libraries log only warnings and errors unless a directive names them.
 const LIBRARIES: &str = "h2=warn,hickory_net=warn,hickory_resolver=warn,hyper=warn,hyper_util=warn,tower=warn,tonic=warn,bollard=warn,raft=warn,tera=warn";
 
-/// How much is said and in which form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Logging {
-    /// Whether it is JSON; `None`: nothing was said.
+    /// `None` if no format was set.
     json: Option<bool>,
-    /// `None`: nothing was said.
+    /// `None` if no level was set.
     directives: Option<String>,
-    /// Where the same is written beside standard error.
+    /// A file that receives a copy of the log.
     file: Option<PathBuf>,
-    /// The flags as they stood on the command line, for parts that keep their own log.
+    /// The log flags from the command line, for components that set up their own logging.
     pub(crate) words: Vec<OsString>,
 }
 
 impl Logging {
-    /// Takes both settings off the command line, so that no part need know them; what is not said there is looked up in
-    /// the environment (`MUSTER_LOG_FORMAT`, `MUSTER_LOG_LEVEL`, etcd's `ETCD_LOG_LEVEL`).
-    ///
-    /// # Errors
-    /// When a value cannot be understood.
+    /// Removes the log flags from the command line and parses them. Falls back to `MUSTER_LOG_FORMAT`,
+    /// `MUSTER_LOG_LEVEL` and etcd's `ETCD_LOG_LEVEL`.
     pub(crate) fn taken_from(
         words: &mut Vec<OsString>,
         environment: impl Fn(&str) -> Option<String>,
@@ -71,7 +67,7 @@ impl Logging {
         })
     }
 
-    /// The same, in the form that a part's own settings name if nothing else did.
+    /// Uses a component's configured format if neither flag nor environment set one.
     pub(crate) fn or_json(&self, json: Option<bool>) -> Self {
         Self {
             json: self.json.or(json),
@@ -79,13 +75,13 @@ impl Logging {
         }
     }
 
-    /// Sets logging up for the life of the program, at `level` if nothing was said.
+    /// Installs the global subscriber. `level` is the default level.
     pub(crate) fn start(&self, level: &str) {
         let given = self.directives.clone();
         let directives = given
             .or_else(|| directives(level).ok())
             .unwrap_or_else(|| format!("info,{LIBRARIES}"));
-        // Checked when it was read, but for that of a configuration file.
+        // The directives are valid: an invalid level from a configuration file was replaced above.
         let filter = EnvFilter::new(directives);
         let path = self.file.as_deref();
         let opened = path.map(|path| File::options().create(true).append(true).open(path));
@@ -104,20 +100,20 @@ impl Logging {
         }
         if let (Some(path), Some(error)) = (path, fault) {
             tracing::warn!(
-                "{}: {error}; the log goes to standard error alone",
+                "{}: {error}; logging to standard error only",
                 path.display()
             );
         }
     }
 }
 
-/// Where a line goes: to standard error, and to the file if there is one.
+/// Writes to standard error and to the log file, if there is one.
 struct Places(Option<Arc<File>>);
 
 impl Write for Places {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         if let Some(file) = &self.0 {
-            // A full disk is no reason to lose the line on standard error too.
+            // Keep writing to standard error when the disk is full.
             let _ = file.as_ref().write_all(line);
         }
         std::io::stderr().write(line)
@@ -128,12 +124,13 @@ impl Write for Places {
     }
 }
 
-/// Directives for a level: ours at that level, libraries no lower than a warning. Pairs (`info,raft=debug`) stand as they are.
+/// Converts a level to filter directives. Libraries stay at `warn` except with `trace`. Explicit directives
+/// (`info,raft=debug`) pass through.
 fn directives(level: &str) -> Result<String, Failure> {
     let small = level.to_lowercase();
     let known = match small.as_str() {
-        "panic" | "fatal" => "error", // etcd has these as well
-        "warning" => "warn",          // and confd this
+        "panic" | "fatal" => "error", // etcd's levels
+        "warning" => "warn",          // confd's spelling
         "off" | "error" | "warn" | "info" | "debug" | "trace" => &small,
         _ if level.contains('=') && EnvFilter::try_new(level).is_ok() => {
             return Ok(level.to_owned());
@@ -150,7 +147,7 @@ fn directives(level: &str) -> Result<String, Failure> {
     })
 }
 
-/// Takes a setting away wherever it stands; of several the last counts.
+/// Removes every occurrence of a flag and returns the last value.
 fn take_last(words: &mut Vec<OsString>, name: &str) -> Option<String> {
     let mut last = None;
     while let Some(value) = take(words, name) {
@@ -159,7 +156,7 @@ fn take_last(words: &mut Vec<OsString>, name: &str) -> Option<String> {
     last
 }
 
-/// Takes `--name value`, `--name=value` or the same with a single dash away, if it stands before any `--`.
+/// Removes the first `--name value` or `--name=value` before any `--`. A single dash works too.
 fn take(words: &mut Vec<OsString>, name: &str) -> Option<String> {
     for at in 1..words.len() {
         let word = words[at].to_str().unwrap_or_default().to_owned();
@@ -185,7 +182,7 @@ fn take(words: &mut Vec<OsString>, name: &str) -> Option<String> {
     None
 }
 
-/// Colours only for people who have not said no (<https://no-color.org>).
+/// Uses colours only on a terminal and without `NO_COLOR` (<https://no-color.org>).
 fn colours() -> bool {
     std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())

@@ -1,5 +1,5 @@
-//! The `muster` program: finds out which of its programs was asked for, sets logging up, and hands over. Owns nothing
-//! else; each part stands in a crate of its own, and `up.rs` runs them together.
+//! The `muster` executable: selects the command, sets up logging and dispatches.
+//! Each component is a separate crate; `up.rs` runs them together.
 
 mod explain;
 mod failure;
@@ -25,11 +25,11 @@ use tokio::runtime::Runtime;
 use crate::failure::{Failure, STATUSES};
 use crate::logging::Logging;
 
-/// Made for many threads that allocate and free small things, which is what a store and a web of streams do.
+/// mimalloc suits the store's load: many threads that allocate and free small objects.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Containers come and go; muster keeps track of them and keeps everything in front of them configured.
+/// Service discovery for containers: muster registers them and keeps proxies, DNS and configuration files up to date.
 #[derive(Debug, Parser)]
 #[command(
     name = "muster",
@@ -44,63 +44,63 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// All on this machine: store, registrator and confd in one process
+    /// Run the store, the registrator and confd in one process
     Up(Box<up::Args>),
-    /// The key-value store alone; speaks the etcd v3 protocol, takes etcd's flags
+    /// Run the key-value store; speaks the etcd v3 protocol and takes etcd's flags
     #[command(disable_help_flag = true)]
     Store(StoreFlags),
-    /// The registrator alone: keeps this host's containers registered in a store
+    /// Run the registrator, which registers this host's containers in a store
     Registrator(Box<registrator::Args>),
-    /// The confd alone: keeps configuration files equal to what a store says
+    /// Run confd, which renders configuration files from a store's keys
     Confd(Box<confd::Args>),
-    /// The DNS server alone: services answer to their names, such as shop.muster.internal
+    /// Run the DNS server, which resolves service names such as shop.muster.internal
     Dns(Box<dns::Args>),
-    /// Why an address, a container or a DNS name answers or does not, step by step
+    /// Explain step by step why an address, a container or a DNS name works or fails
     Explain(Box<explain::Args>),
-    /// What etcdctl does: read, write and look after a store; takes etcdctl's commands and flags
+    /// Read, write and administer a store; takes etcdctl's commands and flags
     #[command(disable_help_flag = true)]
     Ctl(CtlWords),
-    /// What etcdutl does: look at a snapshot, restore it; takes etcdutl's commands and flags
+    /// Inspect and restore snapshots; takes etcdutl's commands and flags
     #[command(disable_help_flag = true)]
     Utl(CtlWords),
-    /// Forwards connections to the members of a cluster (`gateway start`); takes etcd's flags
+    /// Forward connections to the members of a cluster (`gateway start`); takes etcd's flags
     #[command(disable_help_flag = true)]
     Gateway(CtlWords),
-    /// Serves clients on behalf of a cluster (`grpc-proxy start`); takes etcd's flags
+    /// Serve clients on behalf of a cluster (`grpc-proxy start`); takes etcd's flags
     #[command(disable_help_flag = true)]
     GrpcProxy(CtlWords),
-    /// Looks at a store and its machine, and says what to do about what it finds
+    /// Diagnose a store and its machine, and suggest fixes
     #[command(disable_help_flag = true)]
     Doctor(CtlWords),
-    /// Says whether the members can be brought to this version one after the other (`upgrade --check`)
+    /// Check whether a rolling upgrade to this version is possible (`upgrade --check`)
     #[command(disable_help_flag = true)]
     Upgrade(CtlWords),
-    /// Services and their instances, with health and age
+    /// List services and their instances, with health and age
     #[command(disable_help_flag = true)]
     Services(CtlWords),
-    /// Host names and paths under which people reach services
+    /// List the host names and paths that are routed to services
     #[command(disable_help_flag = true)]
     Routes(CtlWords),
-    /// Which registrators and confds live, how far each is, and which files fail
+    /// List running registrators and confds, with their progress and failing files
     #[command(disable_help_flag = true)]
     Agents(CtlWords),
-    /// The store at a glance: members, leader, room, history, alarms, leases near their end
+    /// Summarise the store: members, leader, space, history, alarms, expiring leases
     #[command(disable_help_flag = true)]
     Status(CtlWords),
-    /// A web page on this machine that shows all of it, live
+    /// Serve a live web page of the store, services and agents on this machine
     #[command(disable_help_flag = true)]
     Ui(CtlWords),
-    /// Asks the parts that run here whether they are well; for health checks
+    /// Check the muster processes that run here; for container health checks
     Health(health::Args),
-    /// Holds process numbers and networks that other containers join, until it is told to stop
+    /// Hold PID and network namespaces for other containers to join, until stopped
     Pause,
-    /// Completions for a shell, of muster and of every name it answers to
+    /// Print shell completions for muster or one of its aliases
     Completions(manual::Completions),
-    /// Manual pages: one to standard output, or all of them into a folder
+    /// Print a manual page, or write all of them to a folder
     Man(manual::Man),
-    /// Everything that is taken and told: commands, flags, variables, routes, labels, keys, functions, metrics, statuses
+    /// List all commands, flags, variables, routes, labels, keys, functions, metrics and exit statuses
     Reference(reference::Reference),
-    /// Version of this program, and of the etcd whose behaviour its store has
+    /// Print the version of muster and the etcd version that its store is compatible with
     Version,
 }
 
@@ -111,7 +111,7 @@ struct StoreFlags {
     flags: Vec<OsString>,
 }
 
-/// These read their flags themselves: they stand before its commands and after them.
+/// Arguments for a command that has its own parser, because its flags may come before or after its subcommands.
 #[derive(Debug, clap::Args)]
 struct CtlWords {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
@@ -147,15 +147,15 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether this is the registrator, told before anything is allocated that stays.
+/// Detects the registrator before any long-lived allocation is made.
 fn is_registrator() -> bool {
     let mut first = std::env::args_os().take(2);
     first.any(|word| Path::new(&word).file_name() == Some("registrator".as_ref()))
 }
 
-/// Takes memory in small pages. The allocator asks for huge ones, which what a store holds fills, and the few megabytes
-/// of a registrator only touch. It has asked for two, 4 MiB, by the time `main` runs, so the program begins once more: the
-/// setting outlives that (prctl(2), `PR_SET_THP_DISABLE`), and what was allocated does not.
+/// Disables transparent huge pages. The allocator requests them, which suits the store but wastes memory in a
+/// registrator of a few megabytes. Two pages (4 MiB) are already allocated before `main`, so the process executes
+/// itself again: the setting survives `exec` (prctl(2), `PR_SET_THP_DISABLE`) and the pages do not.
 fn in_small_pages() {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
@@ -168,22 +168,22 @@ fn in_small_pages() {
         if std::env::var_os(PURGE_DELAY).is_none() {
             again.env(PURGE_DELAY, "0");
         }
-        // Comes back only when that cannot be done; then it is done with what there is.
+        // `exec` returns only on failure. Continue in this process then.
         let _ = again.exec();
         return;
     }
-    // The kernel calls a process after what it was started from, which is this name's link now.
+    // Restore the process name, which the kernel took from `/proc/self/exe`.
     let name = Path::new(&name).file_name().unwrap_or_default();
     if let Ok(name) = std::ffi::CString::new(name.as_encoded_bytes()) {
         let _ = rustix::thread::set_name(&name);
     }
 }
 
-/// How long the allocator keeps what was given back, in milliseconds. None at all costs a registrator no time that could be
-/// measured, and saves 2 MiB beside a thousand containers, which it otherwise keeps for as long as nothing happens.
+/// How long the allocator keeps freed memory, in milliseconds. 0 costs the registrator no measurable time, and saves 2
+/// MiB while it idles with a thousand containers.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 
-/// The program that runs, also when its file was replaced meanwhile (proc(5)).
+/// The running executable, even if its file has been replaced (proc(5)).
 const ITSELF: &str = "/proc/self/exe";
 
 fn run(
@@ -194,11 +194,11 @@ fn run(
 ) -> Result<ExitCode, Failure> {
     match command {
         Command::Up(args) => {
-            // Its status block tells the state; the log only what a person should look at.
+            // The status block shows the state, so the log needs only warnings and errors.
             logging.start("warn");
             runtime()?.block_on(up::run(&args))
         }
-        // It keeps its log as its own flags say.
+        // The store sets up logging from its own flags.
         Command::Store(store) => {
             let flags = logging.words.iter().cloned().chain(store.flags);
             Ok(runtime()?.block_on(store_server::lifecycle::program::run(flags, guise)))
@@ -211,7 +211,7 @@ fn run(
             let config = args
                 .resolve()
                 .map_err(|error| Failure::of(&error).maybe_hint(error.hint()))?;
-            // Its configuration file may name a level and a form.
+            // confd's configuration file may set the log level and format.
             let logging = logging.or_json(config.log_json);
             logging.start(&config.log_level);
             for note in notes {
@@ -286,7 +286,7 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches(&matches)
 }
 
-/// The help of clap, with what to type first in front of the list of commands.
+/// clap's help template, with a quick start before the list of commands.
 const BEGIN: &str = "\
 {about-with-newline}
 {usage-heading} {usage}
@@ -303,7 +303,7 @@ fn after_help() -> String {
     let mut text = String::from(
         "Every command also takes --log-level (error … trace), --log-format (text, json) and --log-file FILE.\n\
          `muster drain` and `muster undrain` are short for the registrator's.\n\
-         Through a link called etcd, etcdctl, etcdutl, registrator or confd, muster is that program.\n\nExit statuses:\n",
+         Through a link called etcd, etcdctl, etcdutl, registrator or confd, muster acts as that program.\n\nExit statuses:\n",
     );
     for (status, meaning) in STATUSES {
         // Writing to a string does not fail.

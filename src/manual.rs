@@ -1,5 +1,5 @@
-//! Completions and manual pages of muster and of the names it answers to, made from the declarations the command lines
-//! are read with. Owns how the parts that read their own words are put together into one tree.
+//! Shell completions and manual pages for muster and its aliases, generated from the clap declarations.
+//! Merges the commands that have their own parsers into one command tree.
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -12,10 +12,10 @@ use clap_complete::Shell;
 use crate::failure::Failure;
 use crate::name::NAMES;
 
-/// Program names, the first one our own.
+/// The program's own name, as opposed to its aliases.
 pub(crate) const OWN: &str = "muster";
 
-/// 40: half a line, so that words up to it can be spaced.
+/// 40, half a line: longer words need break points for the line to be justified.
 const WORD_BYTES_MAX: usize = 40;
 
 /// `muster completions`
@@ -26,10 +26,10 @@ const WORD_BYTES_MAX: usize = 40;
   muster completions fish > ~/.config/fish/completions/muster.fish
   muster completions bash --name etcdctl > /etc/bash_completion.d/etcdctl")]
 pub(crate) struct Completions {
-    /// Shell they are for
+    /// Shell to generate completions for
     #[arg(value_enum)]
     shell: Shell,
-    /// Name the program is called by: muster, etcd, etcdctl, etcdutl, registrator or confd
+    /// Program name to complete: muster, etcd, etcdctl, etcdutl, registrator or confd
     #[arg(long, value_name = "NAME", default_value = OWN)]
     name: String,
 }
@@ -42,10 +42,10 @@ pub(crate) struct Completions {
   muster man etcdctl get | man -l -
   muster man --out /usr/local/share/man/man1")]
 pub(crate) struct Man {
-    /// Command the page is about: words as they are typed, of muster or of a name it answers to
+    /// Command to show the page for, such as: ctl get, or etcdctl get
     #[arg(value_name = "WORD")]
     words: Vec<String>,
-    /// Folder to write every page into, those of every name included
+    /// Folder to write all pages to, including those of the aliases
     #[arg(long, value_name = "FOLDER", conflicts_with = "words")]
     out: Option<PathBuf>,
 }
@@ -67,7 +67,7 @@ impl Man {
                     "write manual pages into {}: {cause}",
                     folder.display()
                 ))
-                .hint("the folder has to be there already")
+                .hint("the folder must exist")
             });
         }
         let (tree, rest) = match self.words.split_first() {
@@ -93,18 +93,18 @@ impl Man {
     }
 }
 
-/// Whether a name is a command of muster too, whose page is that one.
+/// Whether an alias is also a muster subcommand, whose page is shown instead.
 fn is_ours(name: &str) -> bool {
     crate::Command::has_subcommand(name)
 }
 
 fn unknown(name: &str) -> Failure {
     let names: Vec<&str> = NAMES.iter().map(|(name, _)| *name).collect();
-    Failure::usage(format!("{name} is no name this program answers to"))
+    Failure::usage(format!("unknown program name {name}"))
         .hint(format!("known: {OWN}, {}", names.join(", ")))
 }
 
-/// A page on standard output; a reader that has seen enough is no failure.
+/// Writes to standard output. A closed pipe is not an error.
 pub(crate) fn printed(text: &[u8]) -> Result<ExitCode, Failure> {
     match std::io::stdout().write_all(text) {
         Err(cause) if cause.kind() != std::io::ErrorKind::BrokenPipe => {
@@ -114,13 +114,13 @@ pub(crate) fn printed(text: &[u8]) -> Result<ExitCode, Failure> {
     }
 }
 
-/// Verbs of the registrator that are commands of muster's own as well, see `name.rs`.
+/// Registrator subcommands that are also top-level commands, see `name.rs`.
 pub(crate) const SHORT: [(&str, &str); 2] = [
-    ("drain", "Takes services or a host out of traffic"),
-    ("undrain", "Gives them traffic again"),
+    ("drain", "Take services or a host out of traffic"),
+    ("undrain", "Return drained services or a host to traffic"),
 ];
 
-/// Help for a verb of the registrator, if that is what the words ask for: its own is that of the agent.
+/// The registrator subcommand whose help the arguments request, if any. clap would print the agent's help instead.
 pub(crate) fn help_of_verb(words: &[OsString]) -> Option<clap::Command> {
     let (part, rest) = words.get(1..)?.split_first()?;
     let asks = rest.iter().any(|word| word == "--help" || word == "-h");
@@ -128,7 +128,7 @@ pub(crate) fn help_of_verb(words: &[OsString]) -> Option<clap::Command> {
     registrator::declared_verb(verb.to_str()?)
 }
 
-/// Every command line this program reads, by the name it is called by.
+/// The complete command tree for a program name.
 pub(crate) fn called(name: &str) -> Option<clap::Command> {
     if name == OWN {
         let own = crate::Cli::command();
@@ -155,7 +155,7 @@ pub(crate) fn called(name: &str) -> Option<clap::Command> {
         None => crate::Cli::command().find_subcommand(part)?.clone(),
     };
     let tree = match *name {
-        // etcd has these as commands of its own.
+        // etcd has these as subcommands.
         "etcd" => tree
             .subcommand(store_proxy::gateway_declared())
             .subcommand(store_proxy::grpc_proxy_declared()),
@@ -164,7 +164,7 @@ pub(crate) fn called(name: &str) -> Option<clap::Command> {
     Some(tree.name(*name).bin_name(*name))
 }
 
-/// The command line of a part that reads its own words.
+/// The clap declaration of a command that has its own parser.
 fn declared(part: &str) -> Option<clap::Command> {
     let all = [
         ("store", store_server::config::args::declared()),
@@ -194,7 +194,7 @@ fn page(command: &clap::Command) -> std::io::Result<Vec<u8>> {
     Ok(breakable(&String::from_utf8_lossy(&page)).into_bytes())
 }
 
-/// With places in long words where a line may break (`\:` of roff): a terminal is 80 columns wide.
+/// Adds roff break points (`\:`) to long words, so that they fit an 80-column terminal.
 fn breakable(page: &str) -> String {
     let word = |word: &str| match word.len() > WORD_BYTES_MAX {
         true => word.replace(',', ",\\:"),
@@ -207,13 +207,13 @@ fn breakable(page: &str) -> String {
     page.lines().map(|text| line(text) + "\n").collect()
 }
 
-/// `muster-ctl-get`, the name of its page.
+/// The page name, such as `muster-ctl-get`.
 fn full_name(command: &clap::Command) -> String {
     let name = command.get_bin_name().unwrap_or(command.get_name());
     name.replace(' ', "-")
 }
 
-/// Every page of every name.
+/// Writes all pages of muster and its aliases.
 fn written(folder: &Path) -> std::io::Result<ExitCode> {
     let names = std::iter::once(OWN).chain(NAMES.iter().map(|(name, _)| *name));
     for mut tree in names.filter_map(called) {

@@ -1,12 +1,13 @@
-//! Which program am I? Started through a link called `etcd`, `etcdctl`, `etcdutl`, `registrator` or `confd`, muster is that program: the name
-//! becomes the subcommand, and gliderlabs registrator's flags become ours. Pure.
+//! Selects the program by its name. Started through a link called `etcd`, `etcdctl`, `etcdutl`, `registrator` or
+//! `confd`, muster acts as that program: the name becomes the subcommand, and the original's flags are translated. Does
+//! no I/O.
 
 use std::ffi::OsString;
 use std::path::Path;
 
 use store_server::lifecycle::program::Guise;
 
-/// Names muster answers to, and the subcommand each stands for.
+/// muster's aliases and their subcommands.
 pub(crate) const NAMES: &[(&str, &str)] = &[
     ("etcd", "store"),
     ("etcdctl", "ctl"),
@@ -15,7 +16,7 @@ pub(crate) const NAMES: &[(&str, &str)] = &[
     ("confd", "confd"),
 ];
 
-/// Parts that read their own flags, and so print their own help.
+/// Commands that parse their own flags and print their own help.
 const PARTS: &[&str] = &[
     "store",
     "ctl",
@@ -35,15 +36,15 @@ const PARTS: &[&str] = &[
     "undrain",
 ];
 
-/// Parts that etcd has as commands of its own.
+/// etcd's subcommands.
 const OF_ETCD: &[&str] = &["gateway", "grpc-proxy"];
 
-/// The command line with the subcommand spelled out, and `help <part>` asked of the part.
+/// Inserts the subcommand for an alias, expands shortcuts, and rewrites `help <command>` to `<command> --help`.
 pub(crate) fn spelled_out(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let called = called(&arguments);
     if let Some((_, subcommand)) = NAMES.iter().find(|(name, _)| Some(*name) == called) {
         arguments.insert(1, OsString::from(subcommand));
-        // The store tells the version of its etcd; the other parts have none of their own.
+        // The store prints its etcd version; the other aliases print muster's version.
         let asks = *subcommand != "store" && arguments.len() == 3;
         if asks && (arguments[2] == "--version" || arguments[2] == "-version") {
             arguments[1] = OsString::from("--version");
@@ -63,7 +64,7 @@ pub(crate) fn spelled_out(mut arguments: Vec<OsString>) -> Vec<OsString> {
     {
         arguments.remove(1);
     }
-    // etcdctl and etcdutl have a command for it; here all names have one.
+    // Map the `completion` command of etcdctl and etcdutl to `muster completions`.
     let completes = arguments.get(2).is_some_and(|word| word == "completion");
     let name = match arguments.get(1) {
         Some(part) if part == "ctl" => Some("etcdctl"),
@@ -102,7 +103,7 @@ fn called(arguments: &[OsString]) -> Option<&str> {
     Path::new(arguments.first()?).file_name()?.to_str()
 }
 
-/// Rewrites a command line of confd's into ours; what had no effect in it, a line each.
+/// Translates the original confd's flags. Returns one note for each flag that has no effect.
 pub(crate) fn translated(arguments: &mut Vec<OsString>) -> Vec<String> {
     if arguments.get(1).is_none_or(|part| part != "confd") {
         return Vec::new();

@@ -1,5 +1,5 @@
-//! `muster pause`: holds what other containers join (process numbers, a network), so that each of those can end and start
-//! again by itself. As process 1 it takes in what is left of theirs. Knows nothing of any store.
+//! `muster pause`: holds PID and network namespaces for other containers, so that each of them can restart
+//! independently. As PID 1 it reaps their orphaned processes.
 
 use std::process::ExitCode;
 
@@ -9,13 +9,10 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::failure::Failure;
 
-/// Waits until it is told to stop.
-///
-/// # Errors
-/// Signals cannot be heard.
+/// Runs until SIGTERM or Ctrl-C.
 pub(crate) fn run() -> Result<ExitCode, Failure> {
-    let failed = |cause: std::io::Error| Failure::new(format!("hear signals: {cause}"));
-    // One thread: it does nothing for years.
+    let failed = |cause: std::io::Error| Failure::new(format!("listen for signals: {cause}"));
+    // One thread is enough for an idle process.
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.map_err(failed)?.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;

@@ -1,13 +1,12 @@
-//! The reader of what the program prints, who may have seen enough: `muster ctl get "" --prefix | head`.
+//! Handles a closed output pipe, as in `muster ctl get "" --prefix | head`.
 //!
-//! Printing to a closed pipe is a panic in Rust, wherever it happens. Here it ends the program without a word, as other
-//! programs end.
+//! Rust panics when it prints to a closed pipe. A panic hook turns that into a silent exit, like other Unix tools.
 
 use std::panic::{self, PanicHookInfo};
 
 use crate::failure::DONE;
 
-/// Sets that up for all threads. Every other panic is reported as before.
+/// Installs the hook for all threads. Other panics are reported as before.
 pub(crate) fn may_leave() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic: &PanicHookInfo<'_>| {
@@ -18,7 +17,7 @@ pub(crate) fn may_leave() {
     }));
 }
 
-/// Whether this is what the standard library says when it prints and there is no reader.
+/// Whether this is the standard library's panic message for a closed pipe.
 fn is_about_reader(panic: &str) -> bool {
     let cause = std::io::Error::from_raw_os_error(rustix::io::Errno::PIPE.raw_os_error());
     ["stdout", "stderr"]

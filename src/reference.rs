@@ -1,5 +1,5 @@
-//! `muster reference`: everything that is taken and told, a line each, made from the declarations and tables that the program
-//! itself works with. What an earlier version had is kept in `tests/reference/`, and has to be taken for ever.
+//! `muster reference`: lists the public interface, one item per line, from the declarations and tables that the program
+//! uses. `tests/reference/` keeps the lists of earlier versions, whose items must stay supported.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -12,8 +12,7 @@ use crate::failure::{Failure, STATUSES};
 use crate::manual::{self, OWN, SHORT};
 use crate::name::NAMES;
 
-/// What the parts take that no declaration of clap's has, beside flags: variables that are read by themselves, and the
-/// command that reads them.
+/// Environment variables that are read outside clap, with the command that reads each.
 const VARIABLES: [(&str, &str); 10] = [
     ("muster", "MUSTER_LOG_FORMAT"),
     ("muster", "MUSTER_LOG_LEVEL"),
@@ -27,13 +26,13 @@ const VARIABLES: [(&str, &str); 10] = [
     ("muster confd", "VAULT_TOKEN"),
 ];
 
-/// The command whose flags are variables and keys of its file as well.
+/// The command whose flags are also environment variables and configuration file keys.
 const STORE: &str = "muster store";
 
 /// Flags that every command takes, see `logging.rs`.
 const EVERYWHERE: [&str; 3] = ["--log-level=debug", "--log-format=json", "--log-file=x"];
 
-/// Values to try for a flag whose type does not say which there are.
+/// Candidate values for flags that do not list their possible values.
 const EXAMPLES: [&str; 10] = [
     "1",
     "true",
@@ -50,18 +49,18 @@ const EXAMPLES: [&str; 10] = [
 /// `muster reference`
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Each line has a kind and an entry. Flags, labels and keys stand with a value that they take. `…` before a flag: the commands
-below take it as well. Several flags on a line are spellings of one.
+Each line has a kind and an entry. Flags, labels and keys are shown with a valid value.
+`…` before a flag means that subcommands accept it too. Several flags on one line are aliases.
 
 Examples:
-  muster reference                        all of it
+  muster reference                        all entries
   muster reference label                  the labels that the registrator reads
-  muster reference flag 'muster ctl get'  what begins so
+  muster reference flag 'muster ctl get'  entries with this prefix
 Kinds: name, command, flag, variable, route, label, key, function, filter, test, metric, status.")]
 pub(crate) struct Reference {
     /// Only entries of this kind
     kind: Option<String>,
-    /// Only those that begin with this text
+    /// Only entries that begin with this text
     #[arg(value_name = "TEXT")]
     begin: Option<String>,
 }
@@ -102,7 +101,7 @@ fn entries() -> Vec<(&'static str, String)> {
     if let Some(tree) = manual::called(OWN) {
         declared(tree, OWN, &mut all);
     }
-    // The same program for the keys of version 2.
+    // `ctl` has a different command tree for the v2 API.
     declared(
         store_ctl::declared_v2(),
         "ETCDCTL_API=2 muster ctl",
@@ -132,7 +131,7 @@ fn entries() -> Vec<(&'static str, String)> {
     in_order(all)
 }
 
-/// Kinds together, each entry once.
+/// Groups the entries by kind and removes duplicates.
 fn in_order(all: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
     const KINDS: [&str; 12] = [
         "name", "command", "flag", "variable", "route", "label", "key", "function", "filter",
@@ -153,9 +152,9 @@ fn in_order(all: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
     all.collect()
 }
 
-/// What a tree of commands takes.
+/// Adds the commands, flags and variables of a command tree.
 fn declared(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static str, String)>) {
-    // Flags of all commands stand at each of them from now on.
+    // Propagates global flags to every subcommand.
     tree.build();
     let mut waiting = vec![(&tree, name.to_owned(), Vec::new())];
     while let Some((command, path, above)) = waiting.pop() {
@@ -187,7 +186,7 @@ fn declared(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static str, St
                     format!("{place} {}", variable.to_string_lossy()),
                 ));
             }
-            // The store reads a variable and a key of its file for each setting.
+            // Each store flag is also an environment variable and a configuration file key.
             let setting = arg
                 .get_long()
                 .filter(|name| !["version", "print-config"].contains(name));
@@ -205,7 +204,7 @@ fn declared(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static str, St
             name != "help" && !(path == OWN && SHORT.iter().any(|(verb, _)| *verb == name))
         };
         let parts: Vec<&clap::Command> = command.get_subcommands().filter(is_told).collect();
-        // The last one that is put there is the next one that is taken.
+        // `waiting` is a stack, so push in reverse.
         for part in parts.into_iter().rev() {
             for word in std::iter::once(part.get_name()).chain(part.get_all_aliases()) {
                 waiting.push((part, format!("{path} {word}"), globals.clone()));
@@ -214,7 +213,7 @@ fn declared(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static str, St
     }
 }
 
-/// Every way to write a flag, with a value that it takes.
+/// Every spelling of a flag, with a valid value.
 fn flags(command: &clap::Command, arg: &Arg) -> Vec<String> {
     let longs = arg
         .get_long()
@@ -243,13 +242,13 @@ fn flags(command: &clap::Command, arg: &Arg) -> Vec<String> {
     alone.chain(with_value).collect()
 }
 
-/// A value that a flag takes: one of those it names, what it calls its value, or the first that does.
+/// The first value that the flag accepts, out of its possible values, its value name and [`EXAMPLES`].
 fn example(command: &clap::Command, arg: &Arg, long: &str) -> Option<String> {
-    // Settings of etcd that the store has not: their default is taken, and so is nothing.
+    // etcd flags that the store does not implement accept their default or an empty value.
     if arg.get_help_heading() == Some("Accepted") {
         return None;
     }
-    // They are read before the command line, see `logging.rs`.
+    // Log flags are parsed before clap runs, see `logging.rs`.
     if let Some(value) = EVERYWHERE
         .iter()
         .find_map(|flag| flag.strip_prefix(&format!("--{long}=")))

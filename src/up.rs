@@ -1,6 +1,5 @@
-//! `muster up`: the three parts on one machine in one process, with an embedded one-member store. Owns the order of
-//! things: start, say so, show what changes, stop. What the parts are and how they are doing is `parts.rs`; how that is
-//! shown is `board.rs`.
+//! `muster up`: runs an embedded one-member store and the agents in one process. This file has the sequence: start,
+//! print the status, print changes, stop. `parts.rs` runs the components; `board.rs` formats their status.
 
 mod board;
 mod parts;
@@ -18,21 +17,20 @@ use crate::up::parts::Parts;
 pub(crate) use crate::up::settings::Args;
 use crate::up::settings::Settings;
 
-/// 3 s: what is not ready by then is waiting for something (an engine, a store elsewhere), and the block says for what.
+/// 3 s: a component that is not ready by then is waiting for the engine or a remote store, and the status block shows
+/// which.
 const READY: Duration = Duration::from_secs(3);
-/// 100 ms: changes that come together are shown together, and a person sees them at once all the same.
+/// 100 ms: batches related changes without a noticeable delay.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// Runs until SIGTERM or Ctrl-C, then drains; a second one forces.
-///
-/// # Errors
-/// What kept it from starting. Parts that had started are stopped again.
+/// Runs until SIGTERM or Ctrl-C, then drains; a second signal forces the exit. If a component fails to start, the
+/// others are stopped.
 pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
     let settings = Settings::checked(args)?;
     let mut signals = Signals::new()?;
     let began = Instant::now();
     let mut parts = tokio::select! {
-        // Safe to cancel: the process ends, and what the store was recovering stays as it was.
+        // Cancel-safe: the process exits, and an interrupted recovery leaves the store's data intact.
         started = Parts::start(&settings) => started?,
         () = signals.next() => return Ok(ExitCode::SUCCESS),
     };
@@ -52,7 +50,7 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
     }
 }
 
-/// Prints the block when everything is ready (or has had its time), and then what changes, for ever.
+/// Prints the status block once all components are ready or [`READY`] has passed, then prints changes forever.
 async fn show(parts: &mut Parts, began: Instant) {
     let mut shown = loop {
         let board = parts.board().await;
@@ -66,7 +64,7 @@ async fn show(parts: &mut Parts, began: Instant) {
         "muster is up ({}, in {seconds:.1} s); Ctrl-C stops it\n{shown}",
         env!("CARGO_PKG_VERSION")
     ));
-    // People get the whole block anew; a pipe or a log gets a line for each difference.
+    // A terminal gets the whole block again; a pipe or log gets one line per change.
     let for_people = std::io::stdout().is_terminal();
     loop {
         parts.changed().await;
@@ -89,7 +87,7 @@ fn told(before: &Board, now: &Board) {
     }
 }
 
-/// Prints to stdout; nobody reading any more is no reason to stop.
+/// Prints to stdout, ignoring a closed pipe.
 fn say(text: &str) {
     let mut out = std::io::stdout();
     let _ = writeln!(out, "{}", text.trim_end());
@@ -113,7 +111,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next of either. Safe to cancel: a signal that came stays pending.
+    /// Waits for either signal. Cancel-safe: a received signal stays pending.
     async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

@@ -1,4 +1,5 @@
-//! Commands in the documents: each that begins with `muster` must be one that the command line takes, with flags it has.
+//! Tests the `muster` commands in the documents.
+//! Each must use only subcommands and flags that exist.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -8,7 +9,7 @@ use clap::error::ErrorKind;
 use super::{OWN, called};
 use crate::name;
 
-/// What ends a command in a line of the shell, or what a document says about it.
+/// Shell tokens that end a command.
 const ENDS: [&str; 9] = ["#", ">", "2>&1", "|", "&&", "||", "&", "<", "--"];
 
 /// Commands of a document, with their lines: those in back quotes and those that begin a line of a code block.
@@ -21,7 +22,7 @@ fn commands(text: &str) -> Vec<(usize, String)> {
             in_code = !in_code;
             is_output = info == "text";
         } else if in_code && is_output {
-            // What a command prints is none.
+            // Skip sample output.
         } else if in_code {
             let whole = format!("{before}{line}");
             before.clear();
@@ -39,7 +40,7 @@ fn commands(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// A command without the variables that are set for it alone.
+/// Strips leading environment assignments.
 fn without_variables(line: &str) -> &str {
     let mut rest = line;
     while let Some((word, tail)) = rest.split_once(' ') {
@@ -54,7 +55,7 @@ fn without_variables(line: &str) -> &str {
     rest
 }
 
-/// The words of a command as far as they are meant literally; columns of text behind it are none of it.
+/// Splits a command into its literal arguments, dropping a trailing description.
 fn words(command: &str) -> Vec<OsString> {
     let end = command
         .find("   ")
@@ -77,7 +78,7 @@ fn words(command: &str) -> Vec<OsString> {
     }
     words.extend((!word.is_empty()).then_some(word));
     let literal = words.into_iter().take_while(|word| {
-        // What stands for more than one thing is none.
+        // Stop at a placeholder.
         !ENDS.contains(&word.as_str()) && !word.starts_with(['[', '(', '<', '>'])
     });
     literal
@@ -86,7 +87,7 @@ fn words(command: &str) -> Vec<OsString> {
         .collect()
 }
 
-/// Why a command is none.
+/// Returns the parse error of an invalid command.
 fn fault(command: &str) -> Option<String> {
     let words = name::spelled_out(words(command));
     if words.len() < 2 {

@@ -1,40 +1,36 @@
-//! The status block of `muster up`: what is shown, and how. A board is a plain value; printing it, and telling two of
-//! them apart, are pure. Where its content comes from is `parts.rs`' business.
+//! The status block of `muster up`. A board is a plain value; formatting and comparing boards is pure.
+//! `parts.rs` fills it in.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
-/// Everything a person wants to see at a glance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Board {
     /// The parts that run here, in the order they were started.
     pub(crate) parts: Vec<Part>,
     /// Service name to its instances, in order.
     pub(crate) services: BTreeMap<String, Vec<Instance>>,
-    /// Addresses that people can open, each with its service.
+    /// The service behind each URL.
     pub(crate) routes: BTreeMap<String, String>,
-    /// What to type to see a first service.
+    /// An example command that starts a first service.
     pub(crate) example: &'static str,
-    /// What confd keeps current.
     pub(crate) resources: Vec<Resource>,
-    /// What is wrong now; empty is good.
+    /// Current problems.
     pub(crate) wrong: Vec<Trouble>,
-    /// What is worth knowing and not wrong.
+    /// Informational messages.
     pub(crate) notes: Vec<String>,
 }
 
-/// One part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
     /// `store`, `registrator`, `confd` or `dns`.
     pub(crate) name: &'static str,
-    /// Where it listens or what it works on.
+    /// The component's listen address, engine or folder.
     pub(crate) place: String,
-    /// How it is doing, in a few words.
+    /// A short status text.
     pub(crate) state: String,
 }
 
-/// One instance of a service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Instance {
     /// `address:port`.
@@ -43,10 +39,8 @@ pub(crate) struct Instance {
     pub(crate) state: String,
 }
 
-/// One template resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Resource {
-    /// Its name.
     pub(crate) name: String,
     /// The file it writes.
     pub(crate) file: String,
@@ -54,12 +48,9 @@ pub(crate) struct Resource {
     pub(crate) state: String,
 }
 
-/// Something wrong, and what helps.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Trouble {
-    /// What, and where.
     pub(crate) what: String,
-    /// What to do about it, where that is known.
     pub(crate) hint: Option<String>,
 }
 
@@ -150,7 +141,8 @@ impl fmt::Display for Instance {
     }
 }
 
-/// A line for each difference between two boards: for logs and pipes, where redrawing a block would drown the news.
+/// One line for each difference between two boards. Used for logs and pipes, where repeated blocks would hide the
+/// changes.
 pub(crate) fn changes(before: &Board, now: &Board) -> Vec<String> {
     let mut lines = Vec::new();
     for (service, instances) in &now.services {

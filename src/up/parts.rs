@@ -1,5 +1,5 @@
-//! The parts as they run: started one after the other, asked how they are, stopped in the opposite order of who needs
-//! whom. Makes the board out of what each part says about itself.
+//! The running components of `muster up`: starts them in order and stops them in reverse dependency order.
+//! Builds the board from their statuses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,13 +13,12 @@ use crate::failure::Failure;
 use crate::up::board::{Board, Instance, Part, Resource, Trouble};
 use crate::up::settings::{Kind, Settings};
 
-/// Who is stopped first: nobody loses what it still uses. confd reads the store and must not see registrations go;
-/// the registrator says its farewell to the store.
+/// Each component stops before those it depends on. confd must not see registrations disappear, and the registrator
+/// needs the store during shutdown.
 const STOP_ORDER: [Kind; 3] = [Kind::Confd, Kind::Registrator, Kind::Store];
-/// 1 s: how stale the store's line on the board may be; the store has no news channel, so it is asked.
+/// 1 s between polls of the store's status, because the store has no status channel.
 const ASK_STORE: Duration = Duration::from_secs(1);
 
-/// What runs.
 pub(crate) struct Parts {
     store: Option<(Server, String)>,
     registrator: Option<(
@@ -30,17 +29,15 @@ pub(crate) struct Parts {
     confd: Option<(confd::Agent, watch::Receiver<confd::Status>, String)>,
     dns: Option<(dns::Agent, watch::Receiver<dns::Status>)>,
     notes: Vec<String>,
-    /// What to type to see a first service.
+    /// An example command that starts a first service.
     example: &'static str,
-    /// Port of the proxy that confd keeps.
+    /// Port of the proxy that confd runs.
     front: Option<u16>,
 }
 
 impl Parts {
-    /// Starts what the settings name: the store until it serves, the agents in the background.
-    ///
-    /// # Errors
-    /// The first part that does not start; those before it are stopped.
+    /// Starts the store, waits until it serves, then starts the agents. On failure, stops the components that had
+    /// started.
     pub(crate) async fn start(settings: &Settings) -> Result<Self, Failure> {
         let mut parts = Self {
             store: None,
@@ -89,7 +86,7 @@ impl Parts {
         }
         if let Some(config) = &settings.dns {
             let agent = dns::Agent::start(config.clone()).map_err(|error| {
-                // Here the flag has another name.
+                // `muster up` calls this flag `--dns`.
                 let hint = error.hint().map(|hint| hint.replace("--listen ", "--dns="));
                 Failure::of(&error).maybe_hint(hint)
             })?;
@@ -101,7 +98,7 @@ impl Parts {
 
     /// Stops everything in [`STOP_ORDER`].
     pub(crate) async fn stop(&mut self) {
-        // Answers nobody but clients, and needs nobody to stop.
+        // No component depends on the DNS server, and it needs none to shut down.
         if let Some((agent, _)) = self.dns.take() {
             agent.stop().await;
         }
@@ -126,7 +123,7 @@ impl Parts {
         }
     }
 
-    /// Waits until some part has news, or it is time to ask the store. Safe to cancel.
+    /// Waits until an agent's status changes or the next store poll is due. Cancel-safe.
     pub(crate) async fn changed(&mut self) {
         let registrator = async {
             match &mut self.registrator {
@@ -147,7 +144,7 @@ impl Parts {
             }
         };
         tokio::select! {
-            // All of them only wait.
+            // All arms are cancel-safe.
             () = registrator => {}
             () = confd => {}
             () = dns => {}
@@ -155,7 +152,7 @@ impl Parts {
         }
     }
 
-    /// Whether every part has done what there was to do at the start.
+    /// Whether every component has finished its initial work.
     pub(crate) fn ready(&self) -> bool {
         let registrator = self
             .registrator
@@ -169,7 +166,7 @@ impl Parts {
         registrator && confd && dns.is_none_or(|(_, status)| status.borrow().ready)
     }
 
-    /// How everything is doing.
+    /// Collects the status of all components.
     pub(crate) async fn board(&self) -> Board {
         let mut board = Board {
             example: self.example,
@@ -225,7 +222,7 @@ async fn add_store(board: &mut Board, server: &Server, data: &str) {
     });
 }
 
-/// Where people reach the services that claim a route.
+/// Maps the URL of each route to its service.
 fn addresses(status: &RegistratorStatus, port: u16) -> BTreeMap<String, String> {
     let port = match port {
         80 => String::new(),
@@ -259,7 +256,7 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
     };
     board.parts.push(Part {
         name: "registrator",
-        // What is wrong with it stands below.
+        // An engine error is listed with the problems instead.
         place: match status.engine.up {
             true => status.engine.detail.clone(),
             false => String::new(),
@@ -286,7 +283,7 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
         })
         .collect();
     board.services = services;
-    // Ports that somebody meant to be found. Containers without any are no news, nor are those that end.
+    // Report skipped ports only. Containers that have no ports or are stopping need no note.
     board
         .notes
         .extend(status.skipped.iter().filter_map(|skipped| {
@@ -300,7 +297,7 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
         board.wrong.push(Trouble {
             what: format!("engine: not reachable, {}", status.engine.detail),
             hint: Some(
-                "`docker info` should work here; --docker-host says where the engine is".to_owned(),
+                "check that `docker info` works here, or set the engine's address with --docker-host".to_owned(),
             ),
         });
     }
@@ -313,7 +310,7 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
 }
 
 fn add_dns(board: &mut Board, status: &dns::Status) {
-    // One place stands for all of a host's; the status page has them.
+    // Abbreviate a long list; the status page has all addresses.
     let places: Vec<String> = status.listening.iter().map(ToString::to_string).collect();
     let place = match &places[..] {
         [first, _, _, ..] => format!("{first} and {} more", places.len() - 1),
@@ -332,14 +329,15 @@ fn add_dns(board: &mut Board, status: &dns::Status) {
         place,
         state,
     });
-    board
-        .wrong
-        .extend(status.nameless.iter().map(|name| Trouble {
-            what: format!("dns: service {name:?} has no name of its own"),
+    board.wrong.extend(status.nameless.iter().map(|name| {
+        Trouble {
+            what: format!("dns: service {name:?} has no DNS name"),
             hint: Some(
-                "its name is too long for DNS, or another service is found under it".to_owned(),
+                "its name is too long for DNS or taken by another service; rename the service"
+                    .to_owned(),
             ),
-        }));
+        }
+    }));
 }
 
 fn add_confd(board: &mut Board, status: &confd::Status, place: &str) {

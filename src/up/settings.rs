@@ -1,5 +1,5 @@
-//! What a person may say about `muster up`, and what it comes to: flags checked, defaults filled in, before anything is
-//! started. Owns where data and resources stand by default.
+//! Flags of `muster up` and the component configurations made from them. Everything is validated before a component
+//! starts. Also defines the default data and resource folders.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use crate::failure::Failure;
 
 /// Where the embedded store listens: etcd's client port, on this machine only.
 const LISTEN_DEFAULT: &str = "http://127.0.0.1:2379";
-/// Where existing confd set-ups stand.
+/// The original confd's default folder.
 const CONFDIR_DEFAULT: &str = "/etc/confd";
 
 /// Flags of `muster up`.
@@ -23,18 +23,18 @@ Examples:
   muster up --internal                       containers are reached at their own addresses, not at published ports
   muster up --proxy                          containers with a label muster.route=NAME are reached at http://NAME/
   muster up --without confd                  store and registrator only
-  muster up --endpoints http://10.0.0.5:2379 registrator and confd for a store elsewhere
-  muster up --dns                            services answer to their names: shop.muster.internal
+  muster up --endpoints http://10.0.0.5:2379 registrator and confd for an external store
+  muster up --dns                            also serve DNS names such as shop.muster.internal
 
-What comes of it:
+Once it runs:
   docker run -d -p 8000:80 nginx             appears under /services/nginx/ in the store
   etcdctl get --prefix /services/            shows it (any etcd v3 client does)
-  /etc/confd/conf.d/*.yaml, *.toml           say which files to render from it, and what to reload
+  /etc/confd/conf.d/*.yaml, *.toml           define which files to render from it, and what to reload
 
 SIGTERM or Ctrl-C stops confd, then the registrator, then the store; registrations stay for their time to live, so that a
-quick restart changes nothing for anybody. Each part alone: muster store, muster registrator, muster confd.")]
+quick restart does not affect clients. To run one component: muster store, muster registrator, muster confd.")]
 pub(crate) struct Args {
-    /// Folder for everything that is kept [default: /var/lib/muster as root, else ~/.local/share/muster]
+    /// Folder for all persistent data [default: /var/lib/muster as root, else ~/.local/share/muster]
     #[arg(long, value_name = "FOLDER")]
     pub(crate) data_dir: Option<PathBuf>,
 
@@ -42,7 +42,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "URLS", default_value = LISTEN_DEFAULT)]
     pub(crate) listen_client_urls: String,
 
-    /// A store elsewhere to use instead of the embedded one, comma-separated
+    /// Members of an external store to use instead of the embedded one, comma-separated
     #[arg(long, value_name = "URLS")]
     pub(crate) endpoints: Option<String>,
 
@@ -59,11 +59,11 @@ pub(crate) struct Args {
     )]
     pub(crate) password: Option<String>,
 
-    /// Certificates that may have signed that store's (PEM)
+    /// CA certificates to verify that store with (PEM)
     #[arg(long, value_name = "FILE", requires = "endpoints")]
     pub(crate) cacert: Option<PathBuf>,
 
-    /// Our certificate towards that store (PEM)
+    /// Client certificate for that store (PEM)
     #[arg(long, value_name = "FILE", requires = "key")]
     pub(crate) cert: Option<PathBuf>,
 
@@ -95,12 +95,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FOLDER", default_value = CONFDIR_DEFAULT)]
     pub(crate) confdir: PathBuf,
 
-    /// Start this proxy for the routes that containers claim with their labels: nginx or haproxy [with no name: the one that
-    /// is installed]; implies --internal unless --ip is given
+    /// Run a proxy for the routes in container labels: nginx or haproxy [with no name: whichever is installed]; implies
+    /// --internal unless --ip is given
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "any")]
     pub(crate) proxy: Option<String>,
 
-    /// Host names that containers may claim, with commas, such as shop.example.com,*.internal [default: any]
+    /// Host names that containers may claim, comma-separated, such as shop.example.com,*.internal [default: any]
     #[arg(long, value_name = "HOSTS", env = "MUSTER_ROUTES")]
     pub(crate) routes: Option<String>,
 
@@ -108,33 +108,34 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", env = "MUSTER_ROUTE_HOLD")]
     pub(crate) route_hold: Option<String>,
 
-    /// Where the proxy listens, and behind a comma where it speaks TLS [default: ports 80 and 443, or from 8080 and 8443 on the next
-    /// free ones]
+    /// HTTP address of the proxy, optionally followed by a comma and its HTTPS address [default: ports 80 and 443, else
+    /// the first free ports from 8080 and 8443]
     #[arg(long, value_name = "HOST:PORT", requires = "proxy")]
     pub(crate) proxy_listen: Option<String>,
 
-    /// Folder with certificates (PEM, each with its key): hosts that have one are served over HTTPS, and HTTP leads there
+    /// Folder with certificates (PEM, each with its key); hosts that have one are served over HTTPS, with a redirect
+    /// from HTTP
     #[arg(long, value_name = "FOLDER", requires = "proxy")]
     pub(crate) proxy_certs: Option<PathBuf>,
 
-    /// Answer DNS questions for services, at every address of this host or at these, with commas, each with :port if it is
-    /// not 53; MUSTER_DNS_… variables set the rest, as for `muster dns`
+    /// Serve DNS on all addresses of this host, or on these (comma-separated, with :port unless it is 53); the
+    /// MUSTER_DNS_… variables of `muster dns` apply
     #[arg(long, value_name = "ADDRESSES", num_args = 0..=1, require_equals = true, default_missing_value = "[::]")]
     pub(crate) dns: Option<String>,
 
-    /// Leave a part out
+    /// Do not start this component
     #[arg(long, value_name = "PART", value_enum, action = ArgAction::Append, value_delimiter = ',')]
     pub(crate) without: Vec<Kind>,
 }
 
 impl Args {
-    /// The environment may have a password that is for something else.
+    /// A password without a user is ignored: the environment may set it for another program.
     fn password_of_user(&self) -> Option<String> {
         self.user.as_ref().and(self.password.clone())
     }
 }
 
-/// The parts there are.
+/// The components that `--without` accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     /// The embedded store
@@ -145,24 +146,24 @@ pub(crate) enum Kind {
     Confd,
 }
 
-/// What is to be started. A part that is `None` stays out.
+/// The configuration of each component; `None` if it is not started.
 pub(crate) struct Settings {
     pub(crate) store: Option<StoreConfig>,
     pub(crate) registrator: Option<RegistratorConfig>,
     pub(crate) confd: Option<confd::Config>,
     pub(crate) dns: Option<dns::Config>,
-    /// Things worth knowing that are no faults.
+    /// Informational messages for the status block.
     pub(crate) notes: Vec<String>,
 }
 
 impl Settings {
-    /// Port of the proxy that confd keeps.
+    /// Port of the proxy that confd runs.
     pub(crate) fn front_port(&self) -> Option<u16> {
         let front = self.confd.as_ref()?.front.as_ref()?;
         Some(front.listen().port())
     }
 
-    /// What to type to see a first service.
+    /// An example command that starts a first service.
     pub(crate) fn example(&self) -> &'static str {
         let is_internal = self.registrator.as_ref().is_some_and(|one| one.internal);
         match (self.front_port(), is_internal) {
@@ -172,10 +173,7 @@ impl Settings {
         }
     }
 
-    /// Checks what was said.
-    ///
-    /// # Errors
-    /// The first thing that cannot be.
+    /// Validates the flags and returns the first error.
     pub(crate) fn checked(args: &Args) -> Result<Self, Failure> {
         let wanted = |kind| !args.without.contains(&kind);
         let data_dir = args.data_dir.clone().map_or_else(default_data_dir, Ok)?;
@@ -186,7 +184,7 @@ impl Settings {
                 return Err(Failure::usage(
                     "--without store leaves registrator and confd without a store",
                 )
-                .hint("say which to use with --endpoints, or leave --without store out"));
+                .hint("set an external store with --endpoints, or remove --without store"));
             }
         };
         let endpoints = match (&args.endpoints, &store) {
@@ -225,7 +223,7 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     flags
         .listen_client_urls
         .clone_from(&args.listen_client_urls);
-    // For one machine: whoever wants more members starts the store by itself.
+    // No peer port: a cluster of several members needs `muster store`.
     flags.listen_peer_urls = Some(String::new());
     StoreConfig::checked(flags)
         .map_err(|error| Failure::misuse(&error).maybe_hint(error.hint().or_else(help)))
@@ -245,7 +243,7 @@ fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failur
         ip: args.ip.clone(),
         routes: args.routes.clone(),
         route_hold: args.route_hold.clone(),
-        // What runs on this machine reaches containers at their own addresses, published or not.
+        // A local proxy reaches containers at their own addresses, even without published ports.
         internal: args.internal || (args.proxy.is_some() && args.ip.is_none()),
         ..registrator::Args::default()
     };
@@ -253,7 +251,7 @@ fn registrator(args: &Args, endpoints: &str) -> Result<RegistratorConfig, Failur
         .map_err(|error| Failure::misuse(&error).maybe_hint(error.hint().or_else(help)))
 }
 
-/// `None` when there is nothing to render and nobody asked for it.
+/// Returns `None` if the default folder does not exist and no proxy was requested.
 fn confd(
     args: &Args,
     data_dir: &Path,
@@ -273,7 +271,9 @@ fn confd(
             "--confdir {}: no such folder",
             args.confdir.display()
         ))
-        .hint("it holds conf.d/ with resources and templates/; --without confd leaves confd out"));
+        .hint(
+            "the folder must contain conf.d/ and templates/; use --without confd to run without it",
+        ));
     }
     let flags = confd::Args {
         endpoints: Some(endpoints.to_owned()),
@@ -305,7 +305,7 @@ fn confd(
     Ok(Some(config))
 }
 
-/// What flags of this command do not say, the variables of `muster dns` do.
+/// Settings that `muster up` has no flag for come from the environment variables of `muster dns`.
 fn dns(args: &Args, listen: &str, endpoints: &str) -> Result<dns::Config, Failure> {
     let declared = dns::Args::augment_args(clap::Command::new("dns"));
     let said = declared.try_get_matches_from(["dns"]);
@@ -325,7 +325,7 @@ fn dns(args: &Args, listen: &str, endpoints: &str) -> Result<dns::Config, Failur
         .map_err(|error| Failure::misuse(&error).maybe_hint(error.hint().or_else(help)))
 }
 
-/// Root's data stands where services keep theirs, anybody else's in the home folder (XDG base directories).
+/// `/var/lib/muster` for root, the XDG data folder for other users.
 fn default_data_dir() -> Result<PathBuf, Failure> {
     if rustix::process::geteuid().is_root() {
         return Ok(PathBuf::from("/var/lib/muster"));
@@ -339,16 +339,13 @@ fn default_data_dir() -> Result<PathBuf, Failure> {
         .or_else(|| from("HOME").map(|home| home.join(".local/share")))
         .map(|data| data.join("muster"))
         .ok_or_else(|| {
-            Failure::usage("no folder to keep data in: HOME is not set")
-                .hint("say where with --data-dir")
+            Failure::usage("no default data folder: HOME is not set")
+                .hint("set one with --data-dir")
         })
 }
 
-/// For values whose error line already says what they should be.
-#[expect(
-    clippy::unnecessary_wraps,
-    reason = "stands in for a hint there may be"
-)]
+/// The fallback hint, for errors that already state the expected value.
+#[expect(clippy::unnecessary_wraps, reason = "passed to Option::or_else")]
 fn help() -> Option<String> {
     Some("`muster up --help` explains every flag".to_owned())
 }
