@@ -1,6 +1,5 @@
-//! A key that an agent keeps about itself: written seldom, under a lease, so that it goes when the agent does.
-//! [`Pace`] says when to write and is pure; [`Announcer`] keeps the key over a connection and a lease of its own.
-//! Never knows what the value means.
+//! Publishes an agent's status key: rarely, and under a lease so that it expires with the agent. [`Pace`] is the pure
+//! write schedule; [`Announcer`] writes the key over a separate connection and lease. The value is opaque here.
 
 use std::time::Duration;
 
@@ -14,36 +13,34 @@ use crate::connect::{self, Connector};
 use crate::failure::{self, Class};
 use crate::lease::{Ended, Lease, lease_id};
 
-/// 500 ms: an agent that starts has seen its keys by then, so that its first word is not "waiting".
+/// 500 ms: a starting agent has read its keys by then, so its first status is not "waiting".
 const FIRST: Duration = Duration::from_millis(500);
-/// 3 s between two writes at least: people see a change soon, and a thousand agents in trouble write a few hundred small
-/// values a second at most.
+/// At least 3 s between writes: changes show up soon, and a thousand failing agents write at most a few hundred small
+/// values per second.
 const NEWS: Duration = Duration::from_secs(3);
-/// 60 s between two writes that differ only in how far the agent is: each of them moves the store's revision, which must
-/// not set every agent writing.
+/// 60 s between writes that only report progress. Each write raises the store's revision, which must not make every
+/// other agent write.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// 30 s: long enough for a leader to be lost and found, short enough that a dead agent is not taken for a living one.
+/// 30 s: long enough to survive a leader election, short enough that a dead agent disappears soon.
 pub const TTL_SECONDS: i64 = 30;
 /// 5 s: a store with a leader answers within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// 1 s, 30 s: nobody waits for this key.
+/// Retries back off from 1 s to 30 s: the key is not urgent.
 const RETRY_FLOOR: Duration = Duration::from_secs(1);
 const RETRY_CEILING: Duration = Duration::from_secs(30);
-/// 10 minutes between two tries of a user who may not write the key: rights change seldom.
+/// 10 minutes between retries after a permission error: permissions rarely change.
 const FORBIDDEN_RETRY: Duration = Duration::from_secs(600);
-/// 1 s: a farewell that is not answered must not hold up a stop; the lease ends by itself.
+/// 1 s: a slow revoke must not delay shutdown. The lease expires anyway.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// What is to be written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Said {
-    /// The value.
     pub value: String,
-    /// The part of it that is news: a value with another one is written soon, else late.
+    /// The value without its progress fields. A change here is written soon; other changes are delayed.
     pub essence: String,
 }
 
-/// When a value is due. Times are those of one clock that never goes back.
+/// Decides when to write a value. All times come from one monotonic clock.
 #[derive(Clone, Debug)]
 pub struct Pace {
     began: Duration,
@@ -51,7 +48,6 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Nothing is written yet.
     #[must_use]
     pub fn new(now: Duration) -> Self {
         Self {
@@ -60,7 +56,7 @@ impl Pace {
         }
     }
 
-    /// When `said` is to be written; `None` when it stands there already.
+    /// When to write `said`; `None` if it is already stored.
     #[must_use]
     pub fn due(&self, said: &Said) -> Option<Duration> {
         match &self.written {
@@ -71,29 +67,27 @@ impl Pace {
         }
     }
 
-    /// It was written, or is being written.
+    /// Records a write that has completed or is in flight.
     pub fn wrote(&mut self, now: Duration, said: Said) {
         self.written = Some((now, said));
     }
 
-    /// Nobody knows what stands there: the lease may have ended.
+    /// Marks the stored value as unknown, because the lease may have expired.
     pub fn forget(&mut self, now: Duration) {
         *self = Self::new(now);
     }
 }
 
-/// What is kept, and where.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How to reach the store.
     pub connect: connect::Options,
-    /// The key. The lease's id follows from it, so that a restarted agent finds its own.
+    /// The lease id is derived from this key, so a restarted agent finds its lease.
     pub key: String,
     /// Spreads the retries of many agents.
     pub seed: u64,
 }
 
-/// Keeps a key up to date. Dropping it ends it, and the key goes with its lease.
+/// Keeps a key up to date. Stops when dropped, and the key is deleted with its lease.
 #[derive(Debug)]
 pub struct Announcer {
     stop: oneshot::Sender<()>,
@@ -101,7 +95,7 @@ pub struct Announcer {
 }
 
 impl Announcer {
-    /// Starts it inside the current runtime. It ends by itself when nobody can change `said` any more.
+    /// Spawns the task on the current runtime. It stops when the sender of `said` is dropped.
     #[must_use]
     pub fn start(options: Options, said: watch::Receiver<Said>) -> Self {
         let (stop, stopped) = oneshot::channel();
@@ -111,9 +105,9 @@ impl Announcer {
         }
     }
 
-    /// Takes the key away and ends; within a second or so, whatever the store does.
+    /// Deletes the key and stops. Takes at most about a second, even if the store does not respond.
     pub async fn stop(self) {
-        // Both fail only when it has ended.
+        // Both fail only if the task has already stopped.
         let _ = self.stop.send(());
         let _ = self.task.await;
     }
@@ -148,7 +142,7 @@ async fn keep(
             }
         };
         let over = tokio::select! {
-            // Safe to cancel: what was under way, the lease ends.
+            // Cancel-safe: a put in flight is attached to the lease and is deleted with it.
             over = session => over,
             _ = &mut stopped => Over::Finished,
         };
@@ -156,7 +150,7 @@ async fn keep(
             Over::Finished => {
                 if let Some(client) = &client {
                     let ttl = Duration::ZERO;
-                    // What is not answered, the lease does by itself.
+                    // If the revoke fails, the lease expires.
                     let _ = timeout(FAREWELL, Lease { id: lease, ttl }.revoke(client)).await;
                 }
                 return;
@@ -174,14 +168,14 @@ async fn keep(
             }
         };
         tokio::select! {
-            // Both only wait.
+            // Both arms are cancel-safe.
             () = sleep(wait) => {}
             _ = &mut stopped => return,
         }
     }
 }
 
-/// Keeps the key while connection and lease last.
+/// Updates the key until the connection or the lease is lost.
 async fn session(
     client: &Client,
     key: &str,
@@ -205,7 +199,7 @@ async fn session(
             put(client, key, lease.lease.id, &wanted.value).await
         };
         tokio::select! {
-            // A put that is cancelled may or may not have happened; the next one says the same or something newer.
+            // A cancelled put may have been applied; the next put has the same or a newer value.
             written = write => {
                 written?;
                 pace.wrote(began.elapsed(), wanted);
@@ -230,7 +224,7 @@ async fn put(client: &Client, key: &str, lease: i64, value: &str) -> Result<(), 
     match timeout(CALL_TIMEOUT, kv.put(key, value, Some(options))).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(sorted(failure::classify(&error), failure::describe(&error))),
-        Err(_) => Err(Over::Broken("no answer to a put".to_owned())),
+        Err(_) => Err(Over::Broken("put timed out".to_owned())),
     }
 }
 

@@ -1,5 +1,5 @@
-//! [pure] How long to wait before the next try: doubling up to a ceiling, with jitter, for ever.
-//! Knows no clock and no ambient randomness: the owner gives a seed and does the waiting.
+//! [pure] Exponential backoff with jitter and a ceiling.
+//! The caller supplies the seed and does the waiting.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub struct Backoff {
     floor: Duration,
     /// Largest step. Invariant: `>= floor`.
     ceiling: Duration,
-    /// Tries since the last success; saturates.
+    /// Failures since the last success; saturates.
     failures: u32,
     /// State of the jitter generator (splitmix64). Moves with every delay.
     state: u64,
@@ -35,7 +35,7 @@ impl Backoff {
         }
     }
 
-    /// The same after so many failures of an earlier life.
+    /// Resumes with a failure count from an earlier run.
     #[must_use]
     pub fn after(self, failures: u32) -> Self {
         Self { failures, ..self }

@@ -28,23 +28,23 @@ pub struct Options {
 /// TLS material in PEM form, already read from disk.
 #[derive(Clone, Default)]
 pub struct Tls {
-    /// Certificates that may have signed the member's. Empty: those the system trusts.
+    /// CA certificates that verify the member; `None` uses the system's.
     pub ca_pem: Option<Vec<u8>>,
-    /// Our certificate and key, when members ask for one.
+    /// Client certificate and key.
     pub identity_pem: Option<(Vec<u8>, Vec<u8>)>,
     /// Name to expect in the member's certificate instead of its host.
     pub server_name: Option<String>,
-    /// Where all that came from, if from files.
+    /// The source files, if any.
     pub files: Files,
 }
 
-/// Files with TLS material. What they hold when a connection is made counts: certificates that live for hours are replaced in
-/// place, while an agent lives for months.
+/// TLS files. They are read again for each connection: short-lived certificates are replaced in place while an agent
+/// runs for months.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Files {
-    /// Of [`Tls::ca_pem`].
+    /// Source of [`Tls::ca_pem`].
     pub ca: Option<PathBuf>,
-    /// Of [`Tls::identity_pem`].
+    /// Source of [`Tls::identity_pem`].
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
@@ -82,7 +82,7 @@ pub fn login(user: &str, password: Option<&str>) -> Option<(String, String)> {
 }
 
 impl Tls {
-    /// As its files are now; what cannot be read stays as it was.
+    /// Reloads the files. Keeps the old content of an unreadable file.
     #[must_use]
     pub fn fresh(&self) -> Self {
         let mut fresh = self.clone();
@@ -122,7 +122,7 @@ impl std::fmt::Debug for Options {
 }
 
 impl Options {
-    /// Plain options for `endpoints`: no user, no TLS material, the default time limit.
+    /// Options with no user, no TLS material and the default timeout.
     #[must_use]
     pub fn new(endpoints: Vec<Endpoint>) -> Self {
         Self {
@@ -134,8 +134,7 @@ impl Options {
     }
 }
 
-/// 2 s: a member on the same continent answers in milliseconds; a longer wait only delays the try
-/// of the next member.
+/// 2 s: a member on the same continent responds in milliseconds, and a longer timeout only delays failover.
 pub const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
 /// 10 s: etcd closes connections that ping more often than every 5 s.
@@ -156,7 +155,6 @@ pub struct Connector {
 pub struct Connection {
     /// The client; cheap to clone, all clones share one HTTP/2 connection.
     pub client: Client,
-    /// The member it talks to.
     pub endpoint: Endpoint,
 }
 
@@ -173,7 +171,6 @@ impl Connector {
         Self { options, next: 0 }
     }
 
-    /// The options it was made with.
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.options
@@ -185,7 +182,7 @@ impl Connector {
     /// Call [`Connector::failed`] when the connection breaks later.
     ///
     /// # Errors
-    /// When no member answered: the last reason, with the member it came from.
+    /// The error of the last member tried, if all failed.
     pub async fn connect(&mut self) -> Result<Connection, ConnectError> {
         let count = self.options.endpoints.len();
         let mut last = None;
@@ -202,8 +199,7 @@ impl Connector {
         Err(last.unwrap_or(ConnectError::NoEndpoint))
     }
 
-    /// The connection handed out last broke: the next [`Connector::connect`] begins with another
-    /// member.
+    /// Reports a broken connection. The next [`Connector::connect`] starts with another member.
     pub fn failed(&mut self) {
         self.next = (self.next + 1) % self.options.endpoints.len().max(1);
     }
@@ -223,7 +219,7 @@ impl Connector {
             } else {
                 Client::connect([endpoint.to_string()], options).await?
             };
-            // The key etcd's own health check reads. Not being allowed to read it is an answer too.
+            // etcd's own health check reads this key. A permission error also proves that the member is up.
             match client.get("health", None).await {
                 Ok(_) => Ok(client),
                 Err(error) if failure::classify(&error) == Class::Forbidden => {
@@ -261,7 +257,7 @@ impl Connector {
             .with_connect_timeout(self.options.connect_timeout)
             .with_keep_alive(PING_INTERVAL, PING_TIMEOUT)
             .with_keep_alive_while_idle(false)
-            // A member cut off from its cluster must say so, not serve what it has for ever.
+            // A member without a leader must fail requests instead of serving stale data forever.
             .with_require_leader(true)
             .with_auto_token_refresh(true);
         if let Some((name, password)) = &self.options.user {
@@ -294,43 +290,38 @@ impl Connector {
 /// Why no member could be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The options name no member.
     #[error("connect to the store: no endpoint is configured")]
     NoEndpoint,
-    /// The member refused or broke off.
+    /// The member rejected the request or closed the connection.
     #[error("connect to store {endpoint}: {reason}")]
     Failed {
         /// The member tried last.
         endpoint: Endpoint,
         /// One line from the store or the transport.
         reason: String,
-        /// What kind of failure it is.
         class: Class,
-        /// The error as the client crate gave it.
         #[source]
         source: Box<etcd_client::Error>,
     },
-    /// The member did not answer in time.
-    #[error("connect to store {endpoint}: no answer within {after:?}")]
+    #[error("connect to store {endpoint}: no response within {after:?}")]
     TimedOut {
         /// The member tried last.
         endpoint: Endpoint,
-        /// The limit that passed.
         after: Duration,
     },
 }
 
-/// What to do where a certificate is not of this day, if that is the reason: its dates may be right, while this machine's is
-/// not.
+/// A hint for a certificate that has expired or is not valid yet: the local clock may be wrong.
 #[must_use]
 pub fn clock_hint(reason: &str) -> Option<&'static str> {
-    let is_of_another_day =
+    let is_validity_error =
         reason.contains("not valid yet") || reason.contains("certificate expired");
-    is_of_another_day.then_some("look at the clock of this machine (date), then at the certificate")
+    is_validity_error
+        .then_some("check the clock of this machine (date), then the certificate's dates")
 }
 
 impl ConnectError {
-    /// With its hint, in one line, where it takes more than trying again.
+    /// The error in one line, with the clock hint if it applies.
     #[must_use]
     pub fn whole(&self) -> String {
         match self {
@@ -342,7 +333,6 @@ impl ConnectError {
         }
     }
 
-    /// What kind of failure it is.
     #[must_use]
     pub fn class(&self) -> Class {
         match self {
@@ -351,11 +341,10 @@ impl ConnectError {
         }
     }
 
-    /// What a person can do about it.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
-            Self::NoEndpoint => Some("name one with --endpoints http://host:2379".to_owned()),
+            Self::NoEndpoint => Some("set one with --endpoints http://host:2379".to_owned()),
             Self::Failed {
                 class: Class::Forbidden,
                 ..

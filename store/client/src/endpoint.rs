@@ -1,5 +1,5 @@
-//! [pure] Where a store member listens: parsing of what people write after `--endpoints`.
-//! Never connects; see [`crate::connect`].
+//! [pure] Parses the member addresses in `--endpoints`.
+//! See [`crate::connect`] for connecting.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Endpoint {
     tls: bool,
-    /// `host:port`, IPv6 in brackets; the path of a socket file.
+    /// `host:port` with IPv6 in brackets, or the path of a Unix socket.
     authority: String,
     /// `authority` is the path of a socket file.
     file: bool,
@@ -20,8 +20,8 @@ pub const ENDPOINTS_DEFAULT: &str = "http://127.0.0.1:2379";
 const PORT_DEFAULT: u16 = 2379;
 
 impl Endpoint {
-    /// Reads one endpoint: `host`, `host:port`, `http://host:port` or `https://host:port`, with an
-    /// IPv6 address in brackets, or `unix:///path`, also as gRPC writes it, `unix:/path`.
+    /// Parses `host`, `host:port`, `http://host:port`, `https://host:port`, `unix:///path` or gRPC's `unix:/path`. IPv6
+    /// addresses need brackets.
     ///
     /// # Errors
     /// When the text has another scheme, a path, no host, or a port that is not a number.
@@ -86,10 +86,7 @@ impl Endpoint {
         })
     }
 
-    /// Reads a comma-separated list; empty parts are ignored.
-    ///
-    /// # Errors
-    /// The first part that is not an endpoint, or that the list holds none.
+    /// Parses a comma-separated list, ignoring empty items. Requires at least one endpoint.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, EndpointError> {
         let list: Vec<Self> = text
             .split(',')
@@ -105,7 +102,6 @@ impl Endpoint {
         Ok(list)
     }
 
-    /// Whether it is spoken to over TLS.
     #[must_use]
     pub fn is_tls(&self) -> bool {
         self.tls
@@ -117,7 +113,7 @@ impl Endpoint {
         self.file
     }
 
-    /// `host:port`, IPv6 in brackets; the path of a socket file.
+    /// `host:port` with IPv6 in brackets, or the path of a Unix socket.
     #[must_use]
     pub fn authority(&self) -> &str {
         &self.authority
@@ -143,7 +139,6 @@ impl std::str::FromStr for Endpoint {
     }
 }
 
-/// A text that is not an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("read endpoint {text:?}: {why}")]
 pub struct EndpointError {
@@ -152,10 +147,12 @@ pub struct EndpointError {
 }
 
 impl EndpointError {
-    /// What to write instead.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
-        Some("write it as http://host:2379 or https://host:2379, several with commas".to_owned())
+        Some(
+            "write it as http://host:2379 or https://host:2379; separate several with commas"
+                .to_owned(),
+        )
     }
 }
 

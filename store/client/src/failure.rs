@@ -1,5 +1,5 @@
-//! What a failed store call means for an agent: try the same again, connect again, take a new lease, or tell a person.
-//! `retry.rs` says what the store's answers mean.
+//! Classifies a failed store call for an agent: retry, reconnect, take a new lease, or report it.
+//! Builds on the table of etcd errors in `retry.rs`.
 
 use etcd_client::Error;
 
@@ -8,21 +8,20 @@ use crate::retry::Meaning;
 /// What to do after a failed call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// The member or the way to it is gone or has no leader: connect anew, perhaps elsewhere. The
-    /// outcome of a write is unknown.
+    /// The member is unreachable or has no leader: reconnect, possibly to another member. The outcome of a write is
+    /// unknown.
     Unreachable,
-    /// The member answers but cannot do it now (too many requests, no space, users or roles have just changed): try again
-    /// on the same connection, later.
+    /// A temporary rejection (too many requests, no space, a recent auth change): retry later on the same connection.
     Busy,
     /// The lease is gone: take it again and write everything again.
     LeaseGone,
-    /// Credentials or permissions are wrong: retry slowly and tell a person.
+    /// Wrong credentials or missing permissions: report it and retry slowly.
     Forbidden,
-    /// The request itself is wrong and will be refused again: tell a person.
+    /// The request is invalid and a retry would fail too: report it.
     Refused,
 }
 
-/// Sorts an error of the client crate, by the table in [`crate::retry`].
+/// Classifies an `etcd-client` error with the table in [`crate::retry`].
 #[must_use]
 pub fn classify(error: &Error) -> Class {
     match error {
@@ -49,11 +48,11 @@ impl From<Meaning> for Class {
     }
 }
 
-/// How rustls begins to say that a certificate is not of this day. What comes behind it counts the seconds, and would make
-/// the same trouble another one each time.
+/// Prefixes of rustls' certificate validity errors. The rest contains a number of seconds, which would make each
+/// repetition look like a new error.
 const OF_ANOTHER_DAY: [&str; 2] = ["certificate not valid yet", "certificate expired"];
 
-/// One line for people: the store's own text without the layers around it.
+/// The store's error message as one line, without the client's wrappers.
 #[must_use]
 pub fn describe(error: &Error) -> String {
     let mut line = line(error);
@@ -69,7 +68,7 @@ fn line(error: &Error) -> String {
     match error {
         Error::GRpcStatus(status) if !status.message().is_empty() => {
             let mut line = status.message().to_owned();
-            // The transport's reason hides in the sources ("connection refused").
+            // The transport's cause ("connection refused") is in the sources.
             let mut source = std::error::Error::source(status);
             while let Some(inner) = source {
                 let text = inner.to_string();

@@ -1,6 +1,5 @@
-//! One lease per agent: taken under an id the agent can compute again after a restart, so that the
-//! new process finds its keys alive and changes nothing that need not change.
-//! [`Lease::take`] grants or adopts it, [`Lease::hold`] keeps it alive until that fails.
+//! An agent's lease. Its id is deterministic, so a restarted agent finds its keys and need not rewrite them.
+//! [`Lease::take`] grants or adopts the lease; [`Lease::hold`] keeps it alive.
 
 use std::time::Duration;
 
@@ -11,15 +10,14 @@ use crate::failure::{self, Class};
 /// Id of a lease in the store. Positive, never zero.
 pub type LeaseId = i64;
 
-/// A lease id that follows from `owner` and `ttl_seconds` alone, so the same agent computes the same
-/// id after a restart. The TTL takes part because a lease cannot change it: an agent started with
-/// another one takes another lease, and the former runs out.
+/// Derives a lease id that is stable across restarts. It includes the TTL because a lease's TTL cannot change: an agent
+/// with a new TTL takes a new lease, and the old one expires.
 ///
 /// `owner` names a role and a node, for example `registrator/node-1`.
 #[must_use]
 pub fn lease_id(owner: &str, ttl_seconds: i64) -> LeaseId {
-    // FNV-1a, then the murmur3 finisher so that similar names differ in all bits. 63 bits: two of
-    // a thousand agents meet with a chance of 1 in 10^13.
+    // FNV-1a, then the murmur3 finaliser so that similar names differ in all bits. With 63 bits, the chance of a
+    // collision among a thousand agents is 1 in 10^13.
     let mut hash: u64 = 0xCBF2_9CE4_8422_2325;
     for byte in owner.bytes().chain([0]).chain(ttl_seconds.to_be_bytes()) {
         hash ^= u64::from(byte);
@@ -34,22 +32,20 @@ pub fn lease_id(owner: &str, ttl_seconds: i64) -> LeaseId {
 /// A lease this agent owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// Its id.
     pub id: LeaseId,
     /// The time to live the store granted; may be above what was asked for (etcd's minimum is 2 s).
     pub ttl: Duration,
 }
 
-/// What [`Lease::take`] found.
+/// The result of [`Lease::take`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Taken {
-    /// The lease.
     pub lease: Lease,
     /// Whether it was alive already; otherwise it was granted now and holds no keys.
     pub adopted: bool,
     /// Keys attached to it, in the order the store gave them.
     pub keys: Vec<Vec<u8>>,
-    /// Why the store does not tell them, if this user may not read them all. The lease is held all the same.
+    /// The permission error, if the user may not list the keys. The lease is still held.
     pub hidden: Option<String>,
 }
 
@@ -62,14 +58,11 @@ pub enum Ended {
     Broken(String),
 }
 
-/// 5 s: what one lease call may take; a member that is slower has lost its leader.
+/// 5 s for one lease call; a slower member has lost its leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Lease {
-    /// Adopts lease `id` with the keys attached to it, or grants it.
-    ///
-    /// # Errors
-    /// What the store answered, or that it did not answer in 5 s.
+    /// Adopts lease `id` with its keys, or grants it. Each request times out after 5 s.
     pub async fn take(client: &Client, id: LeaseId, ttl_seconds: i64) -> Result<Taken, LeaseError> {
         const LOOK: &str = "look up lease";
         let mut leases = client.lease_client();
@@ -81,7 +74,7 @@ impl Lease {
             }
             found => (found?, None),
         };
-        // etcd answers a TTL of -1 for a lease it does not know, and 0 for one about to be revoked.
+        // etcd returns a TTL of -1 for an unknown lease, and 0 for one about to be revoked.
         if found.ttl() > 0 {
             let ttl = Duration::from_secs(u64::try_from(found.granted_ttl()).unwrap_or(1));
             return Ok(Taken {
@@ -104,10 +97,7 @@ impl Lease {
         })
     }
 
-    /// The keys on the lease right now, or `None` when it is gone.
-    ///
-    /// # Errors
-    /// What the store answered, or that it did not answer in 5 s.
+    /// The keys attached to the lease, or `None` if it has expired.
     pub async fn keys(self, client: &Client) -> Result<Option<Vec<Vec<u8>>>, LeaseError> {
         let options = LeaseTimeToLiveOptions::new().with_keys();
         let mut leases = client.lease_client();
@@ -119,8 +109,8 @@ impl Lease {
         Ok((found.ttl() > 0).then(|| found.keys().to_vec()))
     }
 
-    /// Keeps the lease alive until that fails; returns why. Three beats fit into one TTL, so that
-    /// one lost beat costs nothing. `beat` is told the remaining time after every answer.
+    /// Keeps the lease alive and returns why that stopped. Sends three keep-alives per TTL, so one may be lost. Calls
+    /// `beat` with the remaining TTL after each response.
     ///
     /// Safe to cancel at any time: the lease then lives on for at most its TTL.
     pub async fn hold(self, client: &Client, mut beat: impl FnMut(Duration)) -> Ended {
@@ -136,14 +126,13 @@ impl Lease {
                     Ended::Broken(failure::describe(&error))
                 };
             }
-            Err(_) => return Ended::Broken("no answer to a lease keep-alive".to_owned()),
+            Err(_) => return Ended::Broken("lease keep-alive timed out".to_owned()),
         };
         beat(self.ttl);
         loop {
             tokio::select! {
                 () = tokio::time::sleep(period) => {}
-                // Nothing is asked, so an answer means nothing; but a connection that breaks is
-                // noticed here, long before the next beat.
+                // No response is expected here. Reading detects a broken connection long before the next keep-alive.
                 early = answers.message() => match early {
                     Ok(Some(_)) => {}
                     Ok(None) => return Ended::Broken("the store closed the keep-alive".to_owned()),
@@ -162,15 +151,12 @@ impl Lease {
                 }
                 Ok(Ok(None)) => return Ended::Broken("the store closed the keep-alive".to_owned()),
                 Ok(Err(error)) => return Ended::Broken(failure::describe(&error)),
-                Err(_) => return Ended::Broken("no answer to a lease keep-alive".to_owned()),
+                Err(_) => return Ended::Broken("lease keep-alive timed out".to_owned()),
             }
         }
     }
 
-    /// Revokes it: the store deletes all its keys at once. A lease that is gone already is success.
-    ///
-    /// # Errors
-    /// What the store answered, or that it did not answer in 5 s.
+    /// Revokes the lease, which deletes its keys. Succeeds if the lease is already gone.
     pub async fn revoke(self, client: &Client) -> Result<(), LeaseError> {
         let mut leases = client.lease_client();
         match in_time("revoke lease", leases.revoke(self.id)).await {
@@ -195,30 +181,22 @@ async fn in_time<T>(
     }
 }
 
-/// Why a lease call did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
     /// The store refused or the connection broke.
     #[error("{operation}: {reason}")]
     Failed {
-        /// What was asked.
         operation: &'static str,
         /// One line from the store.
         reason: String,
-        /// The error as the client crate gave it.
         #[source]
         source: Box<etcd_client::Error>,
     },
-    /// The store did not answer in time.
-    #[error("{operation}: no answer within 5 s")]
-    TimedOut {
-        /// What was asked.
-        operation: &'static str,
-    },
+    #[error("{operation}: no response within 5 s")]
+    TimedOut { operation: &'static str },
 }
 
 impl LeaseError {
-    /// What the failure means for the caller.
     #[must_use]
     pub fn class(&self) -> Class {
         match self {

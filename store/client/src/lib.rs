@@ -1,7 +1,6 @@
-//! What the agents use on top of the `etcd-client` crate: where the store is and how to reach it,
-//! how long to wait before trying again, what a failure means and what may be asked again, a lease that
-//! outlives a restart, and (in [`mirror`]) a copy of a key range that follows it.
-//! Never knows what the keys mean: that is the registrator's catalog and confd's templates.
+//! The agents' layer on top of the `etcd-client` crate: endpoints and connections, backoff, error classification,
+//! leases that survive a restart, status keys, and a live copy of key ranges ([`mirror`]). Keys and values are opaque
+//! here; the registrator's catalog and confd's templates interpret them.
 
 pub mod announce;
 pub mod backoff;

@@ -1,12 +1,12 @@
 //! A complete, continuously updated copy of some key ranges of the store.
 //!
-//! Owns the recovery story of a watcher: read once at one pinned revision, watch from the next one, resume without a
-//! gap after any disconnect, read again and report the differences when history was compacted. [`Mirror`] is the
-//! machine (no sockets, no clock); [`Feed`] is the task that drives it over a connection. What a consumer sees is a
-//! sequence of [`Event`]s, each with an immutable [`Snapshot`] at one revision: a transaction is seen whole or not yet.
+//! The mirror lists at one revision, watches from the next, and resumes without a gap after a disconnect. After a
+//! compaction it lists again and reports the differences. [`Mirror`] is the state machine (no sockets, no clock);
+//! [`Feed`] drives it over a connection. The consumer receives [`Event`]s, each with an immutable [`Snapshot`] at one
+//! revision, so transactions appear atomically.
 //!
-//! The idea of an explicit state per recovery stage comes from kube-runtime's `watcher.rs`; its `Init`/`InitDone` pair
-//! is here one event, [`Event::Listed`], because the machine itself buffers until the listing is whole.
+//! The explicit state per recovery stage follows kube-runtime's `watcher.rs`. Its `Init`/`InitDone` pair is one event
+//! here, [`Event::Listed`], because the mirror buffers until the listing is complete.
 
 mod effect;
 mod feed;

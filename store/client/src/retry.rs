@@ -1,51 +1,49 @@
-//! [pure] What a failed request means, and whether it may be asked again: the one table of etcd's codes and texts, for `ctl`,
-//! the recipes and the agents. A read may always be repeated. A write may be repeated only when it is certain that it was not
-//! carried out; else its outcome is unknown, and must be reported as that.
-//! Never waits and never asks.
+//! [pure] Classifies failed requests and decides whether to retry. This is the only table of etcd's error codes and
+//! messages for `ctl`, the recipes and the agents. A read may always be retried. A write may be retried only if it was
+//! certainly not executed; otherwise the caller must report its outcome as unknown.
 
 use std::error::Error;
 
 use tonic::{Code, ConnectError, Status};
 
-/// Why there is no answer to a request.
+/// The kind of a request failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meaning {
-    /// Not carried out: no connection, or a member without a leader. Any member may do it a moment later.
+    /// Not executed: no connection, or no leader. Retry shortly on any member.
     Undone,
-    /// Not carried out: the member has too much to do. The same one may do it a moment later.
+    /// Not executed: the member is overloaded. Retry shortly on the same member.
     Busy,
-    /// Not carried out, and never by this member: a learner does not serve this. Another one does.
+    /// Not executed: a learner does not serve this request. Retry on another member.
     Elsewhere,
-    /// Not carried out: users or roles have changed meanwhile. The same request, after a login if there is a user, is served.
+    /// Not executed: users or roles have changed. Log in again if there is a user, then retry.
     OldLogin,
-    /// Not carried out: the store does not know the token, or was shown none. It takes a login.
+    /// Not executed: the token is missing or invalid. Log in first.
     NoLogin,
-    /// The connection broke or time was up under way: it may have been carried out or not.
+    /// The connection broke or the request timed out. It may have been executed.
     Unknown,
-    /// The member fails, or answers what no etcd does. Another one may do better.
+    /// An internal error or an unexpected response. Another member may work.
     Broken,
-    /// The store's data is damaged: nothing helps but a person.
+    /// The store's data is corrupt and needs an operator.
     Damaged,
-    /// It does not fit: no space left, or a message that is too large.
+    /// No space is left, or the message is too large.
     Full,
-    /// The lease is gone.
     LeaseGone,
-    /// The user is not allowed to, or name and password are wrong.
+    /// Permission denied, or wrong name or password.
     Forbidden,
-    /// The request is wrong, and will be refused again.
+    /// The request is invalid, and a retry would fail too.
     Refused,
 }
 
-/// What a request does to the store.
+/// Whether a request is idempotent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing, or nothing more the second time.
+    /// Read-only or idempotent.
     Repeatable,
-    /// Each time something.
+    /// Each execution changes the store.
     Write,
 }
 
-/// Methods that may be carried out twice, as in etcd's client. A lease that was granted unheard of ends by itself.
+/// Methods that are safe to execute twice, as in etcd's client. A lease whose grant response was lost simply expires.
 const REPEATABLE: [&str; 22] = [
     "KV/Range",
     "KV/RangeStream",
@@ -71,7 +69,7 @@ const REPEATABLE: [&str; 22] = [
     "Lease/LeaseKeepAlive",
 ];
 
-/// Texts that say more than their code. A proxy may have put words before them.
+/// Messages that are more specific than their code. Matched as substrings, because a proxy may add a prefix.
 const TEXTS: [(&str, Meaning); 11] = [
     ("etcdserver: no leader", Meaning::Undone),
     ("etcdserver: too many requests", Meaning::Busy),
@@ -89,12 +87,12 @@ const TEXTS: [(&str, Meaning); 11] = [
     ("etcdserver: requested lease not found", Meaning::LeaseGone),
     ("database space exceeded", Meaning::Full),
     ("etcdserver: request is too large", Meaning::Refused),
-    // etcd's raft takes no proposals for a moment.
+    // etcd's raft temporarily rejects proposals.
     ("raft proposal dropped", Meaning::Undone),
 ];
 
 impl Effect {
-    /// That of a method of gRPC, by its path (`/etcdserverpb.KV/Put`).
+    /// Looks up a gRPC method by its path (`/etcdserverpb.KV/Put`).
     #[must_use]
     pub fn of_method(path: &str) -> Self {
         let method = path.rsplit_once('.').map_or(path, |(_, method)| method);
@@ -107,7 +105,7 @@ impl Effect {
 }
 
 impl Meaning {
-    /// What a member has answered.
+    /// Classifies a member's error response.
     #[must_use]
     pub fn of_answer(code: Code, text: &str) -> Self {
         if let Some((_, meaning)) = TEXTS.iter().find(|(known, _)| text.contains(known)) {
@@ -128,7 +126,7 @@ impl Meaning {
         }
     }
 
-    /// What a connection has failed with; `None` for an error that is not one of a connection.
+    /// Classifies a connection error; `None` for other errors.
     #[must_use]
     pub fn of_connection(error: &(dyn Error + 'static)) -> Option<Self> {
         let mut broken = false;
@@ -138,14 +136,14 @@ impl Meaning {
                 return Some(Self::Undone);
             }
             if let Some(error) = error.downcast_ref::<hyper::Error>() {
-                // It never left the queue of the connection.
+                // The request never left the connection's queue.
                 if error.is_canceled() {
                     return Some(Self::Undone);
                 }
                 broken = true;
             }
             if let Some(error) = error.downcast_ref::<h2::Error>() {
-                // RFC 9113, 6.8 and 8.7: the server has not looked at these.
+                // RFC 9113, 6.8 and 8.7: the server has not processed these streams.
                 let refused = error.reason() == Some(h2::Reason::REFUSED_STREAM);
                 if error.is_remote() && (error.is_go_away() || refused) {
                     return Some(Self::Undone);
@@ -158,7 +156,7 @@ impl Meaning {
         broken.then_some(Self::Unknown)
     }
 
-    /// What a call has failed with.
+    /// Classifies a failed call, checking for a connection error first.
     #[must_use]
     pub fn of_status(status: &Status) -> Self {
         let broken = status.source().and_then(Self::of_connection);
@@ -180,13 +178,13 @@ impl Meaning {
         }
     }
 
-    /// Whether a stream that broke so may be opened again.
+    /// Whether a stream may be reopened after this failure.
     #[must_use]
     pub fn may_resume(self) -> bool {
         self.may_repeat(Effect::Repeatable) || self == Self::Broken
     }
 
-    /// Whether it takes another member.
+    /// Whether the caller should switch to another member.
     #[must_use]
     pub fn wants_another_member(self) -> bool {
         matches!(

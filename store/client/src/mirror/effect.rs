@@ -1,54 +1,52 @@
-//! What a mirror orders its shell to do, and what its consumer sees.
+//! The mirror's outputs: effects that `feed.rs` performs, and events for the consumer.
+//! The inputs are in `input.rs`.
 
 use bytes::Bytes;
 
 use super::ranges::KeyRange;
 use super::snapshot::{Entry, Snapshot};
 
-/// What the shell must do.
+/// An action that the feed must perform.
 #[derive(Debug, Clone)]
 pub enum Effect {
     /// Read a page of a range.
     Read {
-        /// What to read.
         range: KeyRange,
-        /// At which revision; `None` means the newest, linearizable.
+        /// The revision to read at; `None` for a linearizable read of the latest.
         at: Option<i64>,
         /// Keys to return at most.
         limit: i64,
     },
-    /// Open a watch on the one stream (opening the stream first if there is none), with fragments and progress notices.
+    /// Create a watch with fragments and progress notifications. Open the stream first if necessary.
     Watch {
-        /// Its index, to be returned with everything it says.
+        /// The index that identifies this watch in later inputs.
         watch: usize,
-        /// What to watch.
         range: KeyRange,
         /// First revision to be sent.
         from: i64,
     },
     /// Send a progress request on the stream.
     AskProgress,
-    /// Drop the stream with all its watches; nothing it says later may reach the machine.
+    /// Drop the stream and its watches. Later messages from it must not reach the mirror.
     CloseStream,
-    /// Tell the consumer.
+    /// Deliver an event to the consumer.
     Tell(Event),
 }
 
-/// Why everything was read again.
+/// The reason for a full listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
-    /// Nothing was known yet.
+    /// The initial listing.
     First,
     /// The history needed to resume was compacted.
     Compacted,
-    /// The answer came from another cluster.
+    /// The response came from another cluster.
     OtherCluster,
-    /// The store is behind what was already seen (restored from a backup, or a member that lags).
+    /// The store's revision is lower than the mirror's (a restore from backup, or a lagging member).
     StoreBehind,
 }
 
 impl Cause {
-    /// All there are.
     pub const ALL: [Self; 4] = [
         Self::First,
         Self::Compacted,
@@ -56,7 +54,7 @@ impl Cause {
         Self::StoreBehind,
     ];
 
-    /// The cause as one word, for metrics.
+    /// The metric label.
     pub fn word(self) -> &'static str {
         match self {
             Self::First => "first",
@@ -67,25 +65,21 @@ impl Cause {
     }
 }
 
-/// What the consumer sees.
+/// An update for the consumer.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// All ranges were read at one revision. `changes` is the difference to the last snapshot, so that a consumer needs
-    /// no case of its own: what vanished meanwhile is a delete.
+    /// All ranges were read at one revision. `changes` is relative to the previous snapshot and includes deletes, so
+    /// the consumer needs no special case.
     Listed {
-        /// Everything, at one revision.
         snapshot: Snapshot,
-        /// Differences to what was shown before, in key order.
+        /// Differences from the previous snapshot, in key order.
         changes: Vec<Change>,
-        /// Why.
         cause: Cause,
     },
-    /// One or more whole revisions were applied, or the store said that nothing changed up to a later revision
-    /// (`changes` is empty then).
+    /// Complete revisions were applied. `changes` is empty if the store only reported progress.
     Advanced {
-        /// Everything, at one revision.
         snapshot: Snapshot,
-        /// Net differences to what was shown before, in key order.
+        /// Net differences from the previous snapshot, in key order.
         changes: Vec<Change>,
     },
 }
@@ -93,7 +87,6 @@ pub enum Event {
 /// The net difference of one key between two snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The key.
     pub key: Bytes,
     /// Before, `None` if the key did not exist.
     pub before: Option<Entry>,
@@ -101,16 +94,13 @@ pub struct Change {
     pub after: Option<Entry>,
 }
 
-/// What a change means to a reader of values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// The key appeared.
     Created,
-    /// Another value.
+    /// The value changed.
     Modified,
-    /// The same value was written again (a refresh): nobody needs to wake up.
+    /// The same value was written again, so readers can ignore it.
     Rewritten,
-    /// The key is gone.
     Deleted,
 }
 

@@ -1,7 +1,7 @@
-//! The task that drives a [`Mirror`] over real connections: performs its effects, hands its events on.
+//! The task that drives a [`Mirror`] over real connections: performs its effects and delivers its events.
 //!
-//! Decides nothing about revisions; that is `machine.rs`. Owns reconnecting (next member, backoff with jitter) and the
-//! translation of the wire's answers into facts.
+//! It reconnects (next member, backoff with jitter) and converts responses to inputs. Revision logic is in
+//! `machine.rs`.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -21,55 +21,50 @@ use crate::backoff::Backoff;
 use crate::connect::{self, Connector};
 use crate::failure::{self, Class};
 
-/// Events between the task and the consumer. 16: a consumer that renders falls behind by a few, and beyond that the
-/// stream itself waits (the store buffers and batches better than we would).
+/// 16 queued events: a rendering consumer lags by a few. Beyond that the stream waits, because the store buffers and
+/// batches better.
 const EVENTS_MAX: usize = 16;
-/// Messages of the store taken in at once: enough for what comes while the consumer rests, and few milliseconds of work.
+/// Watch messages per batch: enough for a backlog from the consumer's pause, and only a few milliseconds of work.
 const MESSAGES_AT_ONCE_MAX: usize = 256;
-/// First wait after a lost connection. 50 ms: a member that restarts or a leader that changes is back within a few.
+/// 50 ms before the first reconnect: a member restart or leader change takes only a few retries.
 const RETRY_FLOOR: Duration = Duration::from_millis(50);
 /// Longest wait: an agent is at most this late when the store comes back.
 const RETRY_CEILING: Duration = Duration::from_secs(5);
-/// A page of 1,000 small keys takes milliseconds; who needs ten seconds for it is treated as lost.
+/// A page of 1,000 small keys takes milliseconds, so a member that needs ten seconds is treated as lost.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Largest answer taken. 64 MiB: a whole transaction (128 operations by default) of values of the default request
-/// limit (1.5 MiB) comes in pieces; servers that do not cut pieces stay below this.
+/// 64 MiB per response. A maximal transaction (by default 128 operations of 1.5 MiB) arrives in fragments; servers that
+/// do not fragment stay below this limit.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// The client crate hides the fragment mark, so a message of at least this size is taken as possibly cut. Servers cut at
-/// their request limit plus 512 KiB and one event is at most the request limit, so a cut piece holds at least 512 KiB;
-/// half of that leaves room for framing. A message taken wrongly as cut costs one progress request.
+/// `etcd-client` hides the fragment flag, so a message of at least this size is treated as a possible fragment. Servers
+/// fragment at their request limit plus 512 KiB, and one event is at most the request limit, so a fragment has at least
+/// 512 KiB. Half of that allows for framing. A false positive costs one progress request.
 const PIECE_BYTES_MIN: usize = 256 << 10;
 
-/// What to mirror and from where.
 #[derive(Debug, Clone)]
 pub struct FeedOptions {
-    /// How to reach the store.
     pub connect: connect::Options,
-    /// The keys to mirror, in any form.
+    /// The ranges to mirror. They may overlap and need not be sorted.
     pub ranges: Vec<KeyRange>,
     /// Spreads the retries of many agents; the same seed gives the same waits.
     pub seed: u64,
 }
 
-/// What the consumer receives.
 pub type Update = Event;
 
-/// How the connection is doing, for status pages and readiness.
+/// The connection's status, for status pages and readiness.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FeedStatus {
     /// The member in use; `None` while there is no connection.
     pub endpoint: Option<String>,
-    /// Why there is none, or why the last one ended: one line.
+    /// The last connection error, in one line.
     pub error: Option<String>,
-    /// What a person can do about it.
     pub hint: Option<String>,
-    /// One word for the kind of trouble, for programs.
+    /// The machine-readable error category.
     pub reason: Option<&'static str>,
-    /// Revision up to which the mirror is known complete; 0 before the first listing. Who waits for a change of the status
-    /// is not woken by this one alone: the event said it.
+    /// The revision up to which the mirror is complete; 0 before the first listing. A change of only this field does
+    /// not notify status subscribers, because the event carries it.
     pub revision: i64,
-    /// Counters of the mirror.
     pub stats: Stats,
 }
 
@@ -109,7 +104,7 @@ impl Feed {
         self.events.recv().await
     }
 
-    /// The next event as a poll, for streams and `select`.
+    /// Polls for the next event, for use in streams and `select`.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Update>> {
         self.events.poll_recv(context)
     }
@@ -126,18 +121,17 @@ impl Drop for Feed {
     }
 }
 
-/// Why a connection is given up. All are retried.
+/// The reason for dropping a connection. The feed reconnects as long as it has a consumer.
 #[derive(Debug)]
 enum Lost {
-    /// The client crate's error.
     Call(Box<etcd_client::Error>),
     /// The store ended a watch for a reason other than compaction.
     Refused(String),
-    /// No answer within [`REQUEST_TIMEOUT`].
+    /// No response within [`REQUEST_TIMEOUT`].
     Silent(&'static str),
     /// The stream ended without an error.
     Ended,
-    /// Nobody listens any more.
+    /// The consumer was dropped.
     Unheard,
 }
 
@@ -146,26 +140,26 @@ impl std::fmt::Display for Lost {
         match self {
             Self::Call(error) => f.write_str(&failure::describe(error)),
             Self::Refused(reason) => write!(f, "watch refused: {reason}"),
-            Self::Silent(call) => write!(f, "{call}: no answer within {REQUEST_TIMEOUT:?}"),
+            Self::Silent(call) => write!(f, "{call}: no response within {REQUEST_TIMEOUT:?}"),
             Self::Ended => f.write_str("the store ended the watch stream"),
-            Self::Unheard => f.write_str("nobody listens"),
+            Self::Unheard => f.write_str("the consumer has stopped"),
         }
     }
 }
 
 impl Lost {
-    /// One word for the kind of trouble.
+    /// The category for [`FeedStatus::reason`].
     fn reason(&self) -> &'static str {
         match self {
             Self::Call(error) => word_of(failure::classify(error)),
-            // etcd says so when the user lost its right to the range.
+            // etcd's message when the user has lost permission for the range.
             Self::Refused(reason) if reason.contains("permission denied") => "refused",
             Self::Refused(_) | Self::Silent(_) | Self::Ended | Self::Unheard => "unreachable",
         }
     }
 }
 
-/// One word for a kind of failure.
+/// The category for [`FeedStatus::reason`].
 fn word_of(class: Class) -> &'static str {
     match class {
         Class::Forbidden => "refused",
@@ -186,7 +180,7 @@ struct Runner {
     backoff: Backoff,
     mirror: Mirror,
     started: Instant,
-    /// There is nothing to watch, so that no stream is no loss.
+    /// There are no ranges, so a missing watch stream is not an error.
     empty: bool,
     /// Shrinks when a page was too large for one message; values can be far larger than usual.
     page_keys_max: i64,
@@ -211,7 +205,7 @@ impl Runner {
                     self.mirror
                         .step(self.started.elapsed(), Input::Lost, &mut Vec::new());
                     self.connector.failed();
-                    tracing::warn!(reason = %lost, "store connection lost; the last known state stays in force");
+                    tracing::warn!(reason = %lost, "store connection lost; keeping the last known state");
                     self.disconnected(lost.to_string(), None, lost.reason());
                 }
                 Err(error) => {
@@ -275,7 +269,7 @@ impl Runner {
             };
             for input in heard {
                 let closes = |effect: &Effect| matches!(effect, Effect::CloseStream);
-                // What a stream said behind the reason to close it does not count.
+                // Ignore the remaining messages of a stream that is being closed.
                 if !effects.iter().any(closes) {
                     self.step(input, &mut effects);
                 }
@@ -441,8 +435,8 @@ fn entry_of(kv: etcd_client::KeyValue) -> (Bytes, Entry) {
 
 type Message = Result<Option<WatchResponse>, etcd_client::Error>;
 
-/// What a message says, and what those say behind it that have come already. Events of one watch in a row are one input:
-/// that costs the consumer one look at them, and the snapshot one copy of what they change.
+/// Converts `first` and the messages already buffered after it to inputs. Consecutive events of one watch are merged,
+/// so the consumer wakes once and the snapshot is copied once.
 async fn gathered(first: Message, stream: &mut WatchStream) -> Result<Vec<Input>, Lost> {
     let (mut inputs, mut message) = (Vec::new(), first);
     for _ in 1..MESSAGES_AT_ONCE_MAX {
@@ -456,9 +450,9 @@ async fn gathered(first: Message, stream: &mut WatchStream) -> Result<Vec<Input>
     Ok(inputs)
 }
 
-/// The next message, if it need not be waited for.
+/// The next message, if it is already buffered.
 async fn arrived(stream: &mut WatchStream) -> Option<Message> {
-    // Dropping it loses nothing, see above.
+    // Cancel-safe: the stream keeps a partly read message.
     let mut message = std::pin::pin!(stream.message());
     std::future::poll_fn(|context| {
         Poll::Ready(match message.as_mut().poll(context) {
@@ -491,7 +485,7 @@ fn add(inputs: &mut Vec<Input>, message: &WatchResponse) -> Result<(), Lost> {
     Ok(())
 }
 
-/// What a message of the watch stream says; `None` for what needs no reaction.
+/// Converts a watch response to an input; `None` if it needs no reaction.
 fn translate(message: &WatchResponse) -> Result<Option<Input>, Lost> {
     let header = message.header().map(header_of).ok_or(Lost::Ended)?;
     let watch = usize::try_from(message.watch_id() - 1).ok();
@@ -502,7 +496,7 @@ fn translate(message: &WatchResponse) -> Result<Option<Input>, Lost> {
         };
     }
     let Some(watch) = watch else {
-        // Only a progress answer speaks of the whole stream.
+        // Only a progress response applies to the whole stream.
         return Ok(Some(Input::Progress {
             watch: None,
             revision: header.revision,

@@ -1,10 +1,11 @@
-//! What can happen to a mirror: facts from the connection, none of them an order.
+//! The mirror's inputs: events of the connection and the timer.
+//! The outputs are in `effect.rs`.
 
 use bytes::Bytes;
 
 use super::snapshot::Entry;
 
-/// Whose state and which revision an answer speaks of.
+/// The cluster and revision of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
     /// Cluster identity; two clusters number their revisions independently.
@@ -16,7 +17,6 @@ pub struct Header {
 /// One put or delete as the store reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyEvent {
-    /// The key.
     pub key: Bytes,
     /// Revision of the write.
     pub revision: i64,
@@ -24,20 +24,18 @@ pub struct KeyEvent {
     pub entry: Option<Entry>,
 }
 
-/// What happened on the connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// Requests can be sent now. Also after [`Effect::CloseStream`](super::Effect::CloseStream) nothing else is needed to go on.
+    /// Requests can be sent. This input is not repeated after [`Effect::CloseStream`](super::Effect::CloseStream).
     Connected,
-    /// The connection or the stream is gone; whatever was under way is void.
+    /// The connection or stream is gone, along with all requests in flight.
     Lost,
-    /// Answer to [`Effect::Read`](super::Effect::Read).
+    /// Response to [`Effect::Read`](super::Effect::Read).
     Page {
-        /// Header of the answer.
         header: Header,
         /// Keys in order.
         entries: Vec<(Bytes, Entry)>,
-        /// True if the range holds more keys behind these.
+        /// Whether the range has more keys after these.
         more: bool,
     },
     /// The pinned revision of [`Effect::Read`](super::Effect::Read) was compacted between two pages.
@@ -46,28 +44,25 @@ pub enum Input {
     Created {
         /// Index given in [`Effect::Watch`](super::Effect::Watch).
         watch: usize,
-        /// Header of the answer.
         header: Header,
     },
     /// Events of one watch, in revision order.
     Events {
         /// Index given in [`Effect::Watch`](super::Effect::Watch).
         watch: usize,
-        /// True if the last revision may continue in the next message; it is then complete when a later one arrives,
-        /// or a progress notice covers it.
+        /// Whether the last revision may continue in the next message. If so, it is complete once a later revision
+        /// arrives or a progress notification covers it.
         may_continue: bool,
-        /// The events.
         events: Vec<KeyEvent>,
     },
     /// A message without events: everything up to `revision` has been sent.
     Progress {
-        /// The watch it speaks of; `None` for all watches of the stream.
+        /// `None` if the message covers all watches of the stream.
         watch: Option<usize>,
-        /// Complete up to here.
         revision: i64,
     },
     /// The store dropped a watch because its start was compacted.
     WatchCompacted,
-    /// The deadline asked for by [`Mirror::next_deadline`](super::Mirror::next_deadline) has come.
+    /// The deadline from [`Mirror::next_deadline`](super::Mirror::next_deadline) has passed.
     Tick,
 }

@@ -1,7 +1,7 @@
-//! The mirror as a value: what to ask the store next, and what the consumer may see.
+//! The mirror's state machine: decides the next request and which revisions the consumer may see.
 //!
-//! Knows no sockets and no clock; `feed.rs` performs the effects. One stream carries one watcher per range (ranges are
-//! disjoint, see `ranges.rs`), so events of one key are ordered, while events of different ranges interleave freely.
+//! It has no sockets and no clock; `feed.rs` performs the effects. One stream carries one watcher per range. Ranges are
+//! disjoint (see `ranges.rs`), so the events of a key are ordered, while events of different ranges interleave.
 //!
 //! When is revision R complete?
 //! ```text
@@ -10,10 +10,10 @@
 //!                        fence 9 ──────►   the store said: everything up to 9 has been sent
 //!   shown       ── 7,8 ────── 9 ───────►   min over the watchers
 //! ```
-//! With one range an event is its own proof. With several, a progress request is the fence: the answer (etcd API
-//! guarantees, watch: "bookmarkable") covers all watchers of the stream. Servers before 3.4.25 and 3.5.8 may let that
-//! answer overtake events (etcd issue 15220). An event that arrives behind its fence is applied when it comes, and a
-//! fence never moves the revision from which a watch is resumed: such a server costs atomicity for a moment, no event.
+//! With one range, an event completes its revision. With several, a progress request acts as a fence: its response
+//! covers all watchers of the stream (etcd API guarantees, watch: "bookmarkable"). Servers before 3.4.25 and 3.5.8 may
+//! send that response ahead of events (etcd issue 15220). A late event is applied on arrival, and a fence never
+//! advances the resume revision. Such a server can briefly break atomicity but cannot lose an event.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,11 +27,11 @@ use super::snapshot::{Entry, Snapshot};
 
 /// Keys per page of a listing. 1,000: a page of small values stays far below gRPC's default limit of 4 MiB.
 const PAGE_KEYS: i64 = 1_000;
-/// A fence that was not answered is asked for again after this time: the server is silent while a watcher catches up
-/// (it looks every 100 ms), and says nothing when it is done.
+/// Retry interval for a progress request. The server ignores the request while a watcher catches up (in rounds of 100
+/// ms) and does not respond later.
 const FENCE_RETRY: Duration = Duration::from_millis(50);
-/// Without an answer for this long, events are shown without their fence: fresh and perhaps half a transaction beats
-/// whole and stale. Ten rounds of the server's catch-up loop.
+/// After this time, events are delivered without a fence: a partial transaction is better than stale data. Ten rounds
+/// of the server's catch-up loop.
 const FENCE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Counters for metrics; they only grow.
@@ -41,18 +41,18 @@ pub struct Stats {
     pub listings: BTreeMap<Cause, u64>,
     /// Streams resumed from the last complete revision without reading again.
     pub resumes: u64,
-    /// Events that came behind a fence that should have covered them (a server with etcd issue 15220).
+    /// Events that arrived after a fence that should have covered them (etcd issue 15220).
     pub late_events: u64,
-    /// Times events were shown without a fence because the server did not answer.
+    /// How often events were delivered without a fence because the server did not respond.
     pub fences_missed: u64,
 }
 
-/// Keeps a copy of some key ranges; see the module text.
+/// Keeps a copy of some key ranges.
 #[derive(Debug)]
 pub struct Mirror {
     ranges: Vec<KeyRange>,
     state: State,
-    /// What the consumer was told last; `None` before the first listing.
+    /// The last snapshot delivered; `None` before the first listing.
     shown: Option<Snapshot>,
     /// Cluster that `shown` came from.
     cluster: Option<u64>,
@@ -61,7 +61,7 @@ pub struct Mirror {
 
 #[derive(Debug)]
 enum State {
-    /// No connection; what to do when there is one.
+    /// Disconnected; holds the action for the next connection.
     Offline(Next),
     Listing(Listing),
     Watching(Watching),
@@ -87,26 +87,26 @@ struct Listing {
 #[derive(Debug)]
 struct Watching {
     watchers: Vec<Watcher>,
-    /// Revision up to which the store said that all watchers were served. Moves with `Progress { watch: None }`.
+    /// The revision up to which the store has served all watchers. Advanced by `Progress { watch: None }`.
     fence: i64,
-    /// Events not shown yet, by revision.
+    /// Undelivered events, by revision.
     pending: BTreeMap<i64, Vec<KeyEvent>>,
-    /// When a fence was asked for: (first time, last time). `None` when none is due.
+    /// Times of the first and the latest pending progress request.
     asked: Option<(Duration, Duration)>,
-    /// True if this connection has read a listing: a watch header behind it is then a lagging member, not a lost store.
+    /// Whether the listing was read on this connection. If so, an older revision in a watch header means a lagging
+    /// member, not a restored store.
     listed_here: bool,
 }
 
 #[derive(Debug)]
 struct Watcher {
     created: bool,
-    /// Everything up to here has arrived on this watcher. Moves with its events and its own progress notices only,
-    /// never with a fence; the watch is resumed behind it.
+    /// All events up to this revision have arrived; the watch resumes after it. Advanced only by this watcher's events
+    /// and progress notifications, never by a fence.
     complete: i64,
 }
 
 impl Mirror {
-    /// A mirror of `ranges` that knows nothing yet.
     pub fn new(ranges: Vec<KeyRange>) -> Self {
         Self {
             ranges: KeyRange::normalise(ranges),
@@ -122,7 +122,7 @@ impl Mirror {
         &self.ranges
     }
 
-    /// What the consumer was told last.
+    /// The last snapshot delivered.
     pub fn snapshot(&self) -> Option<&Snapshot> {
         self.shown.as_ref()
     }
@@ -173,14 +173,14 @@ impl Mirror {
         }
     }
 
-    /// Where to go on when the connection is new.
+    /// The action for the next connection.
     fn next(&self) -> Next {
         let shown = self.shown.as_ref().map_or(0, Snapshot::revision);
         match &self.state {
             State::Offline(Next::List(cause)) => Next::List(*cause),
             State::Offline(Next::Resume(complete)) => Next::Resume(complete.clone()),
             State::Listing(listing) => Next::List(listing.cause),
-            // What arrived but was not shown is dropped with the stream, so it must come again.
+            // Undelivered events are dropped with the stream, so the watch must fetch them again.
             State::Watching(watching) => Next::Resume(
                 watching
                     .watchers
@@ -204,7 +204,7 @@ impl Mirror {
                 at: None,
                 limit: PAGE_KEYS,
             }),
-            // Nothing to mirror is complete at once.
+            // With no ranges, the listing is already complete.
             None => self.listed(
                 Header {
                     cluster: 0,
@@ -215,7 +215,7 @@ impl Mirror {
         }
     }
 
-    /// Gives up the stream and reads everything again.
+    /// Closes the stream and lists all ranges again.
     fn read_again(&mut self, cause: Cause, effects: &mut Vec<Effect>) {
         if matches!(self.state, State::Watching(_)) {
             effects.push(Effect::CloseStream);
@@ -242,7 +242,7 @@ impl Mirror {
         let last = entries.last().map(|(key, _)| key.clone());
         listing.staged.extend(entries);
         let next = match last.filter(|_| more) {
-            // Go on behind the last key: the smallest greater one has a zero byte appended.
+            // Continue after the last key: its successor has a zero byte appended.
             Some(last) => {
                 let mut start = last.to_vec();
                 start.push(0);
@@ -330,8 +330,8 @@ impl Mirror {
             return;
         };
         watcher.created = true;
-        // A watch that starts in the future stays silent until the store gets there, and after a restore from a backup
-        // the store gets there with other content. A linearizable read decides what is true.
+        // A watch from a future revision is silent until the store reaches it, and a restored store reaches it with
+        // different content. List again with a linearizable read.
         if header.revision < watcher.complete && !watching.listed_here {
             self.read_again(Cause::StoreBehind, effects);
         }
@@ -357,7 +357,7 @@ impl Mirror {
         let before = watcher.complete;
         let (fence, range) = (watching.fence, &self.ranges[watch]);
         for event in events {
-            // Seen before, or not asked for.
+            // Skip duplicates and keys outside the range.
             if event.revision <= before || !range.contains(&event.key) {
                 continue;
             }
@@ -423,7 +423,7 @@ impl Mirror {
         }
     }
 
-    /// Shows all revisions that are complete on every watcher, and asks for a fence if some are not.
+    /// Delivers the revisions that are complete on every watcher, and requests a fence for the rest.
     fn advance(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let State::Watching(watching) = &mut self.state else {
             return;
@@ -435,7 +435,7 @@ impl Mirror {
             .map(|watcher| watcher.complete.max(watching.fence))
             .min()
             .unwrap_or_default();
-        // Late events lie at or below the shown revision; they go out with whatever is complete.
+        // Late events are at or below the delivered revision; they are delivered with the next complete ones.
         let revision = complete.max(shown.revision());
         let held_back = watching.pending.split_off(&(revision + 1));
         let ready = std::mem::replace(&mut watching.pending, held_back);
@@ -462,7 +462,7 @@ impl Mirror {
 fn apply(snapshot: &mut Snapshot, events: impl Iterator<Item = KeyEvent>) -> Vec<Change> {
     let mut touched: BTreeMap<Bytes, Option<Entry>> = BTreeMap::new();
     for event in events {
-        // After a resume an event may come again; what is newer than it stays.
+        // An event may be repeated after a resume. It must not overwrite a newer value.
         if snapshot
             .get(&event.key)
             .is_some_and(|entry| entry.mod_revision >= event.revision)

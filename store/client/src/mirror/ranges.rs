@@ -5,12 +5,10 @@
 
 use bytes::Bytes;
 
-/// Keys from `start` (inclusive) to `end` (exclusive; `None` means to the last key there can be).
+/// Keys from `start` (inclusive) to `end` (exclusive; `None` for unbounded).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyRange {
-    /// First key of the range.
     pub start: Bytes,
-    /// First key behind the range, `None` for an open end.
     pub end: Option<Bytes>,
 }
 
@@ -33,29 +31,27 @@ impl KeyRange {
         }
     }
 
-    /// The key itself and everything below it as a path: `/a` and `/a/…`, but not `/ab`. With a slash at the end only
-    /// what is below.
+    /// A path and its descendants: `/a` and `/a/…`, but not `/ab`. With a trailing slash, only the descendants.
     ///
-    /// One range also where two would be exact: `/a-b` sorts between `/a` and `/a/` and comes along, which the reader
-    /// leaves out. With two watches every change would have to wait for a fence.
+    /// The range also includes `/a-b`, which sorts between `/a` and `/a/`; the reader filters it out. An exact match
+    /// would need two watches, and then every change would wait for a fence.
     pub fn tree(path: &str) -> Self {
         let clean = path.trim_end_matches('/');
         if clean.is_empty() || clean.len() < path.len() {
             return Self::prefix(format!("{clean}/").as_bytes());
         }
-        // The character behind the slash.
+        // `0` is the character after `/`.
         Self {
             start: Bytes::copy_from_slice(path.as_bytes()),
             end: Some(format!("{path}0").into()),
         }
     }
 
-    /// True if `key` lies in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= &self.start[..] && self.end.as_ref().is_none_or(|end| key < &end[..])
     }
 
-    /// `key` and `range_end` as the etcd messages spell this range.
+    /// The `key` and `range_end` fields of an etcd request.
     pub fn to_wire(&self) -> (Vec<u8>, Vec<u8>) {
         // An empty key is not allowed on the wire; one zero byte is the smallest key there is.
         let key = if self.start.is_empty() {
@@ -95,7 +91,7 @@ impl KeyRange {
     }
 }
 
-/// The first key behind all keys that begin with `prefix`; `None` when there is none (empty, or all bytes 0xff).
+/// The first key after all keys with `prefix`; `None` if the prefix is empty or all 0xff.
 fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
     let keep = prefix.iter().rposition(|byte| *byte < 0xff)?;
     let mut end = prefix[..=keep].to_vec();

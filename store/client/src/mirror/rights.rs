@@ -1,5 +1,5 @@
-//! Which ranges a user may read. A store refuses a range as a whole unless all of it may be read (etcd documentation,
-//! "Role-based access control": a permission is for a key or a range of keys), so a read of one key tells.
+//! Checks which ranges a user may read. The store rejects a read unless the user may read the whole range (etcd
+//! documentation, "Role-based access control"), so a read with limit 1 is enough.
 
 use std::time::Duration;
 
@@ -12,10 +12,7 @@ use crate::failure::{self, Class};
 /// 5 s, as for any short read.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether the store lets the user of `options` read each of these ranges, in their order.
-///
-/// # Errors
-/// The store did not say, for another reason than rights.
+/// Returns for each range whether the configured user may read it. Fails on any error other than a denied permission.
 pub async fn may_read(
     options: &connect::Options,
     ranges: &[KeyRange],
@@ -34,7 +31,7 @@ pub async fn may_read(
             Ok(Ok(_)) => found.push(true),
             Ok(Err(error)) if failure::classify(&error) == Class::Forbidden => found.push(false),
             Ok(Err(error)) => return Err(failure::describe(&error)),
-            Err(_) => return Err(format!("read a key: no answer within {TIMEOUT:?}")),
+            Err(_) => return Err(format!("read a key: no response within {TIMEOUT:?}")),
         }
     }
     Ok(found)

@@ -1,8 +1,8 @@
 //! An immutable sorted map of keys at one revision, cheap to clone and cheap to derive the next one from.
 //!
-//! Entries stand in pages of bounded size, pages in a spine; both are shared between snapshots and copied only when a
-//! shared one changes. A clone costs one reference count; a change while a clone is alive costs one page and the spine
-//! (10,000 keys: 5 KiB and about 200 pointers), without a clone alive it happens in place.
+//! Entries are stored in bounded pages, and a spine lists the pages. Both are copy-on-write. A clone costs one
+//! reference count. A change while a clone exists copies one page and the spine (10,000 keys: 5 KiB and about 200
+//! pointers); otherwise it is made in place.
 
 use std::sync::Arc;
 
@@ -12,10 +12,9 @@ use bytes::Bytes;
 /// 10,000-key snapshot, so neither dominates at the sizes an agent mirrors.
 const PAGE_ENTRIES_MAX: usize = 64;
 
-/// What the store holds for one key.
+/// The value and revisions of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The value, as stored.
     pub value: Bytes,
     /// Revision that created the key (the fencing token of a lock).
     pub create_revision: i64,
@@ -35,7 +34,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Builds a snapshot from entries in any order; of several entries for one key the last one counts.
+    /// Builds a snapshot from entries in any order. For duplicate keys the last entry wins.
     pub fn from_entries(revision: i64, mut entries: Vec<(Bytes, Entry)>) -> Self {
         if !entries.is_sorted_by(|a, b| a.0 < b.0) {
             entries.reverse();
@@ -59,7 +58,7 @@ impl Snapshot {
         }
     }
 
-    /// The revision at which every mirrored key is as shown here.
+    /// The store revision that this snapshot reflects.
     pub fn revision(&self) -> i64 {
         self.revision
     }
@@ -69,12 +68,10 @@ impl Snapshot {
         self.len
     }
 
-    /// True if no key is mirrored.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The entry of one key.
     pub fn get(&self, key: &[u8]) -> Option<&Entry> {
         let page = self.pages.get(self.page_of(key))?;
         let at = page
@@ -117,11 +114,11 @@ impl Snapshot {
         self.revision = revision;
     }
 
-    /// Sets one key; returns what stood there before.
+    /// Sets a key and returns its previous entry.
     pub(super) fn insert(&mut self, key: Bytes, entry: Entry) -> Option<Entry> {
         let at = self.page_of(&key);
         let pages = Arc::make_mut(&mut self.pages);
-        // A key behind all others joins the last page.
+        // A key after all others goes into the last page.
         let at = if at == pages.len() {
             at.saturating_sub(1)
         } else {
@@ -147,10 +144,10 @@ impl Snapshot {
         }
     }
 
-    /// Removes one key; returns what stood there before.
+    /// Removes a key and returns its entry.
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
         let at = self.page_of(key);
-        // Look before copying: a delete of an absent key must not unshare anything.
+        // Search first: deleting an absent key must not copy a shared page.
         let found = self
             .pages
             .get(at)?
@@ -170,15 +167,15 @@ impl Snapshot {
         Some(entry)
     }
 
-    /// Index of the only page that may hold `key`; the number of pages if `key` lies behind all of them.
+    /// Index of the only page that may hold `key`; the page count if `key` sorts after all pages.
     fn page_of(&self, key: &[u8]) -> usize {
         self.pages
             .partition_point(|page| page.last().is_some_and(|(last, _)| last.as_ref() < key))
     }
 }
 
-/// Joins a page with the one behind it if both are small. Joining below half keeps the spine short after mass deletes and
-/// cannot cause a split at once.
+/// Merges a page with the next if together they are at most half full. This keeps the spine short after mass deletes
+/// and cannot cause an immediate split.
 fn join_with_next(pages: &mut Vec<Arc<Page>>, at: usize) -> bool {
     let small = pages
         .get(at + 1)
