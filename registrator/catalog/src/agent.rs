@@ -1,5 +1,5 @@
-//! What an agent says about itself in the store: one small JSON value under a lease, so that whoever looks at the store
-//! sees which agents live, which version each runs and how far each is. Written by the agents, read by `muster agents`.
+//! An agent's status in the store: one small JSON value under a lease. It shows which agents are alive, their versions
+//! and their progress. Agents write it; `muster agents` reads it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -8,22 +8,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::instance::{LABEL_BYTES_MAX, label};
 
-/// Where the values stand: `<PREFIX>registrator/<node id>` and `<PREFIX>confd/<node>/<place>`.
+/// Keys are `<PREFIX>registrator/<node id>` and `<PREFIX>confd/<node>/<confdir>`.
 pub const PREFIX: &str = "/muster/status/";
 
-/// Where the values of all confds stand.
 pub const CONFD_PREFIX: &str = "/muster/status/confd/";
 
 /// The version written into values. Readers accept later ones: fields are only ever added.
 pub const VERSION: u32 = 1;
 
-/// 300: a line of a log. The whole message stands in the agent's own status page and log.
+/// 300 characters, about one log line. The agent's status page and log have the full message.
 const MESSAGE_CHARS_MAX: usize = 300;
 
-/// 200: more files than one host usually has, and the value stays below 100 KiB; those that fail come first.
+/// 200: more files than a typical host has, and the value stays below 100 KiB. Failing resources come first.
 pub const RESOURCES_MAX: usize = 200;
 
-/// One agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "agent", rename_all = "lowercase")]
 pub enum Agent {
@@ -33,10 +31,9 @@ pub enum Agent {
     Confd(Confd),
 }
 
-/// A registrator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registrator {
-    /// Version of this form, [`VERSION`] when written.
+    /// Format version; writers set [`VERSION`].
     pub version: u32,
     /// Name of its host, as in the records.
     pub node: String,
@@ -46,29 +43,28 @@ pub struct Registrator {
     pub since: String,
     /// Revision of the last change it made.
     pub revision: i64,
-    /// Containers that run.
+    /// Running containers.
     pub containers: usize,
     /// Services it registers.
     pub services: usize,
-    /// Their instances on this host.
+    /// Instances registered from this host.
     pub instances: usize,
-    /// Containers whose keys are not yet what they should be.
+    /// Containers whose keys are not up to date yet.
     pub pending: usize,
-    /// What is wrong, the first of it in one line.
+    /// The first current error, in one line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Addresses of its host: those that published ports are registered with.
+    /// The host addresses used to register published ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
-    /// The flags that decide what it registers, by name.
+    /// The flags that affect registration, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
 }
 
-/// A confd.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confd {
-    /// Version of this form, [`VERSION`] when written.
+    /// Format version; writers set [`VERSION`].
     pub version: u32,
     /// Name of its host.
     pub node: String,
@@ -78,30 +74,29 @@ pub struct Confd {
     pub since: String,
     /// Its configuration folder.
     pub confdir: String,
-    /// Revision up to which it knew all keys when this was written.
+    /// The store revision that confd had seen when it wrote this value.
     pub revision: i64,
-    /// What is wrong with the agent itself, the first of it in one line.
+    /// The first error that is not tied to a resource, in one line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Its files: those that fail first, [`RESOURCES_MAX`] at most.
+    /// At most [`RESOURCES_MAX`] resources, failing ones first.
     pub resources: Vec<Resource>,
-    /// How many more there are.
+    /// Number of resources omitted from the list.
     #[serde(default)]
     pub left_out: usize,
 }
 
-/// A file that a confd keeps.
+/// Status of one confd resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resource {
-    /// Name of the resource.
     pub name: String,
-    /// The file; empty for a resource that cannot be used.
+    /// The destination file; empty if the resource failed to load.
     pub dest: String,
     /// `broken`, `waiting`, `current`, `retrying` or `rolled-back`.
     pub state: String,
-    /// Revision the file is right for.
+    /// The store revision that the file reflects.
     pub revision: i64,
-    /// First digits of the content's SHA-256: files that are to be the same on several hosts are compared by it.
+    /// First digits of the content's SHA-256, for comparing files across hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<String>,
     /// When the last pass succeeded, RFC 3339.
@@ -121,13 +116,13 @@ pub struct Resource {
 pub struct Proxy {
     /// Prefix of the records that it serves, with a slash at the end.
     pub registry: String,
-    /// Where it is reached, if confd started it. An unspecified address stands for the store's host.
+    /// The HTTP address, if confd started the proxy. An unspecified address means the store's host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<SocketAddr>,
-    /// The same for HTTPS.
+    /// The HTTPS address, like `http`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub https: Option<SocketAddr>,
-    /// Drained instances that get no new requests from it, each with its requests in flight.
+    /// Number of requests in flight for each drained instance.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub drained: BTreeMap<SocketAddr, usize>,
 }
@@ -141,12 +136,11 @@ pub struct FrontEnd {
     pub dest: String,
     /// Why the file is stale.
     pub failure: Option<Failure>,
-    /// The proxy.
     pub proxy: Proxy,
 }
 
 impl FrontEnd {
-    /// The front ends for the records below `registry` that an agent's value names.
+    /// Extracts from a status value the front ends that serve the records under `registry`.
     #[must_use]
     pub fn all_in(value: &[u8], registry: &str) -> Vec<Self> {
         let Some(Agent::Confd(confd)) = Agent::from_json(value) else {
@@ -169,29 +163,28 @@ impl FrontEnd {
 pub struct Failure {
     /// The step that failed: `load`, `render`, `stage`, `check`, `replace`, `reload`, `verify` or `restore`.
     pub step: String,
-    /// What is wrong, in one line.
+    /// The error, in one line.
     pub message: String,
-    /// Since when, RFC 3339; absent for a resource that never could be used.
+    /// Start of the failure, RFC 3339; absent if the resource failed to load.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
 }
 
 impl Agent {
-    /// Its JSON form.
     #[must_use]
     pub fn to_json(&self) -> String {
-        // A struct of texts and numbers always has one.
+        // Serialising strings and numbers cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// Reads a value; `None` when it is none of these. Unknown fields are ignored.
+    /// Returns `None` if the value is not an agent's status. Unknown fields are ignored.
     #[must_use]
     pub fn from_json(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
     }
 
-    /// Without what moves while all stays as it is (revisions and times of passes): two that are equal then differ in
-    /// nothing a person has to see at once.
+    /// Clears confd's revisions and pass times. Values that still differ afterwards have a change that should be
+    /// published promptly.
     #[must_use]
     pub fn essence(mut self) -> Self {
         if let Self::Confd(confd) = &mut self {
@@ -205,20 +198,20 @@ impl Agent {
     }
 }
 
-/// Key of the registrator that speaks for a node.
+/// Status key of a node's registrator.
 #[must_use]
 pub fn registrator_key(node_id: &str) -> String {
     format!("{PREFIX}registrator/{node_id}")
 }
 
-/// Key of the confd of a node that works on a folder: several may live on one host.
+/// Status key of a confd. It includes the folder because a host may run several.
 #[must_use]
 pub fn confd_key(node: &str, confdir: &str) -> String {
     let place = label(confdir, LABEL_BYTES_MAX);
     format!("{CONFD_PREFIX}{node}/{place}")
 }
 
-/// The first line of a message, cut to what stands in a value.
+/// The first line of a message, truncated to fit a status value.
 #[must_use]
 pub fn line(message: &str) -> String {
     let first = message.lines().next().unwrap_or_default();

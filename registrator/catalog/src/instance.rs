@@ -1,12 +1,12 @@
-//! Names of instances: DNS labels, so that a layout may use them in host names unchanged.
-//! Never knows what a container is; it gets the parts as text.
+//! Builds instance names. They are DNS labels, so layouts can use them in host names unchanged.
+//! Takes plain strings and does not depend on Docker.
 
 /// Longest DNS label (RFC 1035 2.3.4).
 pub const LABEL_BYTES_MAX: usize = 63;
 
 /// 24: with the container's 12 and the port's 24 and two dashes the label has 62 bytes.
 const PART_BYTES_MAX: usize = 24;
-/// What `docker ps` shows of a container id: 48 random bits.
+/// The short id that `docker ps` shows: 48 random bits.
 const CONTAINER_BYTES: usize = 12;
 
 /// The instance name `<node>-<container>-<port>`: unique because 48 bits of the container id are in
@@ -26,8 +26,8 @@ pub fn instance(node: &str, container_id: &str, port_name: &str) -> String {
     name
 }
 
-/// `text` as a DNS label of at most `bytes_max` bytes: lower case, everything else than letters,
-/// digits and dashes becomes a dash, no dash at either end, no two in a row.
+/// Converts `text` to a lower-case DNS label of at most `bytes_max` bytes. Each run of characters other than letters
+/// and digits becomes one dash; dashes at either end are removed.
 #[must_use]
 pub fn label(text: &str, bytes_max: usize) -> String {
     let mut label = String::with_capacity(text.len().min(bytes_max));

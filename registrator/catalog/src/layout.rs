@@ -1,6 +1,5 @@
-//! How a record becomes keys and values in the store: one pure function per layout, and the way
-//! back for readers. A layout validates before it writes, because consumers often reject a whole
-//! prefix for one bad entry.
+//! Converts a record to store keys and values, and back: pure functions for each layout. A layout validates before it
+//! writes, because consumers often reject a whole prefix for one bad entry.
 
 mod consul;
 mod grpc;
@@ -23,7 +22,6 @@ pub struct Layout {
     prefix: String,
 }
 
-/// The known forms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// `/<prefix>/<service>/<instance>` with the JSON record; keeps every state.
@@ -37,18 +35,15 @@ pub enum Kind {
     Grpc,
     /// `<prefix>/http/services/<service>/...`, for Traefik's etcd provider.
     Traefik,
-    /// `<id>` with what Consul's agent takes as a service; for that registry alone, has no prefix.
+    /// `<id>` with a Consul service definition. Only for the Consul registry; has no prefix.
     Consul,
     /// `/<prefix>/<service>/<ip:port>` with a JSON value, as gliderlabs registrator writes it for ZooKeeper.
     ZooKeeper,
 }
 
-/// One key with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The key.
     pub key: String,
-    /// The value.
     pub value: String,
 }
 
@@ -75,12 +70,8 @@ impl Layout {
         }
     }
 
-    /// Reads what a person writes: `native`, `registrator`, `grpc` or `traefik`, with `=<prefix>`
-    /// behind it or none, or `skydns=<domain>`. `prefix` is for native and registrator without
-    /// one of their own.
-    ///
-    /// # Errors
-    /// When there is no such layout, or what stands behind the equals sign does not fit it.
+    /// Parses a `--layout` value: `native`, `registrator`, `grpc` or `traefik` with an optional `=<prefix>`, or
+    /// `skydns=<domain>`. `prefix` is the default for native and registrator.
     pub fn parse(text: &str, prefix: &str) -> Result<Self, LayoutError> {
         let unfit = |why| LayoutError::Segment {
             what: "layout",
@@ -94,11 +85,11 @@ impl Layout {
         let below = |kind, default: &str| {
             let prefix = given.unwrap_or(default);
             let named = !prefix.trim_matches('/').is_empty();
-            // A root of its own keeps the consumer's reads off everybody else's keys.
+            // Without a prefix the consumer would read unrelated keys.
             if named || matches!(kind, Kind::Native | Kind::Registrator) {
                 Ok(Self::new(kind, prefix))
             } else {
-                Err(unfit("needs a prefix behind the equals sign"))
+                Err(unfit("needs a prefix after the equals sign"))
             }
         };
         match name.trim() {
@@ -108,25 +99,24 @@ impl Layout {
             "traefik" => below(Kind::Traefik, traefik::PREFIX_DEFAULT),
             "skydns" => skydns::layout(given.unwrap_or_default()),
             _ => Err(unfit(
-                "is none of native, registrator, skydns=<domain>, grpc and traefik",
+                "is unknown; use native, registrator, skydns=<domain>, grpc or traefik",
             )),
         }
     }
 
-    /// Whether readers of one of the two would find keys of the other.
+    /// Whether a reader of one layout would see keys of the other.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         let (a, b) = (self.root(), other.root());
         a.starts_with(&b) || b.starts_with(&a)
     }
 
-    /// Its form.
     #[must_use]
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// The word a person writes for its form.
+    /// The layout's name in settings.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self.kind {
@@ -140,7 +130,7 @@ impl Layout {
         }
     }
 
-    /// What every key begins with, ending in a slash; empty where keys are plain names.
+    /// The common prefix of all keys, ending in a slash; empty for Consul.
     #[must_use]
     pub fn root(&self) -> String {
         if self.kind == Kind::Consul {
@@ -149,10 +139,8 @@ impl Layout {
         format!("{}/", self.prefix)
     }
 
-    /// The entries of `record`; none when it takes no traffic and this layout has no states.
-    ///
-    /// # Errors
-    /// When the record cannot be written so that every reader understands it.
+    /// The entries for `record`; empty if it takes no traffic and this layout cannot express states. Fails if a
+    /// consumer could not read them.
     pub fn entries(&self, record: &Record) -> Result<Vec<Entry>, LayoutError> {
         // A slash in a name makes further levels, as gliderlabs registrator writes it.
         let slashes = matches!(self.kind, Kind::Registrator | Kind::SkyDns | Kind::Consul);
@@ -186,7 +174,7 @@ impl Layout {
         Ok(vec![entry])
     }
 
-    /// What of the record has no place in its entries, in words for people; nothing for most layouts.
+    /// Describes the parts of the record that the layout must omit. Only Consul's layout reports any.
     #[must_use]
     pub fn left_out(&self, record: &Record) -> Vec<String> {
         match self.kind {
@@ -195,18 +183,15 @@ impl Layout {
         }
     }
 
-    /// Reads one entry of this layout back. Layouts with names of their own making give those:
-    /// SkyDNS and gRPC the instance as id, Traefik the number of the server.
-    ///
-    /// # Errors
-    /// When key or value do not belong to this layout.
+    /// Parses an entry of this layout. For SkyDNS and gRPC the id is the instance name; for Traefik it is the server
+    /// index. Fails if the entry does not belong to this layout.
     pub fn read(&self, key: &str, value: &[u8]) -> Result<Found, LayoutError> {
         let foreign = |what| LayoutError::Foreign {
             key: key.to_owned(),
             what,
         };
         if self.kind == Kind::Consul {
-            return consul::read(key, value).ok_or_else(|| foreign("it is no service of Consul's"));
+            return consul::read(key, value).ok_or_else(|| foreign("not a Consul service"));
         }
         let path = key
             .strip_prefix(self.prefix.as_str())
@@ -220,7 +205,7 @@ impl Layout {
             Kind::ZooKeeper => Some(zookeeper::read(path, value)),
         };
         if let Some(found) = of_consumer {
-            return found.ok_or_else(|| foreign("it is nothing this layout writes"));
+            return found.ok_or_else(|| foreign("not an entry of this layout"));
         }
         let (name, id) = path
             .rsplit_once('/')
@@ -229,7 +214,7 @@ impl Layout {
         match self.kind {
             Kind::Native => {
                 let record = Record::from_json(value)
-                    .map_err(|_| foreign("the value is no registration record"))?;
+                    .map_err(|_| foreign("the value is not a registration record"))?;
                 if record.name != name || record.instance != id {
                     return Err(foreign("the record names another service or instance"));
                 }
@@ -245,7 +230,7 @@ impl Layout {
                 let address: SocketAddr = std::str::from_utf8(value)
                     .ok()
                     .and_then(|text| text.parse().ok())
-                    .ok_or_else(|| foreign("the value is no ip:port"))?;
+                    .ok_or_else(|| foreign("the value is not ip:port"))?;
                 Ok(Found {
                     name: name.to_owned(),
                     id: id.to_owned(),
@@ -258,8 +243,7 @@ impl Layout {
     }
 }
 
-/// A service's name where only DNS labels are safe: lower case, with dashes for everything else.
-/// Never cut: two services that differ further on would become one.
+/// Converts a service name to a DNS label. Never truncates, because two long names could then collide.
 fn service_label(name: &str) -> Result<String, LayoutError> {
     let unfit = |why| LayoutError::Segment {
         what: "service name",
@@ -267,7 +251,7 @@ fn service_label(name: &str) -> Result<String, LayoutError> {
         why,
     };
     if name.len() > LABEL_BYTES_MAX {
-        return Err(unfit("is longer than 63 bytes, a DNS label"));
+        return Err(unfit("is longer than 63 bytes, the limit of a DNS label"));
     }
     match label(name, LABEL_BYTES_MAX) {
         name if name.is_empty() => Err(unfit("has no letter or digit")),
@@ -275,7 +259,7 @@ fn service_label(name: &str) -> Result<String, LayoutError> {
     }
 }
 
-/// An address that leads somewhere.
+/// Rejects unspecified and multicast addresses.
 fn check_address(address: IpAddr) -> Result<(), LayoutError> {
     if address.is_unspecified() || address.is_multicast() {
         return Err(LayoutError::Segment {
@@ -287,16 +271,14 @@ fn check_address(address: IpAddr) -> Result<(), LayoutError> {
     Ok(())
 }
 
-/// What a reader learns from one entry, whatever the layout.
+/// The instance that an entry describes, in any layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     /// Name of the service.
     pub name: String,
     /// `SERVICE_ID` or `<host>:<container>:<port>[:udp]`.
     pub id: String,
-    /// Where to reach it.
     pub address: IpAddr,
-    /// At which port.
     pub port: u16,
     /// The whole record, where the layout carries it.
     pub record: Option<Box<Record>>,
@@ -319,7 +301,7 @@ fn check_segment(what: &'static str, text: &str, slashes: bool) -> Result<(), La
     } else if text.chars().any(char::is_control) {
         "contains control characters"
     } else if text.trim() != text {
-        "begins or ends with a blank"
+        "begins or ends with whitespace"
     } else if text.contains('/')
         && (!slashes || text.starts_with('/') || text.ends_with('/') || text.contains("//"))
     {
@@ -337,22 +319,16 @@ fn check_segment(what: &'static str, text: &str, slashes: bool) -> Result<(), La
 /// A record that cannot be written, or an entry that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LayoutError {
-    /// A part of the key would not survive being one.
+    /// A value is not valid as part of a key.
     Segment {
-        /// Which part.
+        /// The kind of value, such as "service name".
         what: &'static str,
         /// Its text, cut to 80 characters.
         text: String,
-        /// What is wrong with it.
         why: &'static str,
     },
     /// The entry does not belong to this layout.
-    Foreign {
-        /// Its key.
-        key: String,
-        /// What is wrong with it.
-        what: &'static str,
-    },
+    Foreign { key: String, what: &'static str },
 }
 
 impl fmt::Display for LayoutError {

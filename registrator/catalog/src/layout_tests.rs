@@ -112,7 +112,7 @@ fn foreign_entries_are_named() {
             Kind::Native,
             "/p/web/i",
             "{}",
-            "the value is no registration record",
+            "the value is not a registration record",
         ),
         (
             Kind::Native,
@@ -124,7 +124,7 @@ fn foreign_entries_are_named() {
             Kind::Registrator,
             "/p/web/i",
             "a:b",
-            "the value is no ip:port",
+            "the value is not ip:port",
         ),
     ] {
         let error = Layout::new(kind, "p")
@@ -202,13 +202,13 @@ fn what_people_write_is_checked() {
         ("native", None),
         ("native=/x", None),
         ("registrator", None),
-        ("skydns", Some("is no DNS name")),
-        ("skydns=", Some("is no DNS name")),
-        ("skydns=a..b", Some("is no DNS name")),
-        ("skydns=a_b.c", Some("is no DNS name")),
+        ("skydns", Some("is not a DNS name")),
+        ("skydns=", Some("is not a DNS name")),
+        ("skydns=a..b", Some("is not a DNS name")),
+        ("skydns=a_b.c", Some("is not a DNS name")),
         ("grpc=", Some("needs a prefix")),
         ("traefik=/", Some("needs a prefix")),
-        ("consul", Some("is none of")),
+        ("consul", Some("is unknown; use")),
     ] {
         match (Layout::parse(text, "/s"), fault) {
             (Ok(_), None) => {}

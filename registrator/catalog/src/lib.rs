@@ -1,6 +1,5 @@
-//! What a registration looks like: the record, its keys and values, and how each layout writes them.
-//! A type belongs here if both a writer and a reader of the registry must agree on it.
-//! Never knows Docker, the store or time: everything is a pure function of the record.
+//! The registry's data formats: the record, its keys and values, and the layouts. A type belongs here if writers and
+//! readers of the registry must agree on it. All functions are pure: no Docker, no store, no clock.
 
 pub mod agent;
 pub mod instance;

@@ -1,6 +1,6 @@
-//! What a person says over the heads of all rules: take this container, service or node out, or change its share of
-//! traffic. Kept in the store beside the registrations, so that it outlives containers and agents; whoever writes one
-//! may hang it on a lease, and it ends by itself.
+//! Manual overrides; they win over every rule. An override takes a container, service or node out of traffic, or
+//! changes its weight. Overrides live in the store, so they outlive containers and agents. An override attached to a
+//! lease expires with it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,15 +10,13 @@ use serde::{Deserialize, Serialize};
 use crate::record::State;
 use crate::timestamp;
 
-/// Where overrides stand.
 pub const PREFIX: &str = "/muster/overrides/";
 
-/// What an override is about.
+/// The scope of an override.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
     /// A container by name, on one node.
     Container {
-        /// Name of the node.
         node: String,
         /// Name of the container, without the leading slash.
         name: String,
@@ -30,7 +28,6 @@ pub enum Target {
 }
 
 impl Target {
-    /// Its key.
     #[must_use]
     pub fn key(&self) -> String {
         match self {
@@ -40,7 +37,7 @@ impl Target {
         }
     }
 
-    /// The target of a key; `None` when it is none of these.
+    /// Parses a key; `None` if it is not an override key.
     #[must_use]
     pub fn of_key(key: &str) -> Option<Self> {
         let (kind, rest) = key.strip_prefix(PREFIX)?.split_once('/')?;
@@ -69,41 +66,39 @@ impl fmt::Display for Target {
     }
 }
 
-/// What holds instead.
+/// The overriding values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Override {
-    /// [`State::Draining`] or [`State::Maintenance`]; absent leaves the state alone.
+    /// [`State::Draining`] or [`State::Maintenance`]; `None` keeps the state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<State>,
-    /// Share of traffic; absent leaves it alone.
+    /// `None` keeps the weight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight: Option<u32>,
-    /// Id of the container that the state was said of: it ends with that one. Absent: it holds for whatever has the name.
+    /// Limits `state` to the container with this id. If absent, it applies to any container with the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
-    /// Why, for people.
+    /// The operator's note.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// When it ends by itself, RFC 3339; for registries that end nothing. Absent: never, or with its lease.
+    /// Expiry time, RFC 3339, for registries without leases. If absent, only a lease expires the override.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
 }
 
 impl Override {
-    /// Its JSON form.
     #[must_use]
     pub fn to_json(&self) -> String {
-        // A struct of texts and numbers always has one.
+        // Serialising strings and numbers cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 }
 
-/// All overrides there are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overrides(BTreeMap<Target, Override>);
 
 impl Overrides {
-    /// Reads keys and values; what is no override is left out.
+    /// Parses keys and values, skipping invalid ones.
     #[must_use]
     pub fn read<'a>(entries: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Self {
         let read = |(key, value): (&str, &[u8])| {
@@ -113,7 +108,7 @@ impl Overrides {
         Self(entries.into_iter().filter_map(read).collect())
     }
 
-    /// Those that hold at a time, in milliseconds since 1970, and how many milliseconds later the next of them ends.
+    /// Drops overrides that have expired at `now_ms` (Unix time). Also returns the milliseconds until the next expiry.
     #[must_use]
     pub fn at(mut self, now_ms: u64) -> (Self, Option<u64>) {
         let now_nanos = i64::try_from(now_ms)
@@ -121,7 +116,7 @@ impl Overrides {
             .saturating_mul(1_000_000);
         let mut next: Option<u64> = None;
         self.0.retain(|_, over| {
-            // A time that is none ends nothing: better drained for too long than not at all.
+            // An invalid time never expires: draining too long is safer than not draining.
             let until = over.until.as_deref().and_then(timestamp::parse_nanos);
             let Some(until) = until else {
                 return true;
@@ -136,8 +131,8 @@ impl Overrides {
         (self, next)
     }
 
-    /// What holds for an instance of a service in a container (name and id): the weight of the narrowest override that names
-    /// one, and the state that takes it out furthest. With it the target whose state that is.
+    /// Combines the overrides for one instance: the most specific weight and the most severe state. Also returns the
+    /// target that set the state.
     #[must_use]
     pub fn of(
         &self,

@@ -1,5 +1,5 @@
-//! Scrape targets as Prometheus reads them, over HTTP (`http_sd`) or from a file (`file_sd`): one JSON
-//! list with everything, or Prometheus keeps what it had.
+//! Scrape targets for Prometheus' `http_sd` and `file_sd`: one JSON list of all targets.
+//! If the list is invalid, Prometheus keeps the previous one.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::record::{Proto, Record, State};
 
-/// Labels with this in front are for relabelling; Prometheus drops them afterwards.
+/// Labels with this prefix are for relabelling; Prometheus drops them afterwards.
 const META: &str = "__meta_muster_";
 /// Attributes with a meaning to Prometheus: `SERVICE_METRICS_PATH` and `SERVICE_METRICS_SCHEME`.
 const PATH: &str = "metrics_path";
@@ -21,9 +21,8 @@ struct Group<'a> {
     labels: BTreeMap<String, &'a str>,
 }
 
-/// The list for `records`: every TCP port that is up, starting or down (a failing target must be
-/// seen to fail), in order of service and instance. Attributes that would make Prometheus refuse the
-/// list are left out.
+/// Lists every TCP port that is up, starting or down, sorted by service and instance. Down targets stay so that their
+/// scrapes fail visibly. Omits attributes that would make Prometheus reject the list.
 #[must_use]
 pub fn targets<'a>(records: impl IntoIterator<Item = &'a Record>) -> String {
     let mut records: Vec<&Record> = records.into_iter().filter(|r| is_target(r)).collect();
@@ -43,7 +42,7 @@ pub fn targets<'a>(records: impl IntoIterator<Item = &'a Record>) -> String {
             labels: labels(record, state, tags),
         })
         .collect();
-    // Texts and maps with text keys always have a JSON form.
+    // Serialising strings and string-keyed maps cannot fail.
     serde_json::to_string(&groups).unwrap_or_else(|_| "[]".to_owned())
 }
 
@@ -83,7 +82,7 @@ fn labels<'a>(record: &'a Record, state: &'a str, tags: &'a str) -> BTreeMap<Str
     labels
 }
 
-/// What may follow in a label's name: letters, digits and underscores.
+/// Replaces characters that are invalid in a label name with underscores.
 fn label_name(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })

@@ -1,6 +1,6 @@
-//! The record: everything the registry says about one instance of one service, and its JSON form.
-//! The form is canonical (fixed key order, no blanks, maps sorted), so two records are equal exactly
-//! when their bytes are, apart from the time of the last change, which stands last.
+//! The registry's record of one service instance, and its JSON form. The form is canonical (fixed key order, no
+//! whitespace, sorted maps), so records can be compared as bytes. The update time is the last field, so a comparison
+//! can skip it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,18 +14,16 @@ use crate::timestamp;
 /// The version written into records. Readers accept later ones: fields are only ever added.
 pub const VERSION: u32 = 1;
 
-/// Share of traffic of an instance that nobody weighted.
 pub const WEIGHT_DEFAULT: u32 = 100;
-/// Priority of an instance that nobody ranked; the value SkyDNS assumes for a record without one.
+/// The priority that SkyDNS assumes for a record without one.
 pub const PRIORITY_DEFAULT: u32 = 10;
 
 /// One instance of one service on one port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Version of this form, [`VERSION`] when written.
+    /// Format version; writers set [`VERSION`].
     pub version: u32,
-    /// Name people and the registrator layout know the instance by: `SERVICE_ID`, or
-    /// `<host>:<container>:<port>[:udp]`.
+    /// The id shown to users and used by the registrator layout: `SERVICE_ID`, or `<host>:<container>:<port>[:udp]`.
     pub id: String,
     /// DNS label that is unique in the registry; last part of the native key.
     pub instance: String,
@@ -33,46 +31,42 @@ pub struct Record {
     pub name: String,
     /// Name of the host it runs on.
     pub node: String,
-    /// Where to reach it: the preferred one of `addresses`.
+    /// The preferred one of `addresses`.
     pub address: IpAddr,
     /// Every address it answers on with this port, preferred first. Never empty.
     pub addresses: Vec<Address>,
-    /// Port to reach it at, in the same place as the address.
+    /// The port at `address`: the published port for a host address, the container's port otherwise.
     pub port: u16,
-    /// Transport protocol.
     pub proto: Proto,
     /// Name of the port: `80`, `53-udp`.
     pub port_name: String,
     /// Share of traffic compared to its peers.
     pub weight: u32,
-    /// Peers of the lowest number are preferred.
+    /// Instances with the lowest value are preferred.
     pub priority: u32,
     /// Whether traffic should go to it.
     pub state: State,
-    /// What said so, when something checks it.
+    /// The health check behind `state`, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     /// Tags, in the order they were given.
     pub tags: Vec<String>,
-    /// Free attributes.
+    /// User-defined attributes.
     pub meta: BTreeMap<String, String>,
-    /// Under which host names and paths people reach it.
+    /// The host names and paths that proxies route to this instance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
     /// The container behind it; absent for static services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<Container>,
-    /// When anything above changed last, RFC 3339 with milliseconds. Last on purpose, see
-    /// [`same_apart_from_time`].
+    /// Time of the last change, RFC 3339 with milliseconds. Must be the last field, see [`same_apart_from_time`].
     pub updated_at: String,
 }
 
 /// One address with its family, for consumers that cannot tell from the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Address {
-    /// The address.
     pub address: IpAddr,
-    /// Its family.
     pub family: Family,
 }
 
@@ -89,13 +83,10 @@ impl From<IpAddr> for Address {
     }
 }
 
-/// Address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Family {
-    /// IPv4.
     Ipv4,
-    /// IPv6.
     Ipv6,
 }
 
@@ -103,11 +94,8 @@ pub enum Family {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Proto {
-    /// TCP.
     Tcp,
-    /// UDP.
     Udp,
-    /// SCTP.
     Sctp,
 }
 
@@ -125,15 +113,15 @@ impl fmt::Display for Proto {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// Runs, its gate has not passed yet.
+    /// Running, but has not passed its health gate yet.
     Starting,
     /// Takes traffic.
     Up,
-    /// Told to stop: finishes what it has, takes nothing new.
+    /// Stopping: finishes current requests and gets no new ones.
     Draining,
     /// Unhealthy or paused.
     Down,
-    /// Taken out by a person.
+    /// Taken out of traffic by an operator.
     Maintenance,
 }
 
@@ -149,12 +137,12 @@ impl fmt::Display for State {
     }
 }
 
-/// What decided the state of a checked instance.
+/// The health check that determined an instance's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// Who checks: `docker`, `http`, `tcp`, `grpc`, `exec`.
+    /// The kind of check: `docker`, `http`, `tcp`, `grpc` or `exec`.
     pub source: String,
-    /// Since when the result stands, RFC 3339.
+    /// When the result last changed, RFC 3339.
     pub since: String,
     /// Hash of the checker's output; the output itself may be long or secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -168,7 +156,7 @@ pub struct Container {
     pub id: String,
     /// Name without the leading slash.
     pub name: String,
-    /// Image as the container was started with.
+    /// The image name that the container was started with.
     pub image: String,
     /// The port inside the container.
     pub port: u16,
@@ -178,7 +166,7 @@ pub struct Container {
     /// Compose service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
-    /// When this incarnation started, as the engine writes it.
+    /// The container's last start time, in the engine's format.
     pub started_at: String,
 }
 
@@ -186,14 +174,11 @@ impl Record {
     /// The canonical JSON form.
     #[must_use]
     pub fn to_json(&self) -> String {
-        // A struct of strings, numbers and maps with text keys always has a JSON form.
+        // Serialising strings, numbers and string-keyed maps cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// Reads a record; unknown fields are ignored so that older readers accept later writers.
-    ///
-    /// # Errors
-    /// When the bytes are no JSON object with the fields of [`VERSION`].
+    /// Parses a record. Unknown fields are ignored, so older readers accept newer writers.
     pub fn from_json(bytes: &[u8]) -> Result<Self, RecordError> {
         let record: Self = serde_json::from_slice(bytes).map_err(RecordError::Json)?;
         if record.addresses.is_empty() {
@@ -207,8 +192,7 @@ impl Record {
 const TAIL_HEAD: &[u8] = b",\"updated_at\":\"";
 const TAIL_BYTES: usize = TAIL_HEAD.len() + timestamp::WIDTH + 2;
 
-/// Whether two values say the same. Records that differ only in `updated_at` do: the time of a
-/// change is no change. Values of other layouts are compared as bytes.
+/// Whether two values are equal, ignoring a record's `updated_at`. Values of other layouts are compared as bytes.
 #[must_use]
 pub fn same_apart_from_time(a: &[u8], b: &[u8]) -> bool {
     a == b || matches!((without_time(a), without_time(b)), (Some(a), Some(b)) if a == b)
@@ -219,13 +203,11 @@ fn without_time(value: &[u8]) -> Option<&[u8]> {
     (tail.starts_with(TAIL_HEAD) && tail.ends_with(b"\"}")).then_some(head)
 }
 
-/// Bytes that are no record.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// Not JSON, or a field is missing or of another type.
     #[error("read registration record: {0}")]
     Json(#[source] serde_json::Error),
-    /// The list of addresses is empty.
     #[error("read registration record: it has no address")]
     NoAddress,
 }

@@ -1,6 +1,6 @@
-//! A route: the host name and the path under which people reach a service. Owns the parser and the canonical form, in
-//! which every character is one that no proxy's configuration reads as syntax. Which service owns a route of several is
-//! decided in `table.rs`; which labels make one, in the registrator.
+//! A route: the host name and path at which clients reach a service. This file has the parser and the canonical form,
+//! which contains no character that a proxy configuration treats as syntax. `table.rs` resolves competing claims; the
+//! registrator derives routes from labels.
 
 pub mod lock;
 mod options;
@@ -13,35 +13,33 @@ use serde::{Deserialize, Serialize};
 pub use options::{Headers, Options, Tls, add_header};
 pub use table::{Claim, Refused, Served, Table};
 
-/// Stands for every host that no other route names.
+/// Matches every host that no other route matches.
 pub const ANY_HOST: &str = "_";
-/// Longest name that DNS has (RFC 1035 2.3.4).
+/// Longest DNS name (RFC 1035 2.3.4).
 const HOST_BYTES_MAX: usize = 253;
-/// 512: names of upstreams are made of it, and proxies read lines of a few KiB.
+/// 512: upstream names include the path, and proxies limit configuration lines to a few KiB.
 const PATH_BYTES_MAX: usize = 512;
-/// A day. A request that takes longer is not one that a proxy waits for.
+/// One day: no proxied request should take longer.
 pub const TIMEOUT_SECONDS_MAX: u32 = 86_400;
-/// What paths may hold beside letters and digits. Characters at which some proxy or a list of routes is split, or which one
-/// decodes or expands, are not there.
+/// Punctuation allowed in paths. Excludes characters that a proxy or a route list splits on, decodes or expands.
 const OF_PATH: &str = "/-._~@+=:";
 
-/// One route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Route {
-    /// Name in lower case, in ASCII, without a dot at the end; `*.example.com` for every name below it, [`ANY_HOST`] for all.
+    /// Lower-case ASCII without a trailing dot. `*.example.com` matches all subdomains, [`ANY_HOST`] all hosts.
     pub host: String,
-    /// What the paths of its requests begin with; begins with a slash.
+    /// The path prefix. Starts with a slash.
     pub path: String,
-    /// Whether only this very path counts.
+    /// Whether the request path must equal `path`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exact: bool,
-    /// Whether the service gets its requests without the path in front. The path then ends at a slash of the request.
+    /// Whether the proxy strips `path` from requests. If so, `path` matches only whole segments.
     #[serde(default, skip_serializing_if = "is_default")]
     pub strip: bool,
-    /// Longest silence of the service, in seconds, where it is not the proxy's own.
+    /// Read timeout towards the service; `None` uses the proxy's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_seconds: Option<u32>,
-    /// Largest request in bytes, where it is not the proxy's own; 0 for any.
+    /// Request body limit; 0 for no limit, `None` for the proxy's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body_bytes_max: Option<u64>,
     /// TLS and headers.
@@ -56,48 +54,33 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Why a text is no route.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
-    /// Nothing is there.
     #[error("is empty")]
     Empty,
     /// Quotes that a shell or YAML would have removed elsewhere.
     #[error("has quotes in its value; write {0}")]
     Quoted(String),
-    /// A whole address.
     #[error("is a URL; write {0}")]
     Url(String),
-    /// The proxy's ports are those of all routes.
-    #[error("has a port, and a route has none; write {0}")]
+    /// All routes share the proxy's ports.
+    #[error("must not have a port; write {0}")]
     Port(String),
-    /// Only names below a name can stand for many.
-    #[error("holds a pattern; the only one there is stands in front, as in *.example.com")]
+    #[error("has an unsupported pattern; only a leading wildcard is allowed, as in *.example.com")]
     Pattern,
-    /// No name that DNS could have.
     #[error("has no valid host name: {0}")]
     Host(&'static str),
-    /// A path that proxies read in different ways, or as something else.
+    /// A path that proxies interpret inconsistently or as syntax.
     #[error("has a path that cannot be routed: {0}")]
     Path(String),
-    /// A number out of its range.
-    #[error("has a timeout of {0} s; 1 to {TIMEOUT_SECONDS_MAX} can be")]
+    #[error("has a timeout of {0} s; the allowed range is 1 to {TIMEOUT_SECONDS_MAX}")]
     Timeout(u32),
-    /// A header that cannot be set.
     #[error("cannot set the header {name:?}: {why}")]
-    Header {
-        /// Its name.
-        name: String,
-        /// The reason.
-        why: &'static str,
-    },
+    Header { name: String, why: &'static str },
 }
 
 impl Route {
-    /// Reads `host`, `host/path` or `/path`; `*` and `_` are every host.
-    ///
-    /// # Errors
-    /// The first thing that is wrong with it. Nothing is guessed.
+    /// Parses `host`, `host/path` or `/path`; `*` and `_` match every host. Invalid input is rejected, never corrected.
     pub fn parse(text: &str) -> Result<Self, RouteError> {
         let text = text.trim();
         let inner = text.trim_matches(['"', '\'', '`']);
@@ -119,10 +102,7 @@ impl Route {
         Self::new(host, path)
     }
 
-    /// The route of a host and a path as people write them; no host is every host.
-    ///
-    /// # Errors
-    /// The first thing that is wrong with it.
+    /// Validates a host and path and makes them canonical. An empty host matches every host.
     pub fn new(host: &str, path: &str) -> Result<Self, RouteError> {
         let host = match host {
             "" | "*" | ANY_HOST => ANY_HOST.to_owned(),
@@ -141,7 +121,7 @@ impl Route {
         })
     }
 
-    /// It without its path in front of what the service gets.
+    /// Enables `strip`, unless the route is exact or its path is `/`.
     #[must_use]
     pub fn stripped(mut self) -> Self {
         self.strip = self.path != "/" && !self.exact;
@@ -151,10 +131,7 @@ impl Route {
         self
     }
 
-    /// Checks one that was read from a registry, where anybody who may write a key writes what he likes.
-    ///
-    /// # Errors
-    /// It is not in the canonical form.
+    /// Checks that a route from the registry is valid and canonical. Any client with write access may have written it.
     pub fn check(&self) -> Result<(), RouteError> {
         let canonical = Self::new(&self.host, &self.path)?;
         if canonical.host != self.host {
@@ -171,7 +148,7 @@ impl Route {
         }
     }
 
-    /// Whether a request for this host, in canonical form, and this path is one of the route's.
+    /// Whether a request matches the route. `host` must be canonical.
     #[must_use]
     pub fn matches(&self, host: &str, path: &str) -> bool {
         let fits =
@@ -179,14 +156,14 @@ impl Route {
         covers(&self.host, host) && path.strip_prefix(&self.path).is_some_and(fits)
     }
 
-    /// What tells routes apart: a proxy can send the requests of one such place to one service only.
+    /// The route's identity. A proxy can send its requests to only one service.
     #[must_use]
     pub fn place(&self) -> (&str, &str, bool) {
         (&self.host, &self.path, self.exact)
     }
 
-    /// A name for the group of servers behind it: letters, digits, dots, dashes and underscores. Two places never have the
-    /// same, whatever the case of letters.
+    /// The name of the route's upstream: letters, digits, dots, dashes and underscores. Unique per route identity, even
+    /// ignoring case.
     #[must_use]
     pub fn upstream(&self) -> String {
         let mut name = String::from("route_");
@@ -196,7 +173,7 @@ impl Route {
             match char {
                 'a'..='z' | '0'..='9' | '.' | '-' => name.push(char),
                 '/' => name.push('_'),
-                // A slash never follows another one, so two underscores are always the beginning of this.
+                // Paths never contain `//`, so two underscores always start an escape.
                 other => name.push_str(&format!("__{:02x}", u32::from(other))),
             }
         }
@@ -229,7 +206,7 @@ fn without_port(text: &str) -> String {
     format!("{host}{path}")
 }
 
-/// Whether a pattern of hosts covers a host, both in canonical form.
+/// Whether a host pattern matches a host. Both must be canonical.
 #[must_use]
 pub fn covers(pattern: &str, host: &str) -> bool {
     match pattern.strip_prefix('*') {
@@ -244,12 +221,14 @@ fn canonical_host(text: &str) -> Result<String, RouteError> {
         .chars()
         .any(|char| char.is_control() || char.is_whitespace())
     {
-        return Err(RouteError::Host("it holds a blank or a line break"));
+        return Err(RouteError::Host(
+            "it contains whitespace or a control character",
+        ));
     }
     if let Some((host, port)) = text.rsplit_once(':') {
         return match port.bytes().all(|byte| byte.is_ascii_digit()) && !host.contains(':') {
             true => Err(RouteError::Port(host.to_owned())),
-            false => Err(RouteError::Host("it holds a colon")),
+            false => Err(RouteError::Host("it contains a colon")),
         };
     }
     let (star, name) = match text.strip_prefix("*.") {
@@ -262,33 +241,33 @@ fn canonical_host(text: &str) -> Result<String, RouteError> {
     let name = name.strip_suffix('.').unwrap_or(name);
     let name = match name.is_ascii() {
         true => name.to_ascii_lowercase(),
-        // Names as people write them, in the form that browsers ask for (RFC 5891).
+        // Convert to Punycode, which browsers send (RFC 5891).
         false => idna::domain_to_ascii(name)
-            .map_err(|_| RouteError::Host("it cannot be written as an international name"))?,
+            .map_err(|_| RouteError::Host("it is not a valid internationalised name"))?,
     };
     if star.len() + name.len() > HOST_BYTES_MAX {
         return Err(RouteError::Host("it is longer than 253 characters"));
     }
     for label in name.split('.') {
         let fault = match label.len() {
-            0 => "there is nothing between two dots",
-            64.. => "a part of it is longer than 63 characters",
+            0 => "it has an empty label",
+            64.. => "a label is longer than 63 characters",
             _ if label.starts_with('-') || label.ends_with('-') => {
-                "a part of it begins or ends with a dash"
+                "a label begins or ends with a dash"
             }
-            // Names of containers have underscores, and proxies do not mind them.
+            // Container names have underscores, and proxies accept them.
             _ if label
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) =>
             {
                 continue;
             }
-            _ => "it holds a character that no host name has",
+            _ => "it contains an invalid character",
         };
         return Err(RouteError::Host(fault));
     }
     if name == ANY_HOST {
-        return Err(RouteError::Host("it is nothing but an underscore"));
+        return Err(RouteError::Host("it is only an underscore"));
     }
     Ok(format!("{star}{name}"))
 }
@@ -302,11 +281,11 @@ fn check_path(path: &str) -> Result<(), RouteError> {
         return refused("it is longer than 512 characters");
     }
     if path.contains("//") || path.split('/').any(|name| name == "." || name == "..") {
-        return refused("proxies never see //, /./ or /../");
+        return refused("it contains //, /./ or /../, which proxies normalise away");
     }
     let allowed = |char: &char| char.is_ascii_alphanumeric() || OF_PATH.contains(*char);
     match path.chars().find(|char| !allowed(char)) {
-        Some(odd) => refused(&format!("it holds {odd:?}")),
+        Some(odd) => refused(&format!("it contains {odd:?}")),
         None => Ok(()),
     }
 }

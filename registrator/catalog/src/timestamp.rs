@@ -1,6 +1,5 @@
-//! Instants as text: RFC 3339 in UTC, written with milliseconds at a fixed width so that values of
-//! one record have one length, read with up to nanoseconds because that is what Docker writes.
-//! Never reads a clock.
+//! RFC 3339 timestamps. They are written in UTC with milliseconds at a fixed width, so a record's length is stable.
+//! They are parsed with up to nanoseconds, which Docker writes. Never reads a clock.
 
 /// Width of what [`format_millis`] writes for the years 0 to 9999.
 pub const WIDTH: usize = "2026-11-20T04:48:44.123Z".len();
@@ -25,8 +24,8 @@ pub fn format_millis(millis: u64) -> String {
     )
 }
 
-/// Reads an RFC 3339 instant as nanoseconds since 1970. `None` when the text is none, lies before
-/// 1970 (Docker writes the year 1 for "never") or after the year 2262 (the end of 64 bits).
+/// Parses an RFC 3339 timestamp to Unix nanoseconds. `None` if it is invalid, before 1970 (Docker writes year 1 for
+/// "never") or after 2262 (the limit of 64 bits).
 #[must_use]
 pub fn parse_nanos(text: &str) -> Option<i64> {
     let bytes = text.as_bytes();

@@ -1,5 +1,5 @@
-//! Services as Consul's agent takes them (`/v1/agent/service/register`), with the checks that the `SERVICE_CHECK_*`
-//! attributes ask Consul for. The key is the id of the service, which is unique on one agent.
+//! Service definitions for Consul's agent (`/v1/agent/service/register`), with the checks from the `SERVICE_CHECK_*`
+//! attributes. The key is the service id, which is unique per agent.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 use super::{Entry, Found, LayoutError, check_address};
 use crate::record::{Record, WEIGHT_DEFAULT};
 
-/// What Consul takes as meta data: a key is at most so long and has only letters, digits, dashes and underscores, a
-/// value at most so long, and there are at most 64 pairs, of which the agent that writes takes two.
+/// Consul's limits on metadata. Keys may contain only letters, digits, dashes and underscores. The registrator reserves
+/// two of the 64 pairs.
 const META_KEY_BYTES_MAX: usize = 128;
 const META_VALUE_BYTES_MAX: usize = 512;
 const META_PAIRS_MAX: usize = 62;
-/// Time between two looks of a check that says nothing else; gliderlabs registrator's default.
+/// Default check interval, as in gliderlabs registrator.
 const INTERVAL_DEFAULT: &str = "10s";
 
-/// A service, in the words and the order of Consul's API.
+/// A service with the field names and order of Consul's API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Service {
@@ -35,7 +35,7 @@ struct Service {
     checks: Vec<Check>,
 }
 
-/// Shares of traffic in answers to DNS questions.
+/// Weights in Consul's DNS answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Weights {
@@ -43,7 +43,7 @@ struct Weights {
     warning: u32,
 }
 
-/// A check that Consul's agent makes, in the words of its API.
+/// A check definition of Consul's API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Check {
@@ -86,7 +86,6 @@ struct Check {
     deregister_after: Option<String>,
 }
 
-/// One entry.
 pub(super) fn entries(record: &Record) -> Result<Vec<Entry>, LayoutError> {
     super::check_segment("id", &record.id, false)?;
     check_address(record.address)?;
@@ -113,12 +112,12 @@ pub(super) fn entries(record: &Record) -> Result<Vec<Entry>, LayoutError> {
     };
     Ok(vec![Entry {
         key: record.id.clone(),
-        // A struct of texts, numbers and maps with text keys always has a JSON form.
+        // Serialising strings, numbers and string-keyed maps cannot fail.
         value: serde_json::to_string(&service).unwrap_or_default(),
     }])
 }
 
-/// Attributes that Consul would not take, and why; they are left out.
+/// Describes the attributes that are omitted because Consul would reject them.
 pub(super) fn left_out(record: &Record) -> Vec<String> {
     let (fitting, unfit): (Vec<_>, Vec<_>) = record
         .meta
@@ -129,19 +128,19 @@ pub(super) fn left_out(record: &Record) -> Vec<String> {
         .iter()
         .map(|(key, _)| {
             let key: String = key.chars().take(80).collect();
-            format!("attribute {key:?}: Consul takes letters, digits, - and _, up to 128 bytes, and values up to 512")
+            format!("attribute {key:?}: Consul allows names of up to 128 letters, digits, - and _, and values of up to 512 bytes")
         })
         .collect();
     if fitting.len() > META_PAIRS_MAX {
         let more = fitting.len() - META_PAIRS_MAX;
         faults.push(format!(
-            "{more} attributes more than the {META_PAIRS_MAX} Consul has room for"
+            "{more} attributes over Consul's limit of {META_PAIRS_MAX}"
         ));
     }
     faults
 }
 
-/// Whether an attribute says something to Consul and nothing about the service.
+/// Whether an attribute is a Consul setting rather than service metadata.
 fn is_of_check(key: &str) -> bool {
     key.starts_with("check_") || key == "enable_tag_override"
 }
@@ -151,7 +150,7 @@ fn fits(key: &str, value: &str) -> bool {
     key.len() <= META_KEY_BYTES_MAX
         && value.len() <= META_VALUE_BYTES_MAX
         && key.bytes().all(plain)
-        // Kept for Consul itself.
+        // Reserved by Consul.
         && !key.starts_with("consul-")
 }
 
@@ -162,7 +161,7 @@ fn told(record: &Record, key: &str) -> bool {
         .is_some_and(|text| text == "true" || text == "1")
 }
 
-/// The check that the attributes ask for; of several the first, in gliderlabs registrator's order.
+/// Builds the check from the attributes. If they define several, the first in gliderlabs registrator's order wins.
 fn check(record: &Record) -> Option<Check> {
     let attribute = |key: &str| {
         let value = record.meta.get(key).filter(|value| !value.is_empty());
@@ -215,7 +214,7 @@ fn check(record: &Record) -> Option<Check> {
             ..Check::default()
         }
     } else if let Some(command) = attribute("check_docker") {
-        // Of metabrainz' registrator: Consul's agent runs it inside the container.
+        // From metabrainz' registrator: Consul's agent runs the command inside the container.
         let shell = attribute("check_shell").unwrap_or_else(|| "/bin/sh".to_owned());
         let container = record.container.as_ref();
         Check {
@@ -235,7 +234,7 @@ fn check(record: &Record) -> Option<Check> {
         return None;
     };
     if check.http.is_some() {
-        // Of metabrainz' registrator: the headers are a JSON object of lists. One that is none is left out.
+        // From metabrainz' registrator: headers are a JSON object of lists. An invalid value is ignored.
         let header = attribute("check_header");
         let header = header.and_then(|text| serde_json::from_str(&text).ok());
         check.header = header.unwrap_or_default();
@@ -246,15 +245,14 @@ fn check(record: &Record) -> Option<Check> {
         check.interval = Some(interval.unwrap_or_else(|| INTERVAL_DEFAULT.to_owned()));
         check.timeout = attribute("check_timeout");
     }
-    // The name Consul itself gives to a service's only check. Applications that send their own heartbeats use it
-    // (`PUT /v1/agent/check/pass/service:<id>`), so it must stay although a second check stands beside it.
+    // Consul's default id for a service's only check. Applications send heartbeats to it (`PUT
+    // /v1/agent/check/pass/service:<id>`), so keep it although the registrator adds a second check.
     check.id = format!("service:{}", record.id);
     check.status = attribute("check_initial_status");
     check.deregister_after = attribute("check_deregister_after");
     Some(check)
 }
 
-/// Reads an entry back.
 pub(super) fn read(key: &str, value: &[u8]) -> Option<Found> {
     let service: Service = serde_json::from_slice(value).ok()?;
     (service.id == key).then_some(())?;
@@ -376,9 +374,6 @@ mod tests {
         assert_eq!(faults.len(), 2, "{faults:?}");
         record.meta = (0..70).map(|n| (format!("k{n}"), String::new())).collect();
         let faults = Layout::new(Kind::Consul, "").left_out(&record);
-        assert_eq!(
-            faults,
-            ["8 attributes more than the 62 Consul has room for"]
-        );
+        assert_eq!(faults, ["8 attributes over Consul's limit of 62"]);
     }
 }

@@ -1,5 +1,5 @@
-//! Endpoints as the resolver in etcd's Go client reads them (`naming/endpoints`): a program dials
-//! `etcd:///<prefix>/<service>`. The resolver takes one slash off the front, so keys have none.
+//! Endpoints for the resolver in etcd's Go client (`naming/endpoints`). A program dials `etcd:///<prefix>/<service>`.
+//! The resolver strips the leading slash, so keys do not start with one.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use super::{Entry, Found, LayoutError, check_address, check_segment};
 use crate::record::{Proto, Record};
 
-/// A root of its own, because the resolver takes whatever lies below its target.
+/// A separate prefix, because the resolver reads every key under its target.
 pub(super) const PREFIX_DEFAULT: &str = "grpc";
 
 /// `Op` 0 is "add"; a deletion is the deletion of the key. Field names and order are the client's.
@@ -23,7 +23,7 @@ struct Value {
     metadata: Json,
 }
 
-/// One entry; none for a port that no gRPC client can dial.
+/// Returns one entry for a TCP port and no entry for other protocols.
 pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
     if record.proto != Proto::Tcp {
         return Ok(Vec::new());
@@ -37,7 +37,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
     };
     Ok(vec![Entry {
         key: format!("{prefix}/{}/{}", record.name, record.instance),
-        // A number and a text always have a JSON form.
+        // Serialising a number and a string cannot fail.
         value: serde_json::to_string(&value).unwrap_or_default(),
     }])
 }

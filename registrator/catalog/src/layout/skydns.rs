@@ -10,12 +10,12 @@ use super::{Entry, Found, Kind, Layout, LayoutError, check_address, check_segmen
 use crate::instance::is_label;
 use crate::record::Record;
 
-/// Where CoreDNS looks unless its configuration says otherwise.
+/// The default `path` of CoreDNS' etcd plugin.
 const PATH_DEFAULT: &str = "skydns";
-/// 5 s: `CoreDNS`' cache keeps an answer at least that long, and a longer time only makes stopped
-/// instances linger. Always written: without it, `CoreDNS` up to 1.12.3 takes bits of the lease's id.
+/// 5 s: CoreDNS caches an answer at least that long, and a longer TTL keeps stopped instances visible. Always written,
+/// because CoreDNS up to 1.12.3 otherwise derives the TTL from the lease id.
 const TTL_SECONDS: u32 = 5;
-/// `CoreDNS` takes 0 for "not given" and puts 10 in its place; 1 is the nearest it keeps.
+/// CoreDNS treats 0 as unset and substitutes 10, so 1 is the lowest usable priority.
 const PRIORITY_MIN: u32 = 1;
 /// Longest host name (RFC 1035 2.3.4), without the dot at its end.
 const NAME_BYTES_MAX: usize = 253;
@@ -38,7 +38,7 @@ pub(super) fn layout(given: &str) -> Result<Layout, LayoutError> {
         return Err(LayoutError::Segment {
             what: "domain of layout skydns",
             text: domain.chars().take(80).collect(),
-            why: "is no DNS name (write skydns=cluster.local)",
+            why: "is not a DNS name (example: skydns=cluster.local)",
         });
     }
     let reversed: Vec<&str> = domain.rsplit('.').collect();
@@ -46,10 +46,10 @@ pub(super) fn layout(given: &str) -> Result<Layout, LayoutError> {
     Ok(Layout::new(Kind::SkyDns, &prefix))
 }
 
-/// One entry per address. Several stand below the instance's name, because `CoreDNS` reads the key
-/// of a name only when there is nothing below it.
+/// One entry per address. With several addresses, all become children of the instance's key, because CoreDNS ignores a
+/// key that has children.
 pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
-    // An id that somebody chose as a host name is kept; the default one with its colons is none.
+    // Keep a custom id that is a valid label. The default id contains colons, so it never is.
     let instance = if is_label(&record.id) {
         &record.id
     } else {
@@ -60,7 +60,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
         return Err(LayoutError::Segment {
             what: "instance",
             text: instance.chars().take(80).collect(),
-            why: "is no DNS label",
+            why: "is not a DNS label",
         });
     }
     let service: Result<Vec<String>, _> = record.name.split('/').map(service_label).collect();
@@ -80,7 +80,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
         }
     }
     let several = hosts.len() > 1;
-    // An SRV answer has a record for each address: together they take the share of one instance.
+    // An SRV answer has one record per address, so the addresses split the instance's weight.
     let parts = u32::try_from(hosts.len()).unwrap_or(u32::MAX).max(1);
     let weight = (record.weight.min(u16::MAX.into()) / parts).max(1);
     Ok(hosts
@@ -100,7 +100,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
                 } else {
                     key.clone()
                 },
-                // A struct of numbers and an address always has a JSON form.
+                // Serialising numbers and an address cannot fail.
                 value: serde_json::to_string(&value).unwrap_or_default(),
             }
         })
@@ -109,7 +109,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
 
 pub(super) fn read(path: &str, value: &[u8]) -> Option<Found> {
     let mut labels: Vec<&str> = path.split('/').collect();
-    // The number of one of several addresses.
+    // Drop the address index of an instance with several addresses.
     if labels.len() > 2
         && labels
             .last()

@@ -1,6 +1,6 @@
-//! Servers as Traefik's etcd provider reads them. Traefik rebuilds everything from a full list on
-//! each change and refuses all of it for one key it cannot decode, so only keys are written that every
-//! version with this provider knows, and only under names it cannot mistake.
+//! Servers for Traefik's etcd provider. Traefik reloads all keys on each change and rejects the whole configuration if
+//! it cannot decode one. This layout therefore uses only unambiguous names and keys that every version of the provider
+//! knows.
 
 mod router;
 
@@ -11,13 +11,12 @@ use crate::record::{Proto, Record};
 
 /// Traefik's default root key.
 pub(super) const PREFIX_DEFAULT: &str = "traefik";
-/// What a container says its port speaks, `SERVICE_TRAEFIK`; a TCP port without it speaks HTTP.
+/// `SERVICE_TRAEFIK`: the port's protocol. TCP ports default to HTTP.
 const ATTRIBUTE: &str = "traefik";
-/// 53 bits: a number that is exact whatever reads it, and among 1,000 servers of one service two
-/// meet once in 18,000 million.
+/// 53 bits are exact even as a float. Among 1,000 servers of one service, the chance of a collision is 1 in 18 billion.
 const INDEX_BITS: u32 = 53;
 
-/// The server, and a router for each of its routes; nothing for SCTP, and for ports that say `none`.
+/// The server and one router per route. Empty for SCTP and for `SERVICE_TRAEFIK=none`.
 pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
     let told = record.meta.get(ATTRIBUTE).map(String::as_str);
     let (tree, scheme) = match (record.proto, told) {
@@ -31,17 +30,17 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
             return Err(LayoutError::Segment {
                 what: "SERVICE_TRAEFIK",
                 text: other.chars().take(80).collect(),
-                why: "does not fit the port: http, https, h2c, tcp, udp or none",
+                why: "is not valid for this port; use http, https, h2c, tcp, udp or none",
             });
         }
     };
     let name = service_label(&record.name)?;
-    // In Traefik's keys a number is a place in a list.
+    // Traefik reads a number in a key as a list index.
     if name.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(LayoutError::Segment {
             what: "service name",
             text: name,
-            why: "is a number, which Traefik takes for a place in a list",
+            why: "is a number, which Traefik would read as a list index",
         });
     }
     check_address(record.address)?;
@@ -71,8 +70,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
     Ok(entries)
 }
 
-/// The server's place in Traefik's list: a number that no other instance has, so that every agent
-/// owns its keys alone.
+/// The server's index in Traefik's list. It is unique per instance, so agents never share a key.
 fn index(record: &Record) -> u64 {
     let owner = record
         .container

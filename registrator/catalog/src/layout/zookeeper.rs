@@ -1,4 +1,5 @@
-//! Nodes of ZooKeeper as gliderlabs registrator writes them: `<base>/<service>/<ip:port>` with a JSON value.
+//! ZooKeeper nodes in the format of gliderlabs registrator:
+//! `<base>/<service>/<ip:port>` with a JSON value.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Entry, Found, LayoutError, check_address, check_segment};
 use crate::record::Record;
 
-/// What stands in a node, in upstream's words and order.
+/// A node's value, with upstream's field names and order.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Body {
@@ -17,21 +18,20 @@ struct Body {
     ip: IpAddr,
     public_port: u16,
     private_port: u16,
-    /// The container's short id; upstream wrote its host name, which is the same unless somebody set one.
+    /// The container's short id. Upstream writes the container's host name, which defaults to that id.
     #[serde(rename = "ContainerID")]
     container_id: String,
     tags: Vec<String>,
     attrs: BTreeMap<String, String>,
 }
 
-/// One entry.
 pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
     check_segment("service name", &record.name, false)?;
     if record.name == "." || record.name == ".." {
         return Err(LayoutError::Segment {
             what: "service name",
             text: record.name.clone(),
-            why: "is no name of a node",
+            why: "is not a valid ZooKeeper node name",
         });
     }
     check_address(record.address)?;
@@ -50,12 +50,12 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
     let at = SocketAddr::new(record.address, record.port);
     Ok(vec![Entry {
         key: format!("{prefix}/{}/{at}", record.name),
-        // A struct of texts, numbers and maps with text keys always has a JSON form.
+        // Serialising strings, numbers and string-keyed maps cannot fail.
         value: serde_json::to_string(&body).unwrap_or_default(),
     }])
 }
 
-/// Reads an entry back; what tells instances apart is the address.
+/// Parses an entry. The address serves as the instance id.
 pub(super) fn read(path: &str, value: &[u8]) -> Option<Found> {
     let (name, at) = path.split_once('/')?;
     let body: Body = serde_json::from_slice(value).ok()?;

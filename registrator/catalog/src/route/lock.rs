@@ -1,5 +1,6 @@
-//! The stored owner of a route. Records come and go with every restart, so their age cannot say which service was first; a lock
-//! can. It is a key under a lease that every registrator with an instance of the owner renews.
+//! The stored owner of a route. Records are recreated on every restart, so their age does not show which service
+//! claimed a route first. A lock records that: it is a key under a lease, renewed by every registrator that has an
+//! instance of the owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ pub struct Lock {
     pub waiting: BTreeSet<String>,
 }
 
-/// The name of a route's lock. `=` in front marks a route for one path only.
+/// The name of a route's lock. A leading `=` marks an exact route.
 #[must_use]
 pub fn name(route: &Route) -> String {
     let exact = if route.exact { "=" } else { "" };

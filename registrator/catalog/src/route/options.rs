@@ -1,4 +1,5 @@
-//! How a proxy treats the requests of a route: TLS on both sides, and headers. A header holds nothing that a proxy expands.
+//! Proxy options of a route: TLS on both sides, and headers.
+//! Header values may not contain characters that a proxy would expand.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{RouteError, is_default};
 
-/// 32 headers in each direction, of 1 KiB each: nginx reads words of up to 4 KiB.
+/// 32 headers in each direction, of 1 KiB each: nginx limits a configuration token to 4 KiB.
 const HEADERS_MAX: usize = 32;
 const VALUE_BYTES_MAX: usize = 1024;
 /// 40: a name must fit into a bucket of nginx's hash of headers, which has 64 bytes.
@@ -23,7 +24,7 @@ const RESERVED: [&str; 5] = [
 /// Values by lower-case name. An empty value removes the header.
 pub type Headers = BTreeMap<String, String>;
 
-/// What happens to requests over plain HTTP.
+/// How the proxy treats plain HTTP requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Tls {
@@ -36,7 +37,6 @@ pub enum Tls {
     Required,
 }
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Options {
@@ -46,10 +46,8 @@ pub struct Options {
     /// Whether the instances speak HTTPS. Their certificates are not verified: they are reached by address.
     #[serde(skip_serializing_if = "is_default")]
     pub https: bool,
-    /// Set on the way to the service.
     #[serde(skip_serializing_if = "is_default")]
     pub request_headers: Headers,
-    /// Set on the way to the client.
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: Headers,
 }
@@ -65,10 +63,7 @@ impl Options {
     }
 }
 
-/// Adds a header as a label spells it.
-///
-/// # Errors
-/// It cannot be set.
+/// Normalises, validates and adds a header from a container label.
 pub fn add_header(headers: &mut Headers, name: &str, value: &str) -> Result<(), RouteError> {
     let (name, value) = (name.to_ascii_lowercase(), value.trim());
     check_header(headers.len(), &name, value)?;
@@ -90,7 +85,7 @@ fn check_header(others: usize, name: &str, value: &str) -> Result<(), RouteError
     } else if value.len() > VALUE_BYTES_MAX || !value.chars().all(is_plain) {
         "its value must be at most 1024 ASCII characters, without \" \\ $ % { }"
     } else if others >= HEADERS_MAX {
-        "a route has at most 32"
+        "a route may have at most 32 headers in each direction"
     } else {
         return Ok(());
     };

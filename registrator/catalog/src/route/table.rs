@@ -1,5 +1,5 @@
-//! Which service answers for which route: a pure function of the records, so that all front ends agree. Registrators mark the claims
-//! that lost against a lock (`lock.rs`). Among the other claims for one route, the oldest key wins.
+//! Assigns each route to one service. The result depends only on the records, so all front ends agree. Registrators
+//! mark claims that lost against a lock (`lock.rs`). Among the remaining claims for a route, the oldest key wins.
 
 use std::collections::BTreeMap;
 
@@ -11,23 +11,21 @@ use crate::record::Record;
 pub struct Claim<'a> {
     /// Revision at which its key was created.
     pub since: i64,
-    /// The record.
     pub record: &'a Record,
 }
 
 /// All routes of a registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table<'a> {
-    /// In the order in which they are tried: names before patterns of names, long paths before short ones.
+    /// In matching order: exact hosts before wildcards, long paths before short ones.
     pub routes: Vec<Served<'a>>,
-    /// Claims that do not count.
     pub refused: Vec<Refused<'a>>,
 }
 
 /// A route with the service that owns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Served<'a> {
-    /// The route, as its latest instance has it.
+    /// The route with the options of its newest instance.
     pub route: &'a Route,
     /// Name of the service.
     pub service: &'a str,
@@ -35,19 +33,15 @@ pub struct Served<'a> {
     pub instances: Vec<&'a Record>,
 }
 
-/// A claim that does not count.
+/// A claim that is invalid or lost to another service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused<'a> {
-    /// What was claimed.
     pub route: &'a Route,
-    /// The record that claims it.
     pub record: &'a Record,
-    /// Why it does not count.
     pub why: String,
 }
 
 impl<'a> Table<'a> {
-    /// The table of all claims.
     #[must_use]
     pub fn new(claims: impl IntoIterator<Item = Claim<'a>>) -> Self {
         let mut table = Self::default();
@@ -73,7 +67,7 @@ impl<'a> Table<'a> {
             }
         }
         for mut claims in places.into_values() {
-            // Keys of one transaction were created together; then the name decides.
+            // Keys from one transaction have the same revision; the name breaks the tie.
             claims.sort_by_key(|(claim, _)| {
                 (claim.since, &claim.record.name, &claim.record.instance)
             });
@@ -106,7 +100,8 @@ fn taken_by(service: &str) -> String {
     format!("service {service} had it before")
 }
 
-/// Names, then patterns with the longest first, then every host; below each the exact path and the longest first.
+/// Sort key: exact hosts, then wildcards (longest first), then the catch-all. Within a host: exact paths, then the
+/// longest prefix.
 fn order(route: &Route) -> impl Ord + use<> {
     let kind = match route.host.as_str() {
         ANY_HOST => (2, 0),

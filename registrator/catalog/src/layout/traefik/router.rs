@@ -1,11 +1,12 @@
-//! A route as keys of Traefik's etcd provider. No key is shared between instances, so each goes with its own lease: every instance
-//! writes a router of its own, and all routers of a route lead to one service that has all instances.
+//! Converts a route to keys for Traefik's etcd provider. Instances share no keys, so each key expires with its own
+//! lease. Every instance writes a separate router, and all routers of a route point to one service that lists all
+//! instances.
 
 use std::net::SocketAddr;
 
 use crate::route::{ANY_HOST, Route, Tls, lock};
 
-/// Begins the names made here. Names of registered services have no underscore.
+/// Prefix of generated names. They cannot collide with service labels, which have no underscore.
 pub(super) const PREFIX: &str = "route_";
 
 /// Keys below `http/` with their values, for one instance of `service`.
@@ -73,7 +74,7 @@ fn middlewares(route: &Route) -> [(&'static str, Vec<(String, String)>); 3] {
     ]
 }
 
-/// In the syntax of Traefik 3, which differs from that of Traefik 2 only for patterns of hosts.
+/// The router rule in Traefik 3 syntax. Traefik 2 differs only for wildcard hosts.
 fn rule(route: &Route) -> String {
     let path = &route.path;
     let path = match (route.strip, route.exact) {
@@ -88,7 +89,7 @@ fn rule(route: &Route) -> String {
     }
 }
 
-/// The order of `route::Table` as a number. It is negative, so that routers which the user wrote go first.
+/// Encodes the order of `route::Table` as a priority. It is negative, so the user's own routers win.
 fn priority(route: &Route) -> i64 {
     let host = match route.host.as_str() {
         ANY_HOST => 0,
