@@ -1,4 +1,5 @@
-//! An error as text for people.
+//! Formats an error and its sources as one line.
+//! Called once, where the error is handled.
 
 use std::error::Error;
 

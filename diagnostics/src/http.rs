@@ -1,4 +1,5 @@
-//! The HTTP server of an agent's status API. It takes GET and HEAD; the agent says what each path answers.
+//! The HTTP server of an agent's status API.
+//! Accepts GET and HEAD; the agent supplies the response for each path.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,9 +16,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
-/// Plain text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
-/// JSON.
 pub const JSON: &str = "application/json";
 /// Prometheus' text format.
 pub const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -27,10 +26,9 @@ const CONNECTIONS_MAX: usize = 64;
 /// A connection whose request head is not complete by then is closed.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A whole response.
 pub type Response = hyper::Response<Full<Bytes>>;
 
-/// A response with this content type.
+/// Builds a response with the content type `kind`.
 #[must_use]
 pub fn response(code: StatusCode, kind: &'static str, body: String) -> Response {
     let mut response = Response::new(Full::new(Bytes::from(body)));
@@ -41,7 +39,7 @@ pub fn response(code: StatusCode, kind: &'static str, body: String) -> Response 
     response
 }
 
-/// Serves until it is dropped. `answer` gets the path of each request.
+/// Serves until the future is dropped. `answer` receives the path of each request.
 pub async fn serve<A>(listener: TcpListener, answer: impl Fn(&str) -> A + Clone + Send + 'static)
 where
     A: Future<Output = Response> + Send + 'static,
@@ -51,8 +49,8 @@ where
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                // Mostly out of file descriptors: accepting again at once would spin.
-                tracing::warn!(%error, "status connection refused");
+                // Usually the process is out of file descriptors, and an immediate retry would spin.
+                tracing::warn!(%error, "failed to accept a status connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -67,7 +65,7 @@ where
                     None => response(
                         StatusCode::METHOD_NOT_ALLOWED,
                         TEXT,
-                        "only GET is answered here\n".to_owned(),
+                        "only GET and HEAD are allowed\n".to_owned(),
                     ),
                 })
             }

@@ -1,4 +1,5 @@
-//! How a part reports on itself: to people, to Prometheus, to probes and to systemd. Knows nothing about any part.
+//! Reporting shared by all components: error chains, Prometheus metrics, the status API and systemd.
+//! Depends on none of the components.
 
 mod error;
 pub mod http;

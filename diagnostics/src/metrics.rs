@@ -1,4 +1,5 @@
 //! Writes Prometheus' text format.
+//! Callers own the metric names and values.
 
 use std::fmt::{Display, Write as _};
 
@@ -6,14 +7,10 @@ use std::fmt::{Display, Write as _};
 #[derive(Default)]
 pub struct Exposition(String);
 
-/// How a metric moves.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// Only up.
     Counter,
-    /// Up and down.
     Gauge,
-    /// Observations by bucket.
     Histogram,
 }
 
@@ -66,8 +63,8 @@ impl Exposition {
         }
     }
 
-    /// A histogram of seconds from buckets of microseconds, each counted alone; `counts` has one
-    /// more than `bounds_us`, for what lies above all.
+    /// Writes a histogram in seconds from non-cumulative buckets in microseconds. `counts` has one more element than
+    /// `bounds_us`: the overflow bucket.
     pub fn seconds(
         &mut self,
         name: &str,
@@ -97,8 +94,8 @@ impl Exposition {
         self.buckets(name, labels, buckets, counts.iter().sum(), seconds(sum_us));
     }
 
-    /// The samples of one histogram. Each bucket is an upper bound with the observations above the bound before it; `count` includes
-    /// those above all bounds.
+    /// Writes the samples of one histogram. Each bucket is an upper bound and its non-cumulative count; `count` is the
+    /// total, including overflow.
     pub fn buckets(
         &mut self,
         name: &str,
@@ -122,7 +119,6 @@ impl Exposition {
         self.sample(&format!("{name}_count"), labels, count);
     }
 
-    /// The page.
     pub fn text(self) -> String {
         self.0
     }

@@ -1,16 +1,16 @@
-//! Tells systemd how an agent is doing (`Type=notify`, `WatchdogSec=`), by sd_notify(3). Does nothing without systemd.
+//! Reports an agent's status to systemd (`Type=notify`, `WatchdogSec=`) with sd_notify(3). Does nothing without
+//! systemd.
 //!
-//! The agent counts as started as soon as it runs, whether the store is there or not: what systemd starts after it
-//! must not wait for a store that is away.
+//! The agent reports ready as soon as it runs, so units ordered after it do not wait for an unreachable store.
 
 use sd_notify::NotifyState;
 use tokio::sync::watch;
 use tokio::time::Interval;
 
-/// Twice within the time that systemd waits, as its documentation asks for.
+/// systemd's documentation recommends two pings per watchdog timeout.
 const SIGNS_PER_PATIENCE: u32 = 2;
 
-/// Runs until it is dropped. `line` sums up a status; `answers` says whether the agent's loop still responds.
+/// Runs until dropped. `line` summarises a status; `answers` checks that the agent's loop still responds.
 pub async fn keep<S, A: Future<Output = bool>>(
     mut status: watch::Receiver<S>,
     line: fn(&S) -> String,
@@ -27,9 +27,9 @@ pub async fn keep<S, A: Future<Output = bool>>(
             said = line;
         }
         tokio::select! {
-            // A newer picture stays pending until taken.
+            // Cancel-safe: a newer status stays pending until it is read.
             Ok(()) = status.changed() => {}
-            // A tick that is due stays due.
+            // Cancel-safe: no tick is consumed.
             () = due(&mut signs) => if answers().await {
                 tell(&[NotifyState::Watchdog]);
             }
@@ -39,11 +39,11 @@ pub async fn keep<S, A: Future<Output = bool>>(
 
 fn tell(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::debug!(%error, "systemd was not told");
+        tracing::debug!(%error, "failed to notify systemd");
     }
 }
 
-/// The next sign of life; never without a watchdog.
+/// Waits until the next watchdog ping is due; forever if there is no watchdog.
 async fn due(signs: &mut Option<Interval>) {
     match signs {
         Some(signs) => _ = signs.tick().await,

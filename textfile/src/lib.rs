@@ -1,6 +1,6 @@
-//! [pure] The text of files that people write for muster: settings, services, keys, environments. Editors and shells on
-//! Windows save them with a byte-order mark or as UTF-16; both are read like UTF-8. An encoding that nothing in the file names
-//! is refused with the line on which it shows, because a guess would change somebody's letters in silence.
+//! [pure] Decodes text files that users write: settings, services, keys and environment files. Accepts UTF-8, and the
+//! byte-order mark and UTF-16 that Windows tools produce. Other encodings are rejected with a line number, because
+//! guessing could silently change characters.
 
 use std::borrow::Cow;
 use std::io;
@@ -14,18 +14,18 @@ const MARK_BIG_ENDIAN: &[u8] = b"\xFE\xFF";
 /// Why a file is not text.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum NotText {
-    /// Every second byte is zero, and no byte-order mark says in which order they stand.
+    /// Every second byte is zero, and there is no byte-order mark.
     #[error("is UTF-16 without a byte-order mark; save it as UTF-8")]
     Utf16Unmarked,
-    /// A byte-order mark announces UTF-16, which the rest is not.
-    #[error("begins as UTF-16 and does not go on as such; save it as UTF-8")]
+    /// A UTF-16 byte-order mark is followed by invalid UTF-16.
+    #[error("has a UTF-16 byte-order mark but is not valid UTF-16; save it as UTF-8")]
     Utf16Broken,
     /// An older encoding, such as Windows-1252, or no text at all.
     #[error("is not UTF-8: line {line} has the byte 0x{byte:02X}; save it as UTF-8")]
     Other {
-        /// The first such line, counted from 1.
+        /// The first invalid line, counted from 1.
         line: usize,
-        /// The first byte that does not fit.
+        /// The first invalid byte.
         byte: u8,
     },
 }
@@ -36,10 +36,7 @@ impl From<NotText> for io::Error {
     }
 }
 
-/// The text that these bytes are, without a byte-order mark.
-///
-/// # Errors
-/// They are no text in UTF-8, nor in UTF-16 with a byte-order mark.
+/// Decodes UTF-8, or UTF-16 with a byte-order mark. Removes the mark.
 pub fn decode(mut bytes: Vec<u8>) -> Result<String, NotText> {
     if let Some(rest) = bytes.strip_prefix(MARK_LITTLE_ENDIAN) {
         return utf16(rest, u16::from_le_bytes);
@@ -63,8 +60,9 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, NotText> {
     })
 }
 
-/// JSON as YAML. The only JSON that YAML refuses is a character beyond U+FFFF in ASCII, as Python writes it: two escapes
-/// (`\ud83d\ude00`), which become the character itself. Other YAML stays as it is: outside of double quotes they are plain text.
+/// Prepares JSON for a YAML parser. YAML rejects only the surrogate pairs (`\ud83d\ude00`) that Python writes for
+/// characters above U+FFFF, so each pair is replaced with its character. Escapes outside double quotes are plain text
+/// in YAML and stay unchanged.
 #[must_use]
 pub fn json_as_yaml(text: &str) -> Cow<'_, str> {
     if !text.trim_start().starts_with(['{', '[', '"']) {
@@ -78,7 +76,7 @@ pub fn json_as_yaml(text: &str) -> Cow<'_, str> {
         is_quoted ^= before.matches('"').count() % 2 == 1;
         let (taken, character) = match surrogates(escape).filter(|_| is_quoted) {
             Some(character) => (ESCAPE_BYTES * 2, Some(character)),
-            // An escaped backslash or quote neither begins nor ends anything.
+            // An escaped backslash or quote does not start an escape or end a string.
             None if escape[1..].starts_with(['\\', '"']) => (2, None),
             None => (1, None),
         };
@@ -95,24 +93,24 @@ pub fn json_as_yaml(text: &str) -> Cow<'_, str> {
     Cow::Owned(joined)
 }
 
-/// `\uXXXX`.
+/// Length of `\uXXXX`.
 const ESCAPE_BYTES: usize = 6;
 
-/// The character of two escapes at the beginning of `text`.
+/// Decodes an escaped surrogate pair at the start of `text`.
 fn surrogates(text: &str) -> Option<char> {
     let half = |at: usize| {
         let digits = text.get(at..at + ESCAPE_BYTES)?.strip_prefix("\\u")?;
         u16::from_str_radix(digits, 16).ok()
     };
     let halves = [half(0)?, half(ESCAPE_BYTES)?];
-    // One that is a character by itself would leave the other out.
+    // Two escapes that decode to two characters are not a pair.
     let mut characters = char::decode_utf16(halves).take(2);
     let character = characters.next()?.ok()?;
     characters.next().is_none().then_some(character)
 }
 
-/// A hint for a text that cannot be parsed: the last character up to `line`, where the parser gave up, that is no blank or
-/// quote and looks like one. Text that was copied from a web page or typed into a word processor has them.
+/// A hint for a parse error at `line`: names the last character up to that line that only looks like a space or quote.
+/// Text from web pages and word processors often has them.
 #[must_use]
 pub fn lookalike(text: &str, line: usize) -> Option<String> {
     let named = |character: char| match character {
@@ -129,9 +127,7 @@ pub fn lookalike(text: &str, line: usize) -> Option<String> {
     });
     let (line, character, name) = found.last()?;
     let code = u32::from(character);
-    Some(format!(
-        "line {line} has {name} (U+{code:04X}); type it anew"
-    ))
+    Some(format!("line {line} has {name} (U+{code:04X}); retype it"))
 }
 
 fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> Result<String, NotText> {
@@ -143,7 +139,7 @@ fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> Result<String, NotText> {
         .ok_or(NotText::Utf16Broken)
 }
 
-/// Latin letters, digits and line ends have a zero beside them in UTF-16. The first few decide.
+/// Detects UTF-16 from the first 64 bytes: each ASCII character has a zero byte next to it.
 fn is_every_second_zero(bytes: &[u8], first: usize) -> bool {
     let begin = &bytes[..bytes.len().min(64)];
     let is_zero = |at: usize| begin[at] == 0;
@@ -213,9 +209,9 @@ mod tests {
         assert_eq!(lookalike(text, 1), None);
         assert_eq!(
             lookalike(text, 2).unwrap(),
-            "line 2 has a no-break space (U+00A0); type it anew"
+            "line 2 has a no-break space (U+00A0); retype it"
         );
-        let quote = "line 3 has a typographic quote (U+201D); type it anew";
+        let quote = "line 3 has a typographic quote (U+201D); retype it";
         assert_eq!(lookalike(text, 9).unwrap(), quote);
     }
 }

@@ -1,4 +1,5 @@
-//! The calls, each a question over the session.
+//! The client API: one method per ZooKeeper request.
+//! Every request can also fail with a connection or session error; `session.rs` sends them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,19 +11,18 @@ use crate::servers::Servers;
 use crate::session::{Call, Session, State, Watcher};
 use crate::wire::{Access, Reader, Stat, Writer, op};
 
-/// What a session is to be like.
 #[derive(Clone)]
 pub struct Options {
-    /// How long the servers keep it without hearing of it, within their own limits.
+    /// The requested session timeout. The servers clamp it to their limits.
     pub ttl: Duration,
     /// Name and password (the scheme `digest`).
     pub user: Option<(String, String)>,
-    /// Whether the session, and its ephemeral nodes with it, outlives the last client for that long.
+    /// Whether the session and its ephemeral nodes outlive the last client by `ttl`.
     pub detached: bool,
 }
 
 impl Default for Options {
-    /// 10 s, nobody by name, ended with the last client.
+    /// An anonymous session with a 10 s timeout that closes with the last client.
     fn default() -> Self {
         Self {
             ttl: Duration::from_secs(10),
@@ -43,32 +43,29 @@ impl std::fmt::Debug for Options {
     }
 }
 
-/// How long a new node stays.
+/// The lifetime of a new node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Until somebody deletes it.
+    /// Exists until it is deleted.
     Persistent,
-    /// Until the session ends.
+    /// Exists until the session ends.
     Ephemeral,
 }
 
-/// A session. Copies share it; it ends with the last one, unless it is detached.
+/// A session handle. Clones share the session, which closes with the last one unless it is detached.
 #[derive(Clone, Debug)]
 pub struct Client {
     calls: mpsc::UnboundedSender<Call>,
     states: watch::Receiver<State>,
-    /// The path below which everything is; empty for the root.
+    /// The chroot path; empty for the root.
     root: Arc<str>,
     id: i64,
     ttl: Duration,
 }
 
 impl Client {
-    /// Opens a session with one of `servers` (`host:port`, with commas between, and at the end a path below which
-    /// everything is); each is tried once.
-    ///
-    /// # Errors
-    /// When the list is malformed or no server accepts a session.
+    /// Opens a session with one of `servers` (`host:port,host:port/chroot`), trying each once. Fails if the list is
+    /// invalid or no server accepts.
     pub async fn connect(servers: &str, options: &Options) -> Result<Self, Error> {
         let servers = Servers::parse(servers)?;
         let user = options.user.as_ref();
@@ -88,19 +85,19 @@ impl Client {
         })
     }
 
-    /// The session's number, which its ephemeral nodes bear.
+    /// The session id, which is the owner of its ephemeral nodes.
     #[must_use]
     pub fn session(&self) -> i64 {
         self.id
     }
 
-    /// How long the servers keep the session without hearing of it.
+    /// The negotiated session timeout.
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.ttl
     }
 
-    /// How the session is doing, now and later.
+    /// Subscribes to the session state.
     #[must_use]
     pub fn states(&self) -> watch::Receiver<State> {
         self.states.clone()
@@ -126,7 +123,7 @@ impl Client {
             answer,
             watch,
         };
-        // Either end goes only with the session.
+        // Both channels close only when the session ends.
         let over = || match &*self.states.borrow() {
             State::Over(error) => error.clone(),
             _ => Error::SessionExpired,
@@ -137,10 +134,7 @@ impl Client {
         answered.await.unwrap_or_else(|_| Err(over()))
     }
 
-    /// The value of a node.
-    ///
-    /// # Errors
-    /// [`Error::NoNode`] when there is none, and all that can happen to a call.
+    /// Returns a node's value, or [`Error::NoNode`].
     pub async fn get_data(&self, path: &str) -> Result<(Vec<u8>, Stat), Error> {
         let answer = self.ask(op::GET_DATA, self.path(path).bool(false), None);
         let answer = answer.await?;
@@ -148,10 +142,7 @@ impl Client {
         Ok((reader.bytes()?.to_vec(), reader.stat()?))
     }
 
-    /// What the servers know about a node; `None` when there is none.
-    ///
-    /// # Errors
-    /// All that can happen to a call.
+    /// Returns a node's metadata; `None` if the node does not exist.
     pub async fn check_stat(&self, path: &str) -> Result<Option<Stat>, Error> {
         let asked = self.ask(op::EXISTS, self.path(path).bool(false), None);
         match asked.await {
@@ -161,19 +152,13 @@ impl Client {
         }
     }
 
-    /// The names of the nodes directly below one.
-    ///
-    /// # Errors
-    /// [`Error::NoNode`] when it does not exist, and all that can happen to a call.
+    /// Returns the names of a node's children, or [`Error::NoNode`].
     pub async fn list_children(&self, path: &str) -> Result<Vec<String>, Error> {
         let answer = self.ask(op::GET_CHILDREN, self.path(path).bool(false), None);
         Reader(&answer.await?).texts()
     }
 
-    /// Makes a node below one that exists.
-    ///
-    /// # Errors
-    /// [`Error::NoNode`] when there is none above it, [`Error::NodeExists`], and all that can happen to a call.
+    /// Creates a node. Fails with [`Error::NodeExists`], or with [`Error::NoNode`] if the parent is missing.
     pub async fn create(
         &self,
         path: &str,
@@ -185,10 +170,7 @@ impl Client {
         self.ask(op::CREATE, body, None).await.map(drop)
     }
 
-    /// Makes a node without a value, and those above it that are missing. One that exists stays as it is.
-    ///
-    /// # Errors
-    /// All that can happen to a call.
+    /// Creates an empty node and its missing ancestors. Existing nodes are unchanged.
     pub async fn create_folder(&self, path: &str, access: Access) -> Result<(), Error> {
         let mut missing = vec![path];
         while let Some(path) = missing.last() {
@@ -204,10 +186,7 @@ impl Client {
         Ok(())
     }
 
-    /// Writes a node's value; with `version`, only if the node has it.
-    ///
-    /// # Errors
-    /// [`Error::NoNode`], [`Error::BadVersion`], and all that can happen to a call.
+    /// Sets a node's value. Fails with [`Error::NoNode`], or with [`Error::BadVersion`] if `version` does not match.
     pub async fn set_data(
         &self,
         path: &str,
@@ -218,21 +197,16 @@ impl Client {
         self.ask(op::SET_DATA, body, None).await.map(drop)
     }
 
-    /// Deletes a node that has none below it; with `version`, only if the node has it.
-    ///
-    /// # Errors
-    /// [`Error::NoNode`], [`Error::NotEmpty`], [`Error::BadVersion`], and all that can happen to a call.
+    /// Deletes a node. Fails with [`Error::NoNode`], [`Error::NotEmpty`], or [`Error::BadVersion`] if `version` does
+    /// not match.
     pub async fn delete(&self, path: &str, version: Option<i32>) -> Result<(), Error> {
         let body = self.path(path).int(version.unwrap_or(ANY));
         self.ask(op::DELETE, body, None).await.map(drop)
     }
 
-    /// Tells of every change at and below a path, whether it exists or not. Servers know this since 3.6.
-    ///
-    /// # Errors
-    /// [`Error::Unimplemented`] from older servers, and all that can happen to a call.
+    /// Watches a path and its descendants; the path need not exist. Servers before 3.6 return [`Error::Unimplemented`].
     pub async fn watch(&self, path: &str) -> Result<Watch, Error> {
-        /// Tells of the whole tree, and more than once.
+        /// The watch mode that covers the whole subtree and keeps firing.
         const PERSISTENT_RECURSIVE: i32 = 1;
         let (tell, told) = mpsc::unbounded_channel();
         let watcher = Watcher {
@@ -247,7 +221,7 @@ impl Client {
         })
     }
 
-    /// Several writes that happen together or not at all.
+    /// Starts an atomic batch of writes.
     #[must_use]
     pub fn transaction(&self) -> Transaction<'_> {
         Transaction {
@@ -257,7 +231,7 @@ impl Client {
     }
 }
 
-/// In place of a version: whichever the node has.
+/// Matches any node version.
 const ANY: i32 = -1;
 
 fn create(path: Writer, value: &[u8], access: Access, kind: Kind) -> Writer {
@@ -268,7 +242,7 @@ fn create(path: Writer, value: &[u8], access: Access, kind: Kind) -> Writer {
     path.bytes(value).access(access).int(flags)
 }
 
-/// Hears of changes until the connection is lost.
+/// Receives changes until the connection is lost.
 #[derive(Debug)]
 pub struct Watch {
     told: mpsc::UnboundedReceiver<String>,
@@ -276,8 +250,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// The path of the next node that was made, written or deleted; `None` when the connection was lost, after which
-    /// changes may have been missed. Safe to cancel.
+    /// The path of the next created, changed or deleted node. `None` means that the connection was lost and changes may
+    /// have been missed. Cancel-safe.
     pub async fn changed(&mut self) -> Option<String> {
         let path = self.told.recv().await?;
         Some(match path.strip_prefix(&*self.root) {
@@ -288,17 +262,16 @@ impl Watch {
     }
 }
 
-/// Writes that happen together or not at all.
+/// An atomic batch of writes.
 #[derive(Debug)]
 pub struct Transaction<'c> {
     client: &'c Client,
     body: Writer,
 }
 
-/// What a transaction did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Done {
-    /// The number of the change, where a value was written over; servers do not tell it of new nodes.
+    /// The transaction's zxid, if it set a value. Servers do not return it for created nodes.
     pub mzxid: Option<i64>,
 }
 
@@ -312,13 +285,12 @@ impl Transaction<'_> {
         self.client.whole(path)
     }
 
-    /// Only if the node has this version.
+    /// Makes the transaction fail unless the node has this version.
     pub fn check(&mut self, path: &str, version: i32) {
         let path = self.at(path);
         self.add(op::CHECK, |body| body.bytes(path.as_bytes()).int(version));
     }
 
-    /// See [`Client::create`].
     pub fn create(&mut self, path: &str, value: &[u8], access: Access, kind: Kind) {
         let path = self.at(path);
         self.add(op::CREATE, |body| {
@@ -326,7 +298,6 @@ impl Transaction<'_> {
         });
     }
 
-    /// See [`Client::set_data`].
     pub fn set_data(&mut self, path: &str, value: &[u8], version: i32) {
         let path = self.at(path);
         self.add(op::SET_DATA, |body| {
@@ -334,16 +305,12 @@ impl Transaction<'_> {
         });
     }
 
-    /// See [`Client::delete`].
     pub fn delete(&mut self, path: &str, version: i32) {
         let path = self.at(path);
         self.add(op::DELETE, |body| body.bytes(path.as_bytes()).int(version));
     }
 
-    /// Performs them.
-    ///
-    /// # Errors
-    /// Why the first of them failed that did, and all that can happen to a call.
+    /// Sends the transaction. Returns the error of the first failed operation.
     pub async fn commit(self) -> Result<Done, Error> {
         let body = self.body.int(ANY).bool(true).int(-1);
         let answer = self.client.ask(op::MULTI, body, None).await?;
@@ -360,7 +327,7 @@ fn results(answer: &[u8]) -> Result<Done, Error> {
         let (op, last, _error) = (reader.int()?, reader.bool()?, reader.int()?);
         match op {
             _ if last => return Ok(Done { mzxid }),
-            // Those before the one that failed say 0.
+            // Operations before the failed one report code 0.
             FAILED => {
                 if let Some(error) = Error::of_code(reader.int()?) {
                     return Err(error);

@@ -1,6 +1,6 @@
-//! What can go wrong, as the servers number it.
+//! The client's errors.
+//! Maps ZooKeeper's numeric error codes to them.
 
-/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The list of servers or a path is malformed.
@@ -9,46 +9,42 @@ pub enum Error {
     /// No server accepted a session; the last cause.
     #[error("no server answers: {0}")]
     Unreachable(String),
-    /// The connection was lost before the answer came: the call may have had its effect.
+    /// The connection was lost before the response arrived. The request may have been applied.
     #[error("the connection to the server was lost")]
     ConnectionLoss,
     /// The session has ended, and its ephemeral nodes with it.
     #[error("the session has expired")]
     SessionExpired,
-    /// Another connection uses the session.
     #[error("another connection uses the session")]
     SessionMoved,
     /// The servers refuse the user or the password.
     #[error("authentication failed")]
     AuthFailed,
-    /// There is no such node, or none above it.
+    /// The node or its parent does not exist.
     #[error("the node does not exist")]
     NoNode,
     /// The node's access list forbids the call.
     #[error("not authorized")]
     NoAuth,
     /// The node has changed.
-    #[error("the node has another version")]
+    #[error("the node's version does not match")]
     BadVersion,
-    /// The node exists.
     #[error("the node exists already")]
     NodeExists,
-    /// The node has nodes below it.
-    #[error("the node has nodes below it")]
+    #[error("the node has children")]
     NotEmpty,
     /// The server is too old for the call.
-    #[error("the server does not know this call")]
+    #[error("the server does not support this request")]
     Unimplemented,
-    /// Something else that the server reports, by its number.
+    /// Any other server error code.
     #[error("the server reports error {0}")]
     Server(i32),
-    /// The server's answer cannot be read.
-    #[error("the server's answer cannot be read")]
+    #[error("malformed response from the server")]
     Malformed,
 }
 
 impl Error {
-    /// The error with this number; `None` for 0, which is success.
+    /// Converts an error code; `None` for 0, which is success.
     pub(crate) fn of_code(code: i32) -> Option<Self> {
         Some(match code {
             0 => return None,
@@ -66,7 +62,7 @@ impl Error {
         })
     }
 
-    /// Whether the session has ended with it.
+    /// Whether this error ends the session.
     #[must_use]
     pub fn ends_session(&self) -> bool {
         matches!(

@@ -1,9 +1,9 @@
-//! A client for ZooKeeper with the few calls that the registrator and confd make: nodes, transactions, watches on whole
-//! trees, the scheme `digest`. No TLS, no SASL.
+//! A ZooKeeper client with the few requests that the registrator and confd need: nodes, transactions, recursive watches
+//! and `digest` authentication. No TLS, no SASL.
 //!
-//! A [`Client`] is one session. The session survives lost connections: calls that were under way fail with
-//! [`Error::ConnectionLoss`], later ones wait for the next connection, and watches end. It ends when the servers say so,
-//! or when none of them answered for longer than they keep a session.
+//! A [`Client`] is one session, which survives lost connections: requests in flight fail with
+//! [`Error::ConnectionLoss`], later ones wait for the reconnect, and watches end. The session ends when the servers
+//! expire it or stay unreachable beyond its timeout.
 
 mod client;
 mod error;

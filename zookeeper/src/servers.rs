@@ -1,12 +1,12 @@
-//! The servers of an ensemble as clients name them: `host:port` with commas between, and at the end a path below which
-//! everything is.
+//! Parses a ZooKeeper connection string:
+//! comma-separated `host:port` pairs, followed by an optional chroot path.
 
 use crate::Error;
 
-/// The port of servers that are named without one.
+/// The default client port.
 const PORT: &str = "2181";
 
-/// Where the servers are, and the path below which everything is (empty for the root).
+/// Server addresses and the chroot path (empty for the root).
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Servers {
     pub(crate) addresses: Vec<String>,
@@ -14,14 +14,15 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Reads `host:port,host:port/path`; a host may have `tcp://` in front.
+    /// Parses `host:port,host:port/path`. A host may start with `tcp://`.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let mut addresses = Vec::new();
         let mut root = "";
         for server in text.split(',').map(str::trim) {
             let server = server.strip_prefix("tcp://").unwrap_or(server);
             if server.contains("://") {
-                let message = format!("{server}: ZooKeeper is spoken to without TLS");
+                let message =
+                    format!("{server}: only plain TCP without TLS is supported for ZooKeeper");
                 return Err(Error::Invalid(message));
             }
             let at = server.find('/').unwrap_or(server.len());
@@ -39,14 +40,16 @@ impl Servers {
 }
 
 fn address(server: &str) -> Result<String, Error> {
-    // The colons of an IPv6 address stand in brackets.
+    // Colons inside brackets belong to an IPv6 address.
     let (host, port) = match server.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => (host, port),
         _ => (server, ""),
     };
     let port = if port.is_empty() { PORT } else { port };
     if host.is_empty() || port.parse::<u16>().is_ok_and(|port| port == 0) {
-        return Err(Error::Invalid(format!("`{server}` names no server")));
+        return Err(Error::Invalid(format!(
+            "`{server}` is not a valid server address"
+        )));
     }
     port.parse::<u16>()
         .map_err(|_| Error::Invalid(format!("`{server}` has no valid port")))?;

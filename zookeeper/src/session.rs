@@ -1,5 +1,5 @@
-//! One session in a task of its own: it sends the calls, hands out the answers, keeps the session alive, and connects
-//! again when a connection is lost.
+//! The session task: sends requests, dispatches responses and keeps the session alive.
+//! Reconnects when the connection is lost.
 
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,20 +12,18 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::Error;
 use crate::wire::{Reader, Writer, frame, op};
 
-/// Where the answer to a call goes.
+/// Returns a response to its caller.
 type Answer = oneshot::Sender<Result<Vec<u8>, Error>>;
 
-/// Between tries to connect when no server accepts.
+/// Delay between connection attempts when no server accepts.
 const AGAIN: Duration = Duration::from_millis(100);
-/// Numbers of what is no call's answer.
+/// Reserved xids for messages that do not belong to a caller's request.
 const NOTIFICATION: i32 = -1;
 const PING: i32 = -2;
 const AUTH: i32 = -4;
 
-/// How a session is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    /// A server answers.
     Connected,
     /// The connection is lost; the session may still live.
     Disconnected,
@@ -33,16 +31,16 @@ pub enum State {
     Over(Error),
 }
 
-/// One question to the servers.
+/// One request.
 pub(crate) struct Call {
     pub(crate) op: i32,
     pub(crate) body: Vec<u8>,
     pub(crate) answer: Answer,
-    /// Who hears of changes at and below a path from now on.
+    /// A watcher to register with this request.
     pub(crate) watch: Option<Watcher>,
 }
 
-/// Somebody who hears of changes until the connection is lost.
+/// Receives changes at and under `root` until the connection is lost.
 pub(crate) struct Watcher {
     pub(crate) root: String,
     pub(crate) tell: mpsc::UnboundedSender<String>,
@@ -55,7 +53,7 @@ enum End {
     Failed(Error),
 }
 
-/// A connection and what was received of the next answer.
+/// A connection and its receive buffer.
 pub(crate) struct Connection {
     stream: TcpStream,
     received: Vec<u8>,
@@ -67,7 +65,7 @@ impl Connection {
         sent.map_err(|_| Error::ConnectionLoss)
     }
 
-    /// The next answer. Safe to cancel: what was received is kept.
+    /// Reads the next response. Cancel-safe: received bytes stay in the buffer.
     async fn receive(&mut self) -> Result<Vec<u8>, Error> {
         loop {
             if let Some(body) = frame(&self.received)? {
@@ -83,20 +81,20 @@ impl Connection {
     }
 }
 
-/// A session as the servers know it.
+/// The state needed to open or resume a session.
 pub(crate) struct Session {
     pub(crate) addresses: Vec<String>,
     /// The server to try next.
     next: usize,
-    /// The scheme `digest`: `name:password`.
+    /// `name:password` for `digest` authentication.
     digest: Option<String>,
     /// Whether the session outlives its clients.
     detached: bool,
     pub(crate) id: i64,
     password: Vec<u8>,
-    /// How long the servers keep it without hearing of it.
+    /// The session timeout.
     pub(crate) ttl: Duration,
-    /// The newest change that it has seen.
+    /// The highest zxid seen.
     seen: i64,
 }
 
@@ -107,7 +105,7 @@ impl Session {
         detached: bool,
         ttl: Duration,
     ) -> Self {
-        // So that the clients of an ensemble do not all choose the same server.
+        // Start at a random server to spread clients over the ensemble.
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let next = now.map_or(0, |now| now.subsec_nanos() as usize / 1000);
         Self {
@@ -122,7 +120,7 @@ impl Session {
         }
     }
 
-    /// Connects to one of the servers, each tried once, and opens the session or goes on with it.
+    /// Tries each server once, and opens or resumes the session.
     pub(crate) async fn connect(&mut self) -> Result<Connection, Error> {
         let mut last = Error::ConnectionLoss;
         for _ in 0..self.addresses.len() {
@@ -132,13 +130,13 @@ impl Session {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) if error.ends_session() => return Err(error),
                 Ok(Err(error)) => last = error,
-                Err(_) => last = Error::Unreachable(format!("{address} is silent")),
+                Err(_) => last = Error::Unreachable(format!("{address} timed out")),
             }
         }
         Err(last)
     }
 
-    /// How long a server may be silent before another one is tried: two tries fit into the life of a session.
+    /// How long to wait for a server before trying another. Two attempts fit into the session timeout.
     fn silence(&self) -> Duration {
         self.ttl * 2 / 5
     }
@@ -147,7 +145,7 @@ impl Session {
         let stream = TcpStream::connect(address)
             .await
             .map_err(|cause| Error::Unreachable(format!("{address}: {cause}")))?;
-        // Fails only for a connection that is over.
+        // Fails only on a closed connection.
         let _ = stream.set_nodelay(true);
         let mut connection = Connection {
             stream,
@@ -159,9 +157,9 @@ impl Session {
         connection.send(&hello.frame()).await?;
         let answer = connection.receive().await.map_err(|error| match error {
             Error::ConnectionLoss => {
-                Error::Unreachable(format!("{address} refuses sessions at the moment"))
+                Error::Unreachable(format!("{address} is not accepting sessions"))
             }
-            _ => Error::Unreachable(format!("{address} does not answer as ZooKeeper does")),
+            _ => Error::Unreachable(format!("{address} does not speak the ZooKeeper protocol")),
         })?;
         let mut reader = Reader(&answer);
         let (_version, ttl, id) = (reader.int()?, reader.int()?, reader.long()?);
@@ -179,7 +177,7 @@ impl Session {
         Ok(connection)
     }
 
-    /// Performs `calls` until the session ends or nobody can call any more.
+    /// Serves `calls` until the session ends or all clients are dropped.
     pub(crate) async fn run(
         mut self,
         mut connection: Connection,
@@ -198,7 +196,7 @@ impl Session {
             }
             drop(connection);
             states.send_replace(State::Disconnected);
-            // The servers may have heard of us a little later than we of them.
+            // Allow a margin: the server may have received our last message after we received its last one.
             let expires = heard + self.ttl * 7 / 5;
             connection = loop {
                 match self.connect().await {
@@ -209,7 +207,7 @@ impl Session {
                     Err(_) if Instant::now() > expires => {
                         return close(&mut calls, &states, &Error::SessionExpired);
                     }
-                    // Calls wait; when all clients are gone there is nothing to connect for.
+                    // Requests stay queued. Stop reconnecting once all clients are gone.
                     Err(_) if calls.is_closed() && calls.is_empty() => return,
                     Err(_) => sleep(AGAIN).await,
                 }
@@ -218,7 +216,7 @@ impl Session {
         close(&mut calls, &states, &over);
     }
 
-    /// Performs calls over one connection. `heard` is when the server was heard of last.
+    /// Serves requests on one connection. `heard` is the time of the server's last message.
     async fn serve(
         &mut self,
         connection: &mut Connection,
@@ -231,7 +229,7 @@ impl Session {
         let error = loop {
             let silent_at = *heard + self.silence();
             let sent = tokio::select! {
-                // Safe to cancel, see there.
+                // Cancel-safe: received bytes stay in the buffer.
                 answer = connection.receive() => {
                     *heard = Instant::now();
                     match answer.and_then(|answer| waiting.take(&answer, &mut self.seen)) {
@@ -239,13 +237,13 @@ impl Session {
                         Err(error) => break error,
                     }
                 }
-                // Safe to cancel: it takes a call or nothing.
+                // Cancel-safe: no request is lost.
                 call = calls.recv() => {
                     let Some(call) = call else {
                         self.leave(connection).await;
                         return End::Unused;
                     };
-                    // 0 and below have meanings of their own.
+                    // xids of 0 and below are reserved.
                     number = number.checked_add(1).unwrap_or(1);
                     let mut bytes = Writer::default().int(number).int(call.op);
                     bytes.0.extend_from_slice(&call.body);
@@ -273,7 +271,7 @@ impl Session {
         End::Failed(error)
     }
 
-    /// Ends the session unless it is to outlive its clients.
+    /// Closes the session unless it is detached.
     async fn leave(&self, connection: &mut Connection) {
         if self.detached {
             return;
@@ -289,7 +287,7 @@ impl Session {
     }
 }
 
-/// Tells everybody that the session is over.
+/// Fails all queued requests and publishes the end of the session.
 fn close(calls: &mut mpsc::UnboundedReceiver<Call>, states: &watch::Sender<State>, error: &Error) {
     calls.close();
     while let Ok(call) = calls.try_recv() {
@@ -298,23 +296,23 @@ fn close(calls: &mut mpsc::UnboundedReceiver<Call>, states: &watch::Sender<State
     states.send_replace(State::Over(error.clone()));
 }
 
-/// Those who wait for something on one connection.
+/// The pending requests and watchers of one connection.
 #[derive(Default)]
 struct Waiting {
-    /// For answers, which come in the order of the calls.
+    /// In request order, which is also the order of responses.
     answers: VecDeque<(i32, Answer)>,
-    /// For changes.
     watchers: Vec<Watcher>,
 }
 
 impl Waiting {
     fn add(&mut self, number: i32, call: Call) {
         self.answers.push_back((number, call.answer));
-        // Before the answer: a change may be told first. Where the call fails, the other end is dropped.
+        // Register now, because a notification may arrive before the response. If the request fails, the caller drops
+        // the receiver.
         self.watchers.extend(call.watch);
     }
 
-    /// Hands out what a server sent; an error ends the connection.
+    /// Dispatches a server message. An error closes the connection.
     fn take(&mut self, bytes: &[u8], seen: &mut i64) -> Result<(), Error> {
         let mut reader = Reader(bytes);
         let (number, change, code) = (reader.int()?, reader.long()?, reader.int()?);

@@ -1,8 +1,9 @@
-//! [pure] The bytes of the protocol: big-endian numbers, texts and lists with their length in front (ZooKeeper calls it jute).
+//! [pure] ZooKeeper's wire encoding (jute):
+//! big-endian integers, and length-prefixed strings and lists.
 
 use crate::Error;
 
-/// Numbers of the calls.
+/// Request opcodes.
 pub(crate) mod op {
     pub(crate) const CREATE: i32 = 1;
     pub(crate) const DELETE: i32 = 2;
@@ -18,31 +19,30 @@ pub(crate) mod op {
     pub(crate) const CLOSE: i32 = -11;
 }
 
-/// What the servers know about a node.
+/// A node's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stat {
-    /// Number of the change that wrote its value last.
+    /// The zxid of the last change to the value.
     pub mzxid: i64,
     /// How often its value was written.
     pub version: i32,
-    /// The session that it ends with; 0 for a node that stays.
+    /// The owning session; 0 for a persistent node.
     pub ephemeral_owner: i64,
-    /// How many nodes are directly below it.
     pub num_children: i32,
 }
 
-/// Who may do what with a new node.
+/// The ACL of a new node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Everybody may do everything.
+    /// All clients have all permissions.
     Everybody,
-    /// Everybody may read; only the user who made it may change it.
+    /// All clients may read; only the creator may write.
     Readable,
-    /// Only the user who made it may read or change it.
+    /// Only the creator may read or write.
     Owner,
 }
 
-/// Builds the bytes of a call.
+/// Encodes a request.
 #[derive(Debug, Default)]
 pub(crate) struct Writer(pub(crate) Vec<u8>);
 
@@ -62,9 +62,9 @@ impl Writer {
         self
     }
 
-    /// A text or a value.
+    /// Appends a length-prefixed string or buffer.
     pub(crate) fn bytes(self, bytes: &[u8]) -> Self {
-        // A value of more than 2 GiB does not fit into memory twice, and servers refuse more than 1 MiB.
+        // Saturating is harmless: servers reject values above 1 MiB anyway.
         let mut written = self.int(i32::try_from(bytes.len()).unwrap_or(i32::MAX));
         written.0.extend_from_slice(bytes);
         written
@@ -87,13 +87,13 @@ impl Writer {
         }
     }
 
-    /// The bytes with their length in front, as they are sent.
+    /// Prepends the length for sending.
     pub(crate) fn frame(self) -> Vec<u8> {
         Self::default().bytes(&self.0).0
     }
 }
 
-/// Reads the bytes of an answer.
+/// Decodes a response.
 #[derive(Debug)]
 pub(crate) struct Reader<'b>(pub(crate) &'b [u8]);
 
@@ -120,7 +120,7 @@ impl<'b> Reader<'b> {
         self.array().map(|[byte]| byte != 0)
     }
 
-    /// A text or a value; a length of -1 means there is none.
+    /// Reads a length-prefixed string or buffer. Length -1 means null and reads as empty.
     pub(crate) fn bytes(&mut self) -> Result<&'b [u8], Error> {
         match self.int()? {
             -1 => Ok(&[]),
@@ -157,9 +157,9 @@ impl<'b> Reader<'b> {
     }
 }
 
-/// The first frame in `received` without its length; `None` until it is whole.
+/// The body of the first frame in `received`; `None` while it is incomplete.
 pub(crate) fn frame(received: &[u8]) -> Result<Option<&[u8]>, Error> {
-    /// 64 MiB: far more than any list of nodes; a longer one comes from something that is no ZooKeeper.
+    /// 64 MiB: far more than any list of nodes. A longer frame means that the peer is not ZooKeeper.
     const LONGEST: usize = 64 * 1024 * 1024;
     let Some((length, rest)) = received.split_first_chunk::<4>() else {
         return Ok(None);
