@@ -1,4 +1,5 @@
-//! Asks the container engine, and the instances for their health.
+//! Observes containers: `docker` is the client for the engine,
+//! and `probe` runs health checks.
 
 pub(crate) mod docker;
 pub(crate) mod probe;

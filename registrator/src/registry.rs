@@ -1,7 +1,6 @@
-//! The shell around the registry: runs sessions one after the other, whatever is at the other end. A session is the right
-//! to speak for this node together with what hangs on that right. Inside one, transactions run with deadlines; when
-//! anything breaks, the agent is told, and the next session starts from what the registry really holds. Decides nothing.
-//! `registry/backend.rs` is what it asks of each kind of registry.
+//! Runs one registry session after another and executes the agent's requests in it. A session is the exclusive right to
+//! write this node's keys, which expire with it. After a failure, the next session starts from what the registry
+//! actually holds. Each kind of registry implements `registry/backend.rs`.
 
 mod announce;
 mod backend;
@@ -32,7 +31,7 @@ pub(crate) use upstreams::Upstreams;
 
 /// 5 s: a registry with a leader answers within milliseconds; etcd itself gives up after 7 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// 100 ms, 2 s: a registry that restarts is back within seconds, and what changed meanwhile waits for it.
+/// 100 ms, 2 s: a restarting registry is back within seconds, and pending writes are waiting for it.
 const RETRY_FLOOR: Duration = Duration::from_millis(100);
 const RETRY_CEILING: Duration = Duration::from_secs(2);
 
@@ -66,11 +65,11 @@ pub(crate) struct Registry {
     orders: UnboundedReceiver<Order>,
     /// How many [`Input::Leased`] were sent.
     told: u64,
-    /// The last session, for a farewell.
+    /// The current session, kept for [`Registry::leave`].
     last: Option<Arc<dyn Session>>,
 }
 
-/// Until when the registry keeps the keys without hearing from us. Clones share it.
+/// The time at which the keys expire unless the session is renewed. Shared between clones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SessionExpiry(Arc<Mutex<Option<Instant>>>);
 
@@ -85,14 +84,13 @@ impl SessionExpiry {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = until;
     }
 
-    /// Heard of again: it keeps them for as long as this.
+    /// Records a renewal that is valid for `left`.
     fn hear(&self, left: Duration) {
         self.set(Some(Instant::now() + left));
     }
 }
 
 impl Registry {
-    /// A registry that takes `orders` and tells `facts`.
     #[must_use]
     pub(crate) fn new(
         backend: Box<dyn Backend>,
@@ -112,8 +110,7 @@ impl Registry {
         }
     }
 
-    /// Runs sessions for ever. Safe to cancel at any time: what was under way may or may not have
-    /// happened, which the next session finds out.
+    /// Runs sessions forever. Safe to cancel: the next session discovers the outcome of requests in flight.
     pub(crate) async fn run(&mut self) {
         let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, rand_seed());
         loop {
@@ -131,11 +128,8 @@ impl Registry {
         }
     }
 
-    /// Says good-bye when a session is had. With `revoke` all keys go at once; without, they stay for their time to
-    /// live, and the next agent finds that this one is gone.
-    ///
-    /// # Errors
-    /// What the registry said.
+    /// Ends the current session, if any. With `revoke`, all keys are deleted immediately. Otherwise they stay until
+    /// their TTL expires, and the next agent can adopt them without waiting.
     pub(crate) async fn leave(&self, revoke: bool) -> Result<(), String> {
         match &self.last {
             Some(session) => session.leave(revoke).await,
@@ -143,7 +137,7 @@ impl Registry {
         }
     }
 
-    /// One session; returns why it ended.
+    /// Runs one session and returns why it ended.
     async fn session(&mut self, opened: Opened) -> String {
         let session = opened.session;
         self.last = Some(Arc::clone(&session));
@@ -157,7 +151,7 @@ impl Registry {
         let mut tasks: JoinSet<Outcome> = JoinSet::new();
         loop {
             tokio::select! {
-                // Safe to cancel: `recv` and `join_next` hand out an item or nothing.
+                // Safe to cancel: `recv` and `join_next` lose no item.
                 Some(order) = self.orders.recv() => {
                     if order.seen < began {
                         continue;
@@ -206,7 +200,7 @@ impl Registry {
     }
 
     fn tell(&self, fact: Input) {
-        // Nobody listens any more only when the agent stops.
+        // Fails only during shutdown.
         let _ = self.facts.send(fact);
     }
 }

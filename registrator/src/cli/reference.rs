@@ -1,5 +1,5 @@
-//! What the registrator takes beside the flags that clap declares, for `muster reference`: verbs, upstream's flags, labels, keys
-//! of its files, routes, metrics. Made from the tables that the readers use; examples are values they take.
+//! The registrator's entries for `muster reference`, other than clap's flags: verbs, compatibility flags, labels, file
+//! keys, routes and metrics. Built from the parsers' tables, with valid example values.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use crate::settings::config::FILE_KEYS;
 use crate::settings::config::verbs::VERBS;
 use crate::settings::upstream::{SWITCHES, VALUES};
 
-/// Labels and variables of gliderlabs registrator. Any other name below `SERVICE_` becomes an attribute of the record;
-/// those of checks are what a registry in Consul reads.
+/// Labels and variables of gliderlabs registrator. Any other `SERVICE_*` name becomes an attribute of the record. The
+/// `CHECK_*` ones are used with Consul.
 const OF_UPSTREAM: [(&str, &str); 26] = [
     ("NAME", "web"),
     ("ID", "web-1"),
@@ -43,7 +43,7 @@ const OF_UPSTREAM: [(&str, &str); 26] = [
     ("CHECK_INITIAL_STATUS", "passing"),
 ];
 
-/// One service of the file that `--services` names, with every key there is.
+/// An entry of the `--services` file that uses every key.
 const SERVICE: &str = r#"{"name":"db","address":"10.0.0.9","port":5432,"proto":"tcp","id":"db-1","tags":["a"],"meta":{"k":"v"},"check":{"tcp":true},"weight":1,"priority":1,"maintenance":false,"route":"db.example.com"}"#;
 
 /// Every entry, as its kind and its text.
@@ -112,7 +112,7 @@ fn labels() -> Vec<String> {
         .collect()
 }
 
-/// A value that a label takes.
+/// Returns a valid example value for a label.
 fn value(key: &str) -> &'static str {
     match key {
         "enable" | "maintenance" => "true",
@@ -161,7 +161,7 @@ fn setting(key: &str) -> String {
     format!("{{\"{key}\":\"{value}\"}}")
 }
 
-/// Of the page as it is before anything happened; every name is there from the start.
+/// Reads the names from the metrics of an empty status, which already has all of them.
 fn names_of_metrics() -> BTreeSet<String> {
     let page = metrics(&Status::default(), None);
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));

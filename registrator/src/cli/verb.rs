@@ -1,6 +1,5 @@
-//! What `muster registrator <verb>` does beside running the agent: questions about containers, and orders that go over
-//! the store to whichever agent they concern. Each runs by itself, with the settings of the agent
-//! that runs for this node where there is one (`verb/beside.rs`).
+//! Dispatches `muster registrator <verb>`. A verb inspects containers, or writes an override that the agents read from
+//! the store. It runs as a separate process, with the running agent's settings if there is one (`verb/beside.rs`).
 
 pub(crate) mod address;
 mod beside;
@@ -16,14 +15,12 @@ use std::process::ExitCode;
 use crate::settings::config::verbs::{VERBS, verbs};
 use crate::settings::config::{Args, Config, ConfigError};
 
-/// Done.
 const DONE: u8 = 0;
-/// It did not work, or something is wrong.
 const FAILED: u8 = 1;
-/// `plan`: something would change. Wrong usage has the same status, as everywhere.
+/// Exit status of `plan` when there are changes. Usage errors have the same status.
 const WOULD_CHANGE: u8 = 2;
 
-/// Flags that every verb heeds, by their ids.
+/// Ids of the flags that apply to every verb.
 const OF_ALL: [&str; 10] = [
     "endpoints",
     "user",
@@ -37,7 +34,7 @@ const OF_ALL: [&str; 10] = [
     "json",
 ];
 
-/// Flags that one verb heeds beside those.
+/// Ids of the additional flags of one verb.
 fn flags_of(verb: &str) -> &'static [&'static str] {
     match verb {
         "drain" => &["wait", "then", "expires", "reason", "timeout"],
@@ -47,8 +44,7 @@ fn flags_of(verb: &str) -> &'static [&'static str] {
     }
 }
 
-/// The command line of one verb as its help shows it: without the flags that only the agent needs. `None` for a word that is no
-/// verb, and for `run`, which is the agent.
+/// Returns the clap command for a verb's help, with agent-only flags hidden. `None` for `run` and unknown verbs.
 #[must_use]
 pub fn declared(verb: &str) -> Option<clap::Command> {
     let verbs = VERBS.into_iter().filter(|(name, ..)| *name != "run");
@@ -62,7 +58,7 @@ pub fn declared(verb: &str) -> Option<clap::Command> {
         }
         false => "",
     };
-    let rest = "The agent's other flags are taken too: muster registrator --help";
+    let rest = "The agent's other flags are accepted too: muster registrator --help";
     let command = all.mut_args(|arg| {
         let is_hidden = !heeded(arg.get_id().as_str());
         arg.hide(is_hidden)
@@ -73,17 +69,17 @@ pub fn declared(verb: &str) -> Option<clap::Command> {
     Some(command.after_help(format!("{targets}{rest}")))
 }
 
-/// With a capital letter.
+/// Capitalizes the first letter.
 fn sentence(text: &str) -> String {
     let mut chars = text.chars();
     let first = chars.next().into_iter().flat_map(char::to_uppercase);
     first.chain(chars).collect()
 }
 
-/// What a verb gives back.
+/// A verb's exit status, or an error message.
 type Done = Result<u8, String>;
 
-/// The program: a verb, or else the agent.
+/// Runs the given verb, or the agent if there is none.
 #[must_use]
 pub fn main(args: &Args) -> ExitCode {
     run(args).unwrap_or_else(|| crate::daemon::run::main(args))
@@ -98,11 +94,11 @@ fn run(args: &Args) -> Option<ExitCode> {
     let Some((_, wanted, _)) = VERBS.iter().find(|(name, ..)| name == verb) else {
         return Some(fail(
             2,
-            &format!("{verb:?} is no verb and no registry"),
+            &format!("{verb:?} is not a verb or a registry URI"),
             Some(help(verb)),
         ));
     };
-    // A target and a number are two words, a file is one.
+    // Each `<…>` in the usage is one operand.
     let count = if wanted.is_empty() {
         0
     } else {
@@ -112,7 +108,7 @@ fn run(args: &Args) -> Option<ExitCode> {
         let usage = format!("usage: registrator {verb} {wanted}");
         return Some(fail(
             2,
-            &format!("{verb} takes {count} words, not {}", operands.len()),
+            &format!("{verb} takes {count} argument(s), not {}", operands.len()),
             Some(usage),
         ));
     }
@@ -150,7 +146,8 @@ fn run(args: &Args) -> Option<ExitCode> {
     Some(answer(done))
 }
 
-/// Where no store is named, the one that `muster ctl` and its like ask in this shell: who looks at one must not drain another.
+/// Falls back to the `ETCDCTL_*` variables if no store is given, so that verbs use the same store as `muster ctl` in
+/// this shell.
 #[must_use]
 pub fn of_clients(args: &Args) -> Args {
     let mut args = args.clone();
@@ -178,7 +175,7 @@ fn answer(done: Done) -> ExitCode {
     }
 }
 
-/// What to write instead of a word that is no verb.
+/// Returns the hint for an unknown verb.
 fn help(word: &str) -> String {
     let near = VERBS
         .iter()

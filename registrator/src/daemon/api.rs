@@ -1,5 +1,5 @@
-//! A small HTTP API over the latest status: is it alive, is it in sync, what are its numbers, what is
-//! registered. Reads the status and nothing else, so it answers while everything else is stuck.
+//! The agent's HTTP API: liveness, readiness, metrics, status and journal. Only `/explain` needs the agent's loop, so
+//! the other paths respond even when the loop is stuck.
 
 use diagnostics::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
 use tokio::net::TcpListener;
@@ -11,17 +11,17 @@ use crate::decide::status::Status;
 use crate::registry::SessionExpiry;
 use crate::rules::explain::Explanation;
 
-/// A question about one container, and where the answer goes.
+/// A container's name, and the channel for its explanation.
 pub(crate) type Ask = (String, oneshot::Sender<Option<Explanation>>);
 
-/// What the API reads.
+/// The data behind the API.
 #[derive(Clone, Debug)]
 pub(crate) struct Sources {
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) journal: Journal,
-    /// Of each engine's session.
+    /// One per engine.
     pub(crate) expiry: Vec<SessionExpiry>,
-    /// Each engine's loop.
+    /// One queue per engine's loop.
     pub(crate) asks: Vec<mpsc::Sender<Ask>>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) const ROUTES: [&str; 7] = [
     "/prometheus/targets",
 ];
 
-/// Serves for ever. Safe to cancel at any time.
+/// Serves forever. Safe to cancel at any time.
 pub(crate) async fn serve(listener: TcpListener, sources: Sources) {
     let answer = move |path: &str| {
         let (sources, path) = (sources.clone(), path.to_owned());
@@ -50,7 +50,7 @@ pub(crate) async fn serve(listener: TcpListener, sources: Sources) {
     http::serve(listener, answer).await;
 }
 
-/// What the agent says about a container.
+/// Serves `/explain/<container>`.
 async fn explained(sources: &Sources, name: &str) -> Response {
     let mut ready = true;
     for engine in &sources.asks {
@@ -74,7 +74,7 @@ async fn explained(sources: &Sources, name: &str) -> Response {
     }
 }
 
-/// The shortest time left to a session; `None` when one is missing.
+/// Returns the shortest remaining TTL; `None` if an engine has no session.
 fn shortest(expiry: &[SessionExpiry]) -> Option<std::time::Duration> {
     let left: Option<Vec<_>> = expiry.iter().map(SessionExpiry::left).collect();
     left?.into_iter().min()
@@ -102,12 +102,11 @@ fn answer(path: &str, sources: &Sources) -> Response {
             let subject = path.trim_start_matches("/journal/");
             (StatusCode::OK, JSON, sources.journal.to_json(Some(subject)))
         }
-        // Prometheus keeps its old list when this fails, and an agent that has not seen everything
-        // yet would empty it.
+        // Prometheus keeps its old targets on an error, but would accept an incomplete list.
         "/prometheus/targets" if !status.synced => (
             StatusCode::SERVICE_UNAVAILABLE,
             TEXT,
-            "the first look at all containers is not finished\n".to_owned(),
+            "the initial sync of containers is not finished\n".to_owned(),
         ),
         "/prometheus/targets" => (StatusCode::OK, JSON, status.targets()),
         _ => (
@@ -125,7 +124,7 @@ fn not_ready(status: &Status) -> Option<String> {
     } else if !status.store.up {
         Some(format!("store: {}", status.store.detail))
     } else if !status.synced {
-        Some("the first look at all containers is not finished".to_owned())
+        Some("the initial sync of containers is not finished".to_owned())
     } else if status.pending > 0 {
         Some(format!("{} containers wait for the store", status.pending))
     } else {
@@ -167,7 +166,7 @@ mod tests {
         status.engine = up.clone();
         assert!(not_ready(&status).unwrap().starts_with("store"));
         status.store = up;
-        assert!(not_ready(&status).unwrap().starts_with("the first look"));
+        assert!(not_ready(&status).unwrap().starts_with("the initial sync"));
         status.synced = true;
         status.pending = 2;
         assert!(not_ready(&status).unwrap().starts_with("2 containers"));

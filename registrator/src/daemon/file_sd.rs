@@ -1,5 +1,5 @@
-//! The file that Prometheus' `file_sd` reads: the same list as `/prometheus/targets`, replaced in one step whenever it
-//! changes. Decides nothing.
+//! Writes the file for Prometheus' `file_sd`. It has the same content as `/prometheus/targets`, and is replaced
+//! atomically on every change.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use crate::decide::status::Status;
 
-/// Keeps the file for ever. Safe to cancel at any time: a file that was not renamed yet is written again next time.
+/// Keeps the file up to date. Safe to cancel: a leftover temporary file is overwritten next time.
 pub(crate) async fn keep(path: Option<&Path>, mut status: watch::Receiver<Status>) {
     let Some(path) = path else {
         return std::future::pending().await;
@@ -17,7 +17,7 @@ pub(crate) async fn keep(path: Option<&Path>, mut status: watch::Receiver<Status
         if status.changed().await.is_err() {
             return std::future::pending().await;
         }
-        // An agent that has not seen everything yet would empty the list.
+        // Before the first sync, the list would be incomplete.
         let text = {
             let status = status.borrow_and_update();
             status.synced.then(|| status.targets())

@@ -1,4 +1,5 @@
-//! The last changes with their cause, for people who come too late for the log.
+//! A ring buffer of the agent's recent log lines,
+//! served at `/journal`.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +25,7 @@ struct Entry {
 }
 
 impl Journal {
-    /// Adds a change that happened at `wall_nanos`; the oldest one goes when it is full.
+    /// Adds an entry, dropping the oldest if the buffer is full.
     pub(crate) fn add(&self, wall_nanos: i64, note: &Note) {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if entries.len() == ENTRIES_MAX {
@@ -42,7 +43,7 @@ impl Journal {
         });
     }
 
-    /// All of it, oldest first, about one container or everything.
+    /// Returns the entries, oldest first, optionally filtered by subject.
     pub(crate) fn to_json(&self, subject: Option<&str>) -> String {
         let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let of = entries

@@ -1,4 +1,5 @@
-//! The latest status in Prometheus' text format 0.0.4.
+//! The agent's metrics in Prometheus' text format 0.0.4,
+//! derived from the latest status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,6 @@ use crate::decide::latency::BOUNDS_MS;
 use crate::decide::status::Status;
 use crate::decide::work::BOUNDS_US;
 
-/// Prometheus text format 0.0.4.
 pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
     let mut page = Exposition::default();
     let named = |name: &str| format!("muster_registrator_{name}");
@@ -66,7 +66,7 @@ pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
         ),
         (
             "faults",
-            "Things that are wrong.",
+            "Current faults, as listed at /status.",
             Kind::Gauge,
             status.faults.len() as u64,
         ),
@@ -84,19 +84,19 @@ pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
         ),
         (
             "gaps_total",
-            "Times without an event stream.",
+            "Interruptions of the event stream.",
             Kind::Counter,
             counts.gaps,
         ),
         (
             "overflows_total",
-            "Times the engine had forgotten events of a gap.",
+            "Reconnects at which the engine could not replay all missed events.",
             Kind::Counter,
             counts.overflows,
         ),
         (
             "lists_total",
-            "Lists of all containers.",
+            "Full container listings.",
             Kind::Counter,
             counts.lists,
         ),
@@ -152,7 +152,7 @@ pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
     page.labelled(
         &named("events_by_action_total"),
         Kind::Counter,
-        "Events received, by what happened.",
+        "Events received, by action.",
         actions,
     );
     let mut states: BTreeMap<String, u64> = BTreeMap::new();
@@ -170,7 +170,7 @@ pub(crate) fn metrics(status: &Status, lease: Option<Duration>) -> String {
     );
 
     let (name, work) = (named("reconcile_seconds"), &status.work);
-    page.metric(&name, Kind::Histogram, "Time spent deciding, per fact.");
+    page.metric(&name, Kind::Histogram, "Time spent handling one input.");
     let bounds = BOUNDS_US.map(|bound| Duration::from_micros(bound).as_secs_f64());
     let buckets = bounds.into_iter().zip(work.counts().iter().copied());
     let sum = Duration::from_nanos(work.nanos).as_secs_f64();

@@ -1,6 +1,5 @@
-//! Ties the parts together: facts from engine, store and clock go through one queue into the agent,
-//! its orders go out, its picture is published. Nothing here decides, and nothing in the loop waits
-//! for I/O.
+//! The agent's event loop. Inputs from engine, registry and timers reach the state machine through one queue; the loop
+//! executes its effects and publishes its status. The loop never waits for I/O.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -33,18 +32,18 @@ use crate::settings::config::{self, Args, Config, StopPolicy};
 use crate::system::clock::{rand_seed, wall_nanos};
 use crate::system::host;
 
-/// 20 ms between two pictures: people and tests see a change at once, and a thousand changes in a
-/// burst do not cost a thousand pictures.
+/// 20 ms between status updates: a change shows immediately, but a burst of a thousand changes does not build a
+/// thousand statuses.
 const PICTURE_PERIOD: Duration = Duration::from_millis(20);
-/// 256 facts per turn: bounds the time between two looks at the clock.
+/// 256 inputs per turn: bounds how long timers can be delayed.
 const FACTS_PER_TURN: usize = 256;
-/// 5 s: a farewell to a store that does not answer must not hold up a shutdown.
+/// 5 s: an unresponsive store must not block a shutdown.
 const FAREWELL: Duration = Duration::from_secs(5);
 
-/// 16 questions wait for the loop; more wait in their connections.
+/// 16 explain requests are queued; further ones wait in their connections.
 const ASKS_MAX: usize = 16;
 
-/// What the loop shares with those who look from outside.
+/// State that the loop shares with the HTTP API.
 struct Outside {
     journal: Journal,
     expiry: SessionExpiry,
@@ -60,16 +59,13 @@ pub struct Agent {
     main: JoinHandle<()>,
     api: Option<JoinHandle<()>>,
     listening: Option<std::net::SocketAddr>,
-    /// Questions to the loop of each engine.
+    /// Explain requests, one queue per engine.
     asks: Vec<mpsc::Sender<Ask>>,
 }
 
 impl Agent {
-    /// Starts it on the current tokio runtime and returns at once; engine and store are tried for
-    /// ever in the background.
-    ///
-    /// # Errors
-    /// When the HTTP API's address cannot be listened on.
+    /// Starts the agent on the current tokio runtime and returns immediately. Connections to engine and store are
+    /// retried in the background. Fails if the HTTP API's address cannot be bound.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -117,7 +113,7 @@ impl Agent {
                 // Both are safe to cancel: they only show what the parts have published.
                 () = one_picture(pictures, publish) => {}
                 () = file_sd::keep(config.file_sd.as_deref(), watched) => {}
-                // Safe to cancel: it hands out the end of a part or nothing. All have ended when it is over.
+                // Safe to cancel: `join_next` loses no result. Completes when all parts have ended.
                 () = async { while parts.join_next().await.is_some() {} } => {}
             }
         });
@@ -135,7 +131,7 @@ impl Agent {
         })
     }
 
-    /// The latest picture, and every later one.
+    /// Subscribes to the status.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<Status> {
         self.status.clone()
@@ -147,7 +143,7 @@ impl Agent {
         self.listening
     }
 
-    /// Whether the loop of each engine still takes questions; does not return while one hangs.
+    /// Whether every engine's loop still responds. Does not return while one hangs.
     pub(crate) async fn answers(&self) -> bool {
         for asks in &self.asks {
             let (answer, answered) = oneshot::channel();
@@ -159,9 +155,9 @@ impl Agent {
         true
     }
 
-    /// Stops it; returns when nothing of it runs any more, within about 5 s.
+    /// Stops the agent and waits for its tasks, about 5 s at most.
     pub async fn stop(self, policy: StopPolicy) {
-        // The receiver lives in the main task; when that is gone there is nothing left to tell.
+        // Fails only if the main task has already ended.
         let _ = self.policy.send(policy);
         self.stop.cancel();
         if let Some(api) = self.api {
@@ -171,7 +167,7 @@ impl Agent {
     }
 }
 
-/// Shows the pictures of several parts as one, for ever.
+/// Publishes the merged status of several engines whenever one changes.
 async fn one_picture(mut parts: Vec<watch::Receiver<Status>>, publish: watch::Sender<Status>) {
     if parts.is_empty() {
         return std::future::pending().await;
@@ -185,7 +181,7 @@ async fn one_picture(mut parts: Vec<watch::Receiver<Status>>, publish: watch::Se
         let changes = parts.iter_mut().map(|part| Box::pin(part.changed()));
         let (change, ..) = futures::future::select_all(changes).await;
         if change.is_err() {
-            // A part has ended, which they do together.
+            // A part has ended, so all are shutting down.
             return std::future::pending().await;
         }
     }
@@ -207,7 +203,6 @@ pub struct StartError {
 }
 
 impl StartError {
-    /// What a person can do about it.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         Some("choose another address with --listen".to_owned())
@@ -228,7 +223,7 @@ async fn run(
         Some(node) => node.clone(),
         None => {
             tokio::select! {
-                // Safe to cancel: it only asks.
+                // Safe to cancel: it only reads.
                 name = engine.host_name(|why| tell_nameless(&publish, why)) => name,
                 () = stop.cancelled() => return,
             }
@@ -268,7 +263,7 @@ async fn run(
         preference: config.preference.clone(),
     };
     tokio::select! {
-        // All are safe to cancel: what they had under way, a later session finds out.
+        // All are safe to cancel: a later session discovers the outcome of requests in flight.
         () = agent_loop.run(inbox, &publish) => {}
         () = engine.follow() => {}
         () = registry.run() => {}
@@ -278,14 +273,16 @@ async fn run(
     match tokio::time::timeout(FAREWELL, registry.leave(revoke)).await {
         Ok(Ok(())) if revoke => tracing::info!("revoked the lease: all keys are gone"),
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!("{error}: keys go when their time is over"),
+        Ok(Err(error)) => tracing::warn!("{error}; the keys expire after their TTL"),
         Err(_) => {
-            tracing::warn!("farewell to the store: no answer; keys go when their time is over");
+            tracing::warn!(
+                "timed out closing the registry session; the keys expire after their TTL"
+            );
         }
     }
 }
 
-/// The registry that the settings name, for the node with this id and name.
+/// Creates the configured backend for the node with this id and name.
 pub(crate) fn backend(
     config: &Config,
     id: &str,
@@ -346,14 +343,14 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     rules
 }
 
-/// Without the engine there is no name for this node, and without a name no lease.
+/// Reports that the engine is unreachable at startup. The node's name, and so the lease, depend on it.
 fn tell_nameless(publish: &watch::Sender<Status>, why: String) {
     publish.send_if_modified(|status| {
         let new = status.engine.detail != why;
         if new {
             tracing::warn!("engine: not reachable, trying again: {why}");
             status.engine.detail.clone_from(&why);
-            "waits for the engine, which knows this node's name"
+            "waiting for the engine to report this node's name"
                 .clone_into(&mut status.store.detail);
             status.faults = vec![Fault {
                 subject: "engine".to_owned(),
@@ -370,17 +367,16 @@ struct Loop {
     machine: Machine,
     engine: Engine,
     orders: mpsc::UnboundedSender<Order>,
-    /// How many [`Input::Leased`] went in.
+    /// Number of [`Input::Leased`] handled so far.
     seen: u64,
     /// Zero of the machine's clock.
     began: Instant,
-    /// Where answers of checks go.
+    /// Receives probe results.
     facts: mpsc::UnboundedSender<Input>,
     journal: Journal,
-    /// Questions about single containers.
     asked: mpsc::Receiver<Ask>,
     work: Work,
-    /// Where the host's addresses are looked for.
+    /// The interface whose addresses are the host's.
     interface: Option<String>,
     preference: Preference,
 }
@@ -400,7 +396,7 @@ impl Loop {
                 .next_deadline()
                 .map(|ms| self.began + Duration::from_millis(ms));
             tokio::select! {
-                // Safe to cancel: it hands out a fact or nothing.
+                // Safe to cancel: `recv` loses no message.
                 fact = inbox.recv() => {
                     let Some(fact) = fact else { return };
                     self.take(fact, &mut effects);
@@ -415,9 +411,9 @@ impl Loop {
                     self.take(Input::Tick, &mut effects);
                     next_picture.get_or_insert(last_picture + PICTURE_PERIOD);
                 }
-                // Safe to cancel: it hands out a question or nothing. Without an API nobody asks.
+                // Safe to cancel: `recv` loses no message.
                 Some((name, answer)) = self.asked.recv() => {
-                    // Whoever asked may have gone.
+                    // The client may have disconnected.
                     let _ = answer.send(self.machine.explain(&name));
                 }
                 () = until(next_picture) => {
@@ -434,7 +430,7 @@ impl Loop {
     fn take(&mut self, fact: Input, effects: &mut Vec<Effect>) {
         self.seen += u64::from(matches!(fact, Input::Leased { .. }));
         if matches!(fact, Input::EngineUp | Input::Listed { .. }) {
-            // Routes change rarely, and looking costs microseconds.
+            // Addresses can change, and detecting them takes microseconds.
             let addresses = host::addresses(self.interface.as_deref(), &self.preference);
             self.step(Input::HostAddresses(addresses), effects);
         }
@@ -466,7 +462,7 @@ impl Loop {
                 let (engine, facts) = (self.engine.clone(), self.facts.clone());
                 tokio::spawn(async move {
                     let answer = probe::ask(&engine, &check).await;
-                    // Nobody listens any more only when the agent stops.
+                    // Fails only during shutdown.
                     let _ = facts.send(Input::Probed {
                         token,
                         instance: check.instance,
@@ -493,7 +489,7 @@ impl Loop {
     }
 }
 
-/// Waits until then, or for ever.
+/// Sleeps until `then`; forever if it is `None`.
 async fn until(then: Option<Instant>) {
     match then {
         Some(then) => sleep_until(then).await,
@@ -509,8 +505,8 @@ pub(crate) fn main(args: &Args) -> ExitCode {
         Ok(config) => config,
         Err(error) => return fail(2, &error, error.hint()),
     };
-    // One thread: what is to be done in a second takes milliseconds, and memory that one thread gave back is there for the
-    // next use, which that of several threads is not.
+    // One thread is enough for a few milliseconds of work per second. It also reuses freed memory better than several
+    // threads do.
     let runtime = match tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -525,11 +521,11 @@ pub(crate) fn main(args: &Args) -> ExitCode {
             Err(error) => return fail(1, &error, error.hint()),
         };
         tokio::select! {
-            // Ends the waiting, whatever else is under way.
+            // Safe to cancel: it only waits for a signal.
             asked = asked_to_stop() => if let Err(error) = asked {
                 return fail(1, &error, None);
             },
-            // Only tells what it sees.
+            // Safe to cancel: it only reports the status.
             () = systemd::keep(&agent) => {}
         }
         tracing::info!("stopping");
@@ -553,10 +549,7 @@ async fn asked_to_stop() -> std::io::Result<()> {
     Ok(())
 }
 
-#[expect(
-    clippy::print_stderr,
-    reason = "the one line a person needs when nothing runs yet"
-)]
+#[expect(clippy::print_stderr, reason = "startup errors go to the terminal")]
 fn fail(code: u8, error: &dyn std::error::Error, hint: Option<String>) -> ExitCode {
     eprintln!("error: {error}");
     if let Some(hint) = hint {

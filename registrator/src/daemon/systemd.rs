@@ -1,4 +1,5 @@
-//! What systemd is told about the agent.
+//! Reports the agent's status and liveness to systemd.
+//! The protocol is in `diagnostics::systemd`.
 
 use crate::daemon::run::Agent;
 use crate::decide::status::Status;
@@ -8,7 +9,7 @@ pub(crate) async fn keep(agent: &Agent) {
     diagnostics::systemd::keep(agent.status(), line, || agent.answers()).await;
 }
 
-/// The agent as one line.
+/// Returns the line that `systemctl status` shows.
 fn line(status: &Status) -> String {
     match &status.faults[..] {
         [] if status.is_ready() => format!("{} containers registered", status.containers),

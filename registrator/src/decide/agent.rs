@@ -1,15 +1,9 @@
-//! [pure] The agent: brings the registry to what runs. Level-triggered: an event only says which
-//! container to look at again, an inspection says what is true, and the difference to what the store
-//! holds is written, one transaction per container, for as long as it takes.
+//! [pure] The agent keeps the registry in sync with the running containers. It is level-triggered: an event marks a
+//! container for inspection, and the difference to the store is written in one transaction per container. A paused
+//! container counts as not running.
 //!
-//! A paused container counts as not running: nobody is sent to a frozen process, and it is back with
-//! the first look after it is thawed. A crash loop is followed for a few rounds and then held back
-//! until it stays (`agent/damping.rs`).
-//!
-//! `step` takes a fact and appends orders; it never waits, reads no clock and fails never. This file
-//! owns the engine's side (what happened, what a container should have), `agent/inspection.rs` the
-//! looking, `agent/registry.rs` the store's side (claims, transactions, the lease), and
-//! `agent/report.rs` the picture for people.
+//! `step` takes an input and appends effects; it never blocks, reads a clock or fails. This file handles the engine's
+//! events, `agent/inspection.rs` inspections, `agent/registry.rs` writes and the lease, `agent/report.rs` the status.
 
 mod damping;
 mod decided;
@@ -49,16 +43,15 @@ use tracked::{Halted, Look, ToldToStop, Tracked};
 
 /// 64: enough to fill the store's group commit, few enough not to trip its admission limit.
 pub const COMMITS_MAX: usize = 64;
-/// What a person set for the agent, beside the [`Rules`].
+/// Settings of the agent that are not [`Rules`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Milliseconds between two lists of all containers, a belt against events the engine lost.
+    /// Interval between full container listings, which catch events that the engine lost.
     pub resync_ms: u64,
     /// Seeds the jitter of retries.
     pub seed: u64,
 }
 
-/// The agent's whole state.
 #[derive(Debug)]
 pub struct Agent {
     rules: Rules,
@@ -66,40 +59,40 @@ pub struct Agent {
     containers: BTreeMap<Arc<str>, Box<Tracked>>,
     /// Why there is no event stream; `None` while there is one.
     engine_down: Option<String>,
-    /// When the last stream ended, on the clock for waiting; `None` while there is one, and before the first.
+    /// Monotonic time at which the last stream ended; `None` while a stream is open, and before the first.
     gap_since_ms: Option<u64>,
     /// The engine's time of the latest event so far; 0 before the first.
     last_event_nanos: i64,
-    /// A stream was opened again and has not shown that its replay reaches back to that event.
+    /// The stream was reopened, and it is not yet known whether its replay reaches back to that event.
     replay_due: bool,
     /// Wall time at which the event stream was opened: older events are replays.
     stream_nanos: i64,
-    /// The list that was asked for, and whether every container on it is to be looked at.
+    /// The pending list request, and whether every listed container must be inspected.
     listing: Option<(Token, bool)>,
     list_backoff: Backoff,
-    /// Containers of the first list that nobody has looked at yet; `None` before that list.
+    /// Containers of the first listing that have not been inspected yet; `None` before that listing.
     unseen: Option<BTreeSet<String>>,
-    /// Whether all of them were. From then on keys that nobody claims are left over.
+    /// Whether the whole first listing has been inspected. From then on, unclaimed keys are deleted as leftovers.
     synced: bool,
     to_inspect: VecDeque<Arc<str>>,
-    /// Inspections under way. Invariant: the number of containers with [`Look::Asked`].
+    /// Inspections in flight. Invariant: the number of containers in [`Look::Asked`].
     asked: usize,
     /// The lease, while it is held.
     lease: Option<i64>,
-    /// Why the store is away; meaningful while `lease` is `None`.
+    /// Why the store is unavailable; meaningful while `lease` is `None`.
     store_down: String,
-    /// What the registry does not let this user read, and why.
+    /// The data that this user may not read from the registry, with the error.
     hidden: BTreeMap<Secret, String>,
     /// Whether overrides were read once.
     knows_overrides: bool,
     /// Everything on the lease, as last known.
     held: BTreeMap<Arc<str>, Stored>,
-    /// Containers on another one's network, with what they call that one.
+    /// Containers that share another container's network, with the name or id of that container.
     followers: BTreeMap<String, String>,
-    /// Which container answers for a key.
+    /// The container that owns each key.
     owners: BTreeMap<Arc<str>, Arc<str>>,
-    /// Containers that wait for a key which another one answers for, by key. Invariant: those whose
-    /// `contested` has the key; no entry is empty.
+    /// Containers that wait for a key owned by another container, by key. Invariant: matches `Tracked::contested`; no
+    /// set is empty.
     contenders: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// How often a container tried to take its keys.
     #[cfg(test)]
@@ -108,26 +101,25 @@ pub struct Agent {
     flights: BTreeMap<Token, Flight>,
     /// The lease's keys should be read again as soon as no transaction is under way.
     reload_due: bool,
-    /// They are being read: no transaction starts.
+    /// The lease's keys are being read; no transaction may start.
     reloading: bool,
-    /// Transactions ordered so far when the lease's keys were asked for; `None` when nobody asked.
+    /// The value of `ordered` when the lease's keys were requested; `None` if no request is pending.
     checking: Option<u64>,
-    /// Transactions ordered so far.
+    /// Number of transactions started so far.
     ordered: u64,
     /// A transaction ended without an outcome in this session or the last.
     unsure: bool,
-    /// Checks under way, by instance.
+    /// Active health checks, by instance.
     monitors: BTreeMap<String, Monitor>,
     timers: Timers,
     last_token: Token,
     latency: Latency,
     counts: Counts,
-    /// Events by what happened.
+    /// Event counts by action.
     actions: BTreeMap<&'static str, u64>,
 }
 
 impl Agent {
-    /// An agent that knows nothing yet.
     #[must_use]
     pub fn new(rules: Rules, settings: Settings) -> Self {
         Self {
@@ -177,7 +169,7 @@ impl Agent {
         self.timers.next()
     }
 
-    /// Takes one fact and appends what is to be done about it.
+    /// Handles one input and appends the resulting effects.
     pub fn step(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::EngineUp => self.engine_up(now, effects),
@@ -225,8 +217,6 @@ impl Agent {
         self.order_transactions(now, effects);
     }
 
-    // ---- the engine's side ------------------------------------------------------------------
-
     fn engine_up(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.engine_down.take().is_some() {
             note(
@@ -243,7 +233,7 @@ impl Agent {
         self.replay_due = self.last_event_nanos > 0;
         self.stream_nanos = now.wall_nanos;
         self.counts.streams += 1;
-        // Events may have been lost while there was no stream: look at everything once.
+        // Events may have been lost while there was no stream: inspect every container.
         self.list(true, effects);
     }
 
@@ -297,7 +287,7 @@ impl Agent {
                 self.look_again(&summary.id, Change::Content);
             }
         }
-        // The list may be older than an event that came meanwhile, so absence only means "look".
+        // The listing may be older than a recent event, so a missing container is inspected, not removed.
         let absent: Vec<Arc<str>> = self
             .containers
             .keys()
@@ -327,7 +317,7 @@ impl Agent {
     fn happened(&mut self, now: Now, event: &Event, effects: &mut Vec<Effect>) {
         self.counts.events += 1;
         *self.actions.entry(event.action.name()).or_default() += 1;
-        // The replay begins before the latest event, which is therefore in it, unless the engine has forgotten it.
+        // The replay starts before the last event seen, so it contains that event unless the engine has dropped it.
         if std::mem::take(&mut self.replay_due) && event.time_nanos > self.last_event_nanos {
             self.counts.overflows += 1;
         }
@@ -335,13 +325,13 @@ impl Agent {
         let id = event.id.as_str();
         let known = self.containers.contains_key(id);
         if !known && !matches!(event.action, Action::Start | Action::Unpause) {
-            return; // Nothing of it is registered, and nothing of it starts to run.
+            return; // The container is neither registered nor starting.
         }
         let live = event.time_nanos >= self.stream_nanos;
         let keep_ms = self.rules.keep_failed_ms;
         let tracked = self.track(id);
-        // Events of one container are ordered among themselves; one that is not newer is a replay
-        // after a reconnect. It says "look again" like any other, but no more.
+        // The events of one container are ordered, so one that is not newer is a replay after a reconnect. A replay
+        // only triggers an inspection.
         let replay = event.time_nanos <= tracked.mark_nanos;
         let content = matches!(
             event.action,
@@ -357,7 +347,8 @@ impl Agent {
         match event.action {
             Action::Start => {
                 tracked.kept_until_ms = None;
-                // The engine tells of no return to "starting"; what was seen since the start has it already.
+                // The engine sends no event when health returns to "starting". An inspection after the start already
+                // shows it.
                 let unseen = live && !tracked.seen_after(event.time_nanos);
                 let checked = tracked.seen.as_mut().and_then(|seen| seen.health.as_mut());
                 let reset = checked
@@ -370,7 +361,7 @@ impl Agent {
                 self.look_again(id, Change::Process);
             }
             Action::Unpause => self.look_again(id, Change::Process),
-            // Nothing tells a frozen run from a thawed one, as the start of a run tells it from an earlier one.
+            // Unlike a start, a pause leaves no timestamp in the container, so trust the newer inspection.
             Action::Pause if tracked.seen_after(event.time_nanos) => {
                 self.look_again(id, Change::Process);
             }
@@ -387,7 +378,7 @@ impl Agent {
                 self.halt(now, id, event.time_nanos, Halted::Ended, effects);
             }
             Action::Destroy => {
-                // Ids are never used again, so there is nothing left to look at.
+                // Ids are never reused, so no inspection is needed.
                 tracked.halted = Some(Halted::Removed);
                 tracked.kept_until_ms = None;
                 tracked.seen = None;
@@ -411,7 +402,7 @@ impl Agent {
         }
     }
 
-    /// The process ended or froze: its keys go at once, and a look follows.
+    /// The process exited or was paused: deletes its keys immediately, then inspects it.
     fn halt(
         &mut self,
         now: Now,
@@ -433,8 +424,8 @@ impl Agent {
         self.look_again(id, Change::Process);
     }
 
-    /// A signal was sent: if it is the one that ends the container, its keys go at once, long before
-    /// the process does, so that nobody is sent there any more.
+    /// Handles a signal. If it will stop the container, deletes the keys immediately, so that traffic ends before the
+    /// process exits.
     fn drain(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
         if let Some(by_ms) = self.track(id).leaves_by_ms() {
             self.timers.set(Timer::Drained(id.to_owned()), by_ms);
@@ -475,7 +466,7 @@ impl Agent {
                 Timer::Relook(id) => self.look_again(&id, Change::Content),
                 Timer::Drained(id) => {
                     if let Some(tracked) = self.containers.get_mut(id.as_str()) {
-                        // It was told to stop and did not: look, and if it runs it is back.
+                        // The container outlived its stop timeout. It is registered again if it still runs.
                         tracked.told = None;
                         self.look_again(&id, Change::Content);
                     }
@@ -495,12 +486,12 @@ impl Agent {
     }
 }
 
-/// 200 ms, 10 s: a list is one cheap call, and readiness hangs on it.
+/// 200 ms, 10 s: a listing is one cheap call, and readiness depends on it.
 const LIST_RETRY_FLOOR: std::time::Duration = std::time::Duration::from_millis(200);
 const LIST_RETRY_CEILING: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// What the list says about a container's ports, addresses and health, short enough to be kept. That two of 2^64 look the
-/// same is as good as never, and an event tells of most changes before.
+/// Hashes the listed ports, addresses and health of a container, to save memory. A 64-bit collision is negligible, and
+/// most changes also cause an event.
 fn shape_of(summary: &Summary) -> u64 {
     let mut hasher = DefaultHasher::new();
     summary.shape.hash(&mut hasher);

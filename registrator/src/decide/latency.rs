@@ -1,9 +1,9 @@
 //! [pure] How long registrations take: a histogram with fixed buckets from the engine's start event
-//! to the store's acknowledgement, cheap enough to keep for ever and exact enough for p50 and p99.
+//! to the store's acknowledgement, cheap enough to keep forever and exact enough for p50 and p99.
 
 use serde::Serialize;
 
-/// Upper bounds in milliseconds. Dense around the promises (20 ms and 100 ms), coarse beyond.
+/// Upper bounds in milliseconds. Dense around the latency targets (20 ms and 100 ms), coarse beyond.
 pub const BOUNDS_MS: [f64; 22] = [
     1.0, 2.0, 3.0, 4.0, 5.0, 7.5, 10.0, 15.0, 20.0, 25.0, 30.0, 40.0, 50.0, 75.0, 100.0, 150.0,
     250.0, 500.0, 1_000.0, 2_500.0, 10_000.0, 60_000.0,
@@ -12,32 +12,27 @@ pub const BOUNDS_MS: [f64; 22] = [
 /// Counts per bucket.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Latency {
-    /// One count per bound, and one for what is slower than all.
+    /// One count per bound, plus an overflow bucket.
     counts: [u64; BOUNDS_MS.len() + 1],
     sum_ms: f64,
     max_ms: f64,
     last_ms: Option<f64>,
 }
 
-/// What people want to know of it. Milliseconds; percentiles are upper bounds of their bucket.
+/// Percentiles are the upper bounds of their buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct LatencySummary {
-    /// How many were measured.
     pub count: u64,
-    /// The latest.
     pub last_ms: Option<f64>,
-    /// Half were at most this slow.
     pub p50_ms: f64,
-    /// 99 of 100 were at most this slow.
     pub p99_ms: f64,
-    /// The slowest.
     pub max_ms: f64,
 }
 
 impl Latency {
     /// Adds one measurement.
     pub fn record(&mut self, nanos: i64) {
-        // Engine and agent may disagree about the time by a little: never below zero.
+        // The clocks of engine and agent may differ slightly; clamp at zero.
         #[expect(clippy::cast_precision_loss, reason = "microseconds are exact enough")]
         let ms = nanos.max(0) as f64 / 1e6;
         let bucket = BOUNDS_MS
@@ -50,7 +45,7 @@ impl Latency {
         self.last_ms = Some(ms);
     }
 
-    /// Adds what somebody else measured.
+    /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(other.counts) {
             *count += more;
@@ -60,7 +55,7 @@ impl Latency {
         self.last_ms = other.last_ms.or(self.last_ms);
     }
 
-    /// Counts per bucket in the order of [`BOUNDS_MS`]; the last is for what is slower than all.
+    /// Counts per bucket in the order of [`BOUNDS_MS`], then the overflow bucket.
     #[must_use]
     pub fn counts(&self) -> &[u64] {
         &self.counts
@@ -72,7 +67,6 @@ impl Latency {
         self.sum_ms
     }
 
-    /// The summary.
     #[must_use]
     pub fn summary(&self) -> LatencySummary {
         let count: u64 = self.counts.iter().sum();

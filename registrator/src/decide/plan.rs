@@ -1,24 +1,20 @@
-//! [pure] What to write so that the store holds what a container should have: the difference between
-//! wanted and held keys, as transactions whose every write is guarded, so that nothing another
-//! writer put there is overwritten or deleted unseen. Knows neither containers nor the way to the
-//! store.
+//! [pure] Turns the difference between wanted and stored keys into transactions. Every write is guarded by the key's
+//! revision, so another writer's change is never overwritten or deleted unnoticed.
 
 use std::collections::BTreeMap;
 
 use registrator_catalog::record::same_apart_from_time;
 
-/// etcd's default for `--max-txn-ops` is 128: compares, successes and failures of one transaction may each be at most so
-/// many. One compare and one read are for the key that says who speaks for the node.
+/// etcd's default `--max-txn-ops` allows 128 compares and 128 operations per branch. One compare and one read are
+/// reserved for the node's presence key.
 pub const OPS_MAX: usize = 127;
 
-/// A key as the store was last known to hold it.
+/// The last known state of a key in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Its value.
     pub value: Vec<u8>,
-    /// Revision of its last change.
     pub mod_revision: i64,
-    /// Whether it hangs on our lease. A key of ours under another lease would expire with that one.
+    /// Whether the key is attached to our lease. Under another lease it would expire with that lease.
     pub leased: bool,
 }
 
@@ -29,20 +25,18 @@ pub struct Txn {
     pub writes: Vec<Write>,
 }
 
-/// One write and what must hold for it.
+/// A guarded put or delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// The key.
     pub key: String,
     /// The new value; `None` deletes the key.
     pub value: Option<String>,
-    /// Revision of the key's last change as we know it, 0 when it should not exist. The transaction
-    /// happens only if that is still so.
+    /// The mod revision that the key must have for the transaction to commit; 0 if it must not exist.
     pub guard: i64,
 }
 
-/// The transactions that turn `held` into `wanted`; none when they say the same. All in one
-/// transaction as long as it is allowed to be that large; what is new comes before what is old.
+/// Returns the transactions that turn `held` into `wanted`: a single one unless it would exceed [`OPS_MAX`]. Puts come
+/// before deletes.
 #[must_use]
 pub fn plan(wanted: &BTreeMap<String, String>, held: &BTreeMap<String, Held>) -> Vec<Txn> {
     let mut writes = Vec::new();
@@ -61,7 +55,7 @@ pub fn plan(wanted: &BTreeMap<String, String>, held: &BTreeMap<String, Held>) ->
         });
     }
     for (key, held) in held {
-        // A key under another lease is another writer's to delete.
+        // A key under another lease belongs to another writer; leave it.
         if held.leased && !wanted.contains_key(key) {
             writes.push(Write {
                 key: key.clone(),

@@ -1,5 +1,5 @@
-//! [pure] What the agent tells people and the programs around it about itself. Made by
-//! `agent::Agent::status`, shown by `muster up` and by the HTTP API as JSON.
+//! [pure] The agent's status. Built by `agent::Agent::status`,
+//! shown by `muster up`, and served as JSON by the HTTP API.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,26 +15,24 @@ use crate::decide::latency::{Latency, LatencySummary};
 use crate::decide::work::Work;
 use crate::rules::routes::ownership::Claimant;
 
-/// A picture of the agent at one moment.
+/// A snapshot of the agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Status {
     /// Name of this host in the registry.
     pub node: String,
     /// Addresses of this host, those that published ports are registered with.
     pub addresses: Vec<IpAddr>,
-    /// The way to the engine.
     pub engine: Link,
-    /// The way to the store, and the lease.
     pub store: Link,
-    /// Whether every container that ran at the start has been looked at.
+    /// Whether every container that was running at startup has been inspected.
     pub synced: bool,
-    /// Containers that are looked after.
+    /// Number of tracked containers.
     pub containers: usize,
-    /// Containers whose keys in the store are not yet what they should be.
+    /// Number of containers with pending writes.
     pub pending: usize,
-    /// What is registered or about to be, by name of the service.
+    /// Registered and pending instances, by service name.
     pub services: BTreeMap<String, Vec<Instance>>,
-    /// The records behind them in their JSON form, in any order.
+    /// The records of those instances as JSON, in any order.
     #[serde(skip)]
     pub records: Vec<Arc<[u8]>>,
     /// The routes that its containers claim, oldest container first.
@@ -44,23 +42,20 @@ pub struct Status {
     pub routes_refused: usize,
     /// Containers and ports that run but are not registered, with the reason.
     pub skipped: Vec<Skipped>,
-    /// What is wrong.
     pub faults: Vec<Fault>,
     /// From the engine's start event to the store's acknowledgement.
     pub start_to_key: LatencySummary,
     /// The same with all buckets, for metrics.
     #[serde(skip)]
     pub latency: Latency,
-    /// What was done since the agent started.
     pub counts: Counts,
-    /// Events received, by what happened.
+    /// Event counts by action.
     pub actions: BTreeMap<String, u64>,
-    /// What deciding cost.
     pub work: Work,
 }
 
 impl Status {
-    /// One picture of several engines' agents: what counts is added up, what has to hold holds for all of them.
+    /// Merges the statuses of several engines' agents. Counters are summed; a flag is set only if it is set in all.
     #[must_use]
     pub fn of_all(all: Vec<Self>) -> Self {
         let mut all = all.into_iter();
@@ -91,7 +86,7 @@ impl Status {
         whole
     }
 
-    /// What Prometheus is to scrape.
+    /// Returns the Prometheus scrape targets as JSON.
     pub(crate) fn targets(&self) -> String {
         let records = self.records.iter();
         let records: Vec<Record> = records
@@ -122,17 +117,16 @@ impl Status {
     }
 }
 
-/// A way to somebody else.
+/// The state of the connection to the engine or the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Link {
-    /// Whether it works.
     pub up: bool,
-    /// Where to, or why not.
+    /// A description of the connection, or the error.
     pub detail: String,
 }
 
 impl Link {
-    /// Both ways; what is told is what is wrong, if something is.
+    /// Merges two links. If only one is down, its detail wins.
     fn and(self, other: Self) -> Self {
         let detail = match (self.up, other.up) {
             (true, false) => other.detail,
@@ -154,9 +148,7 @@ pub struct Instance {
     pub container: String,
     /// DNS-safe name, unique in the registry.
     pub instance: String,
-    /// Where to reach it.
     pub address: IpAddr,
-    /// At which port.
     pub port: u16,
     /// Whether traffic should go to it.
     pub state: State,
@@ -164,29 +156,28 @@ pub struct Instance {
     pub stored: bool,
 }
 
-/// Something that runs and is not registered.
+/// A running container, or one of its ports, that is not registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Skipped {
     /// Name of the container.
     pub container: String,
-    /// The port, when it is about one.
+    /// `None` if the whole container is skipped.
     pub port: Option<String>,
-    /// Why.
     pub why: String,
 }
 
-/// Something that is wrong.
+/// A problem that needs the operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Fault {
-    /// What it is about: `engine`, `store` or the name of a container.
+    /// `engine`, `store` or the name of a container.
     pub subject: String,
-    /// What is wrong, in one line.
+    /// A one-line description.
     pub text: String,
-    /// What to do about it, if there is something.
+    /// How to fix it.
     pub hint: Option<String>,
 }
 
-/// What was done since the agent started.
+/// Counters since the agent started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
     /// Events received from the engine.
@@ -197,12 +188,11 @@ pub struct Counts {
     pub lists: u64,
     /// Times the event stream was opened.
     pub streams: u64,
-    /// Times there was no event stream between two.
+    /// Interruptions of the event stream.
     pub gaps: u64,
-    /// Milliseconds of all of them together.
+    /// Total duration of those interruptions.
     pub gap_ms: u64,
-    /// Times the engine had forgotten events by the time they were asked for again; the list after each gap shows what
-    /// became of them.
+    /// Reconnects at which the engine could not replay all missed events. The listing after each gap makes up for them.
     pub overflows: u64,
     /// Transactions the store accepted.
     pub commits: u64,
@@ -219,7 +209,6 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Both together.
     fn plus(self, other: Self) -> Self {
         Self {
             events: self.events + other.events,

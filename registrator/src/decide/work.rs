@@ -1,5 +1,5 @@
-//! [pure] What deciding costs the agent: a histogram of the time one fact takes, from a few microseconds for an event to
-//! a second for a thousand containers at once.
+//! [pure] A histogram of the time the agent takes to handle one input: from a few microseconds for an event to a second
+//! for a thousand containers at once.
 
 use serde::Serialize;
 
@@ -8,20 +8,20 @@ pub const BOUNDS_US: [u64; 14] = [
     5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000,
 ];
 
-/// What deciding cost since the agent started.
+/// Time spent handling inputs since the agent started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Work {
-    /// Facts taken.
+    /// Number of inputs handled.
     pub facts: u64,
     /// Nanoseconds spent on them.
     pub nanos: u64,
-    /// Facts per bound, and one for what took longer than all.
+    /// One count per bound, plus an overflow bucket.
     #[serde(skip)]
     counts: [u64; BOUNDS_US.len() + 1],
 }
 
 impl Work {
-    /// One more fact, which took this long.
+    /// Records the duration of one input.
     pub fn record(&mut self, nanos: u64) {
         let bound = BOUNDS_US.iter().position(|bound| nanos <= bound * 1_000);
         self.counts[bound.unwrap_or(BOUNDS_US.len())] += 1;
@@ -29,7 +29,7 @@ impl Work {
         self.nanos += nanos;
     }
 
-    /// Adds what somebody else did.
+    /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
         self.facts += other.facts;
         self.nanos += other.nanos;
@@ -38,7 +38,7 @@ impl Work {
         }
     }
 
-    /// Facts per bound in the order of [`BOUNDS_US`]; the last is for what took longer than all.
+    /// Counts per bucket in the order of [`BOUNDS_US`], then the overflow bucket.
     #[must_use]
     pub fn counts(&self) -> &[u64] {
         &self.counts

@@ -1,9 +1,7 @@
-//! The shell around the container engine: one event stream that is always being read, answers to
-//! lists and inspections, and reconnection for ever. Decides nothing; every fact goes to the agent.
+//! The client for the container engine: follows the event stream, lists and inspects containers, and reconnects.
 //!
-//! Gapless by construction: a stream is opened with `since` a little before the last event seen,
-//! its events are queued from the first, and only then is everything listed. What the engine's ring
-//! of 256 events lost, the list shows.
+//! No change is missed: the stream is opened with `since` shortly before the last event seen, and containers are listed
+//! only afterwards. The listing covers events that fell out of the engine's ring of 256.
 
 mod inspect;
 mod refusal;
@@ -32,15 +30,15 @@ use crate::settings::config::{Config, EngineTls};
 use crate::system::clock::{rand_seed, wall_nanos};
 use crate::system::listening;
 
-/// 5 s of events are replayed on every reconnect: more than publishing can lag behind the clock.
+/// 5 s of events are replayed on every reconnect: more than an event's delivery lags behind its timestamp.
 const OVERLAP_NANOS: i64 = 5_000_000_000;
-/// 60 s before our own start: a container that was told to stop then may still be draining.
+/// 60 s of events are replayed at startup: a container that got a stop signal then may still be draining.
 const LOOK_BACK_NANOS: i64 = 60_000_000_000;
-/// 10 s without an event: socket proxies cut quiet streams without telling, a ping finds out.
+/// Ping after 10 s without an event: socket proxies drop idle streams silently.
 const IDLE: Duration = Duration::from_secs(10);
 /// 5 s: an engine that does not answer a ping by then is stuck.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
-/// 20 ms: an engine that refuses the stream does so at once; one that does not says nothing.
+/// 20 ms: the engine rejects a stream immediately, but sends nothing when it accepts one.
 const SETTLED: Duration = Duration::from_millis(20);
 /// 30 s: an inspection waits for the container's lock, which a slow start holds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,11 +46,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_FLOOR: Duration = Duration::from_millis(100);
 const RETRY_CEILING: Duration = Duration::from_secs(2);
 
-/// What the engine's messages are asked for. Naming more costs room in its queue of 1024 per
-/// listener (exec events of health probes would fill it). `health_status` switches the whole filter to
-/// matching prefixes, of which none is one of another event.
-/// Podman's filter knows `die` and `destroy` by its own words only (`died`, `remove`), though it writes the first as
-/// Docker does; to Docker these words match nothing.
+/// The events to subscribe to. Others would fill the engine's queue of 1024 per listener (health probes cause exec
+/// events). `health_status` switches the filter to prefix matching, which matches no unwanted event. Podman's filter
+/// needs `died` and `remove` for `die` and `destroy`, although it reports `die`; Docker ignores those names.
 const EVENTS: [&str; 14] = [
     "start",
     "die",
@@ -70,37 +66,36 @@ const EVENTS: [&str; 14] = [
     "health_status",
 ];
 
-/// The way to one engine.
+/// A client for one engine.
 #[derive(Clone, Debug)]
 pub(crate) struct Engine {
     host: Arc<str>,
     tls: Option<Arc<EngineTls>>,
-    /// Settings of ssh(1), for `ssh://`.
+    /// ssh(1) configuration file, for `ssh://`.
     ssh_config: Option<Arc<Path>>,
     /// The client, while there is one. Locked only to copy it.
     client: Arc<Mutex<Option<Docker>>>,
-    /// Services that no container offers, from this file.
+    /// The file with static services.
     services: Option<Arc<Path>>,
-    /// Tags of every container, from the engine's answer about it.
+    /// The Go template for the tags of every container.
     go_tags: Option<Arc<GoTags>>,
-    /// As they were when the file could be read last. Locked only to copy or replace them.
+    /// The static services from the last successful read. Locked only to copy or replace them.
     known: Arc<Mutex<Known>>,
     facts: UnboundedSender<Input>,
 }
 
-/// Services that no container offers.
 #[derive(Debug, Default)]
 struct Known {
     services: Vec<Container>,
-    /// What was wrong with the file, told once.
+    /// Errors that have been logged already.
     faults: Vec<String>,
 }
 
-/// Said in place of an engine's address where there is none, only services from a file.
+/// The `--docker-host` value for running with static services only.
 const NO_ENGINE: &str = "none";
 
 impl Engine {
-    /// The (first) engine that the settings name, whose facts go to `facts`.
+    /// Creates a client for the first configured engine. Events and responses are sent to `facts`.
     #[must_use]
     pub(crate) fn new(config: &Config, facts: UnboundedSender<Input>) -> Self {
         Self {
@@ -115,7 +110,7 @@ impl Engine {
         }
     }
 
-    /// Reads the services again; a file that cannot be read leaves them as they were.
+    /// Reloads the static services. Keeps the previous ones if the file cannot be read.
     fn read_services(&self) -> Vec<Container> {
         let Some(path) = &self.services else {
             return Vec::new();
@@ -146,7 +141,7 @@ impl Engine {
             .cloned()
     }
 
-    /// Follows the event stream for ever. Safe to cancel at any time.
+    /// Follows the event stream forever. Safe to cancel at any time.
     pub(crate) async fn follow(&self) {
         if &*self.host == NO_ENGINE {
             self.tell(Input::EngineUp);
@@ -172,7 +167,7 @@ impl Engine {
         }
     }
 
-    /// The engine's own name for its host, as soon as it answers; `missing` is told why not yet.
+    /// Returns the engine's host name, retrying until it responds. Calls `missing` with each error.
     pub(crate) async fn host_name(&self, mut missing: impl FnMut(String)) -> String {
         if &*self.host == NO_ENGINE
             && let Some(name) = kernel_name()
@@ -214,7 +209,7 @@ impl Engine {
         }
     }
 
-    /// What the engine says about itself; an error also when it is older than what is tested.
+    /// Returns the engine's version. A version older than the oldest tested one is an error.
     pub(crate) async fn version(&self) -> Result<String, String> {
         let (version, api) = version(&self.connect().await?).await?;
         match refusal::of_age(&api) {
@@ -232,7 +227,7 @@ impl Engine {
         stopped.map_err(|error| format!("stop {name}: {}", one_line(&error)))
     }
 
-    /// Runs a command in a container by its shell; an error unless it ends with 0.
+    /// Runs a shell command in a container. Fails unless it exits with 0.
     pub(crate) async fn exec(&self, id: &str, command: &str) -> Result<(), String> {
         let answer = self.ask(async |client| {
             let wish = ExecConfig {
@@ -242,7 +237,7 @@ impl Engine {
                 ..ExecConfig::default()
             };
             let made = client.create_exec(id, wish).await?;
-            // Its end is the end of its output, of which nothing is kept.
+            // Discard the output; it ends when the command exits.
             if let StartExecResults::Attached { mut output, .. } =
                 client.start_exec(&made.id, None).await?
             {
@@ -282,7 +277,7 @@ impl Engine {
         }
     }
 
-    /// Inspects one container; `None` when there is none.
+    /// Inspects one container; `None` if it does not exist.
     pub(crate) async fn inspect_now(&self, name: &str) -> Result<Option<Container>, String> {
         if let Some(service) = self.service(name) {
             return Ok(Some(service));
@@ -332,7 +327,7 @@ impl Engine {
         Ok(Some(container))
     }
 
-    /// Lists the containers; the answer is sent as a fact.
+    /// Lists the containers in a task and sends the result to the agent.
     pub(crate) fn list(&self, token: Token) {
         let engine = self.clone();
         tokio::spawn(async move {
@@ -343,7 +338,7 @@ impl Engine {
         });
     }
 
-    /// Inspects one container; the answer is sent as a fact.
+    /// Inspects one container in a task and sends the result to the agent.
     pub(crate) fn inspect(&self, token: Token, id: String) {
         let engine = self.clone();
         tokio::spawn(async move {
@@ -412,7 +407,7 @@ impl Engine {
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.clone());
         self.tell(Input::EngineUp);
         let asked = client.clone();
-        // Beside the events: a socket proxy may keep the question waiting, or forbid it.
+        // In a separate task, because a socket proxy may delay or forbid this request.
         tokio::spawn(async move {
             if let Ok(Ok((version, api))) = timeout(PING_TIMEOUT, version(&asked)).await
                 && let Some(why) = refusal::of_age(&api)
@@ -427,13 +422,13 @@ impl Engine {
         loop {
             tokio::select! {
                 biased;
-                // Safe to cancel: a stream hands out an item or stays as it is.
+                // Safe to cancel: `next` loses no item.
                 message = stream.next() => match message {
                     Some(Ok(message)) => self.tell_event(message, last_nanos),
                     Some(Err(error)) => return format!("event stream: {}", one_line(&error)),
                     None => return "event stream: the engine closed it".to_owned(),
                 },
-                // Safe to cancel: a lost pong is asked for again after the next silence.
+                // Safe to cancel: the ping is pinned outside the loop.
                 answer = poll_some(pong.as_mut()) => {
                     pong.set(None);
                     if let Err(why) = answer {
@@ -454,18 +449,17 @@ impl Engine {
     }
 
     fn tell(&self, fact: Input) {
-        // Nobody listens any more only when the agent stops.
+        // Fails only during shutdown.
         let _ = self.facts.send(fact);
     }
 }
 
-/// The kernel's name for this host, where no engine knows one.
+/// The kernel's host name, used when there is no engine.
 fn kernel_name() -> Option<String> {
     let text = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     Some(text.trim().to_owned()).filter(|name| !name.is_empty())
 }
 
-/// Why the engine did not answer.
 struct Failure {
     not_found: bool,
     why: String,
@@ -497,7 +491,7 @@ async fn ping(client: &Docker) -> Result<(), String> {
     }
 }
 
-/// Waits for the future inside, or for ever.
+/// Awaits the future; never completes for `None`.
 async fn poll_some<F: Future>(future: std::pin::Pin<&mut Option<F>>) -> F::Output {
     match future.as_pin_mut() {
         Some(future) => future.await,
@@ -505,7 +499,7 @@ async fn poll_some<F: Future>(future: std::pin::Pin<&mut Option<F>>) -> F::Outpu
     }
 }
 
-/// The error with its causes, each said once.
+/// Formats an error and its causes on one line.
 fn one_line(error: &dyn std::error::Error) -> String {
     diagnostics::chain(error).replace('\n', " ")
 }

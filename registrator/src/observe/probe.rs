@@ -1,4 +1,5 @@
-//! The shell around health checks: asks one question, says whether the answer was good. Decides nothing.
+//! Runs one health probe: TCP, HTTP, gRPC, a command in the container or a script on the host.
+//! The agent schedules the probes and counts their results.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 use crate::observe::docker::Engine;
 use crate::rules::check::{Check, Question};
 
-/// Asks; the error is one line.
+/// Runs the probe with its timeout. The error is one line.
 pub(crate) async fn ask(engine: &Engine, check: &Check) -> Result<(), String> {
     let limit = Duration::from_millis(check.terms.timeout_ms);
     let answer = async {
@@ -73,7 +74,7 @@ pub(crate) async fn head_of_get(
         .header(hyper::header::CONNECTION, "close")
         .body(Empty::<Bytes>::new())
         .map_err(|error| said(&error))?;
-    // Beside the question, because the connection may end together with its answer; ends with the question at the latest.
+    // Drive the connection in a task, because it may close together with the response. The task is aborted on return.
     let mut beside = tokio::task::JoinSet::new();
     beside.spawn(connection);
     let answer = sender
@@ -83,7 +84,7 @@ pub(crate) async fn head_of_get(
     Ok(answer.into_parts().0)
 }
 
-/// TLS to whoever answers: a check goes to an address, and no certificate names it.
+/// Connects with TLS without verifying the certificate, which would not name the probed IP address.
 pub(crate) async fn over_tls(
     at: SocketAddr,
     host: Option<&str>,
@@ -105,7 +106,7 @@ pub(crate) async fn over_tls(
         .map_err(|error| format!("TLS with {at}: {error}"))
 }
 
-/// Takes every certificate; signatures are checked all the same.
+/// Accepts any certificate, but still verifies handshake signatures.
 #[derive(Debug)]
 struct AnyCertificate(std::sync::Arc<rustls::crypto::CryptoProvider>);
 
@@ -201,7 +202,7 @@ async fn script(at: SocketAddr, command: &str) -> Result<(), String> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        // One that takes too long is ended with the question.
+        // Kills the script when the probe times out.
         .kill_on_drop(true)
         .status()
         .await

@@ -1,5 +1,5 @@
-//! What the agent says about itself in the store, on its own lease beside the registrations: made of its picture, written
-//! when something changed, and seldom enough to cost nothing (see `store_client::announce::Pace`).
+//! Publishes the agent's status in the store, on its lease. The status is written only when it changes, and
+//! rate-limited by `store_client::announce::Pace`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,21 +14,21 @@ use crate::decide::agent::Input;
 use crate::decide::status::Status;
 use crate::system::clock::wall_nanos;
 
-/// What is said, and when.
+/// Decides when to publish which status.
 pub(crate) struct Announce {
     status: watch::Receiver<Status>,
     began: Instant,
     since: String,
     pace: Pace,
-    /// Of the last change this agent made.
+    /// Revision of this agent's last write.
     revision: i64,
-    /// Whether nothing is to be said, or must not be.
+    /// Whether publishing is disabled, or was rejected by the store.
     silent: bool,
     settings: BTreeMap<String, String>,
 }
 
 impl Announce {
-    /// About this agent; `wanted` is false where nothing is to be said.
+    /// Publishes nothing if `wanted` is false.
     pub(crate) fn new(
         status: watch::Receiver<Status>,
         wanted: bool,
@@ -46,13 +46,13 @@ impl Announce {
         }
     }
 
-    /// A session begins with what it `held`: what stands in the registry about this agent is not known.
+    /// Resets for a new session, in which the published status is unknown.
     pub(crate) fn begin(&mut self, held: &Input) {
         self.pace.forget(self.began.elapsed());
         self.heard(held);
     }
 
-    /// The registry told how far it is with what this agent wrote.
+    /// Records the revision from a registry response.
     pub(crate) fn heard(&mut self, fact: &Input) {
         let revision = match fact {
             Input::Committed { revision, .. } => *revision,
@@ -65,7 +65,7 @@ impl Announce {
         self.revision = self.revision.max(revision);
     }
 
-    /// Waits until something is to be written, and gives it. Safe to cancel.
+    /// Waits until a status is due and returns it. Safe to cancel.
     pub(crate) async fn due(&mut self) -> String {
         while !self.silent {
             let mut registrator =
@@ -86,7 +86,7 @@ impl Announce {
                     return said.value;
                 }
                 changed = self.status.changed() => if changed.is_err() {
-                    // The loop that makes pictures has ended, and all of this will.
+                    // The agent's loop has ended; shutdown follows.
                     break;
                 }
             }
@@ -94,9 +94,9 @@ impl Announce {
         std::future::pending().await
     }
 
-    /// The store lets this user write no such key.
+    /// Stops publishing after the store has rejected the write.
     pub(crate) fn refused(&mut self, why: &str) {
-        tracing::info!("what this agent says about itself is not written: {why}");
+        tracing::info!("cannot publish this agent's status: {why}");
         self.silent = true;
     }
 }

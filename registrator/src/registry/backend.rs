@@ -1,5 +1,5 @@
-//! What sessions are made of, for every kind of registry: the seam between the runner, which knows when, and those who
-//! speak to a registry, who know how. Keys, values and guards mean the same on both sides as in [`crate::decide::plan`].
+//! The traits that each kind of registry implements.
+//! Keys, values and guards have the same meaning as in [`crate::decide::plan`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,31 +13,28 @@ use super::{OverrideStore, SessionExpiry};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::Txn;
 
-/// One kind of registry, and the way to it.
+/// A connector for one kind of registry.
 ///
-/// Which answers prove that something is all there is differs, and stands with each of them. For what a registry holds of this
-/// node a proof is needed for removing only, and the agent removes nothing but what it was shown. What people said over all
-/// rules is believed to be gone only when the registry has shown that this user may read it: [`Input::Hidden`] otherwise.
+/// A registry may filter responses by permission. That is harmless for this node's keys, because the agent deletes only
+/// keys that it has read. Overrides count as absent only if the registry proves that the user may read them all;
+/// otherwise the backend reports [`Input::Hidden`]. Each backend documents its proof.
 pub(crate) trait Backend: Send + Sync {
-    /// Opens a session: takes the right to speak for this node, and reads everything that hangs on it. Nothing is
-    /// retried here.
+    /// Opens a session: claims this node and reads its keys. Does not retry.
     fn open(&mut self) -> BoxFuture<'_, Result<Opened, Over>>;
 
-    /// What the registry holds of this node, by key, for somebody who only looks. `roots` are what keys begin with. Where
-    /// it does not tell values in full, one that is as `wanted` is told as that.
+    /// Reads this node's keys under the prefixes `roots`, without opening a session. A registry that cannot return full
+    /// values returns the value from `wanted` if it matches.
     fn look<'a>(
         &'a mut self,
         roots: &'a [String],
         wanted: &'a BTreeMap<String, String>,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>>;
 
-    /// Where it keeps manual overrides.
     fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>>;
 }
 
-/// A session that began.
+/// A new session and the initial inputs for the agent.
 pub(crate) struct Opened {
-    /// The session.
     pub(crate) session: Arc<dyn Session>,
     /// [`Input::Overrides`], or [`Input::Hidden`] when this user may not read them.
     pub(crate) overrides: Option<Input>,
@@ -45,32 +42,31 @@ pub(crate) struct Opened {
     pub(crate) held: Input,
 }
 
-/// A session with a registry. It is over when [`Session::hold`] returns or a task says so.
+/// A session with a registry. It ends when [`Session::hold`] returns or a request fails.
 pub(crate) trait Session: Send + Sync {
-    /// Commits one transaction, all of it or nothing as far as the registry can, and says how that ended.
+    /// Commits one transaction, atomically if the registry supports that.
     fn commit(self: Arc<Self>, token: Token, txn: Txn) -> BoxFuture<'static, Outcome>;
 
-    /// Lists what hangs on the session: [`Input::OnLease`], or [`Input::Hidden`].
+    /// Lists the session's keys. Returns [`Input::OnLease`] or [`Input::Hidden`].
     fn check(self: Arc<Self>) -> BoxFuture<'static, Outcome>;
 
-    /// Writes what the agent says about itself beside what hangs on the session, where the registry has a place for it.
+    /// Publishes the agent's status, if the registry supports that.
     fn say(self: Arc<Self>, value: String) -> BoxFuture<'static, Outcome> {
         drop(value);
         std::future::ready(Outcome::Said).boxed()
     }
 
-    /// Reads what hangs on the session with its values: [`Input::Leased`], or [`Input::Hidden`].
+    /// Reads the session's keys with their values. Returns [`Input::Leased`] or [`Input::Hidden`].
     fn reload(&self) -> BoxFuture<'_, Result<Input, String>>;
 
-    /// Keeps the session alive and says for how long each time; tells of overrides that change. Returns why it is
-    /// over.
+    /// Keeps the session alive, updates `expiry`, and sends changed overrides. Returns why the session ended.
     fn hold<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, String>;
 
-    /// Says good-bye; with `revoke`, what hangs on the session goes at once.
+    /// Releases the node. With `revoke`, also deletes the session's keys.
     fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), String>>;
 }
 

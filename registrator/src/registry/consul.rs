@@ -1,5 +1,5 @@
-//! The registry in Consul. `consul/services.rs` keeps services with the agent of this host, `consul/kv.rs` keys on a
-//! session; `consul/api.rs` is the HTTP API both speak.
+//! The Consul backends. `consul/services.rs` registers services with the local Consul agent, and `consul/kv.rs` writes
+//! keys held by a session. Both use the HTTP client in `consul/api.rs`.
 
 mod api;
 mod kv;
@@ -20,15 +20,14 @@ pub(crate) use services::ConsulServices;
 /// How to reach Consul.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Where its HTTP API is.
+    /// Address of the HTTP API.
     pub target: Target,
-    /// Token of its access control, if it asks for one.
+    /// ACL token.
     pub token: Option<String>,
-    /// Certificates that may have signed its own (PEM); `None`: those the system trusts.
+    /// CA certificates (PEM); `None` uses the system's.
     pub authorities: Option<PathBuf>,
-    /// Our certificate and its key (PEM), if it asks for one.
+    /// Client certificate and key (PEM).
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// Until when it wants to be left alone.
     pub rate_limit: RateLimit,
 }
 
@@ -44,12 +43,12 @@ impl std::fmt::Debug for Options {
     }
 }
 
-/// Three signs of life before the time is over: one may be lost and one late.
+/// Three renewals per TTL: one may be lost and one late.
 const SIGNS_OF_LIFE: u32 = 3;
-/// 1 s between two tries of a sign of life that had no answer.
+/// 1 s between retries of a failed renewal.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Gives signs of life until one is refused, or none was heard for `ttl`; returns why it is over.
+/// Renews until Consul reports an expiry or no renewal has succeeded for `ttl`. Returns the last error.
 async fn stay_alive<'a>(
     ttl: Duration,
     mut heard: impl FnMut(Duration) + Send,
@@ -71,10 +70,10 @@ async fn stay_alive<'a>(
     }
 }
 
-/// Why a sign of life was not taken.
+/// Why a renewal failed.
 enum Refusal {
-    /// What was to live is gone.
+    /// The session or check no longer exists.
     Over(String),
-    /// Nobody answered.
+    /// The request failed and can be retried.
     Unheard(String),
 }

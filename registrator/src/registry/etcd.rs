@@ -1,5 +1,5 @@
-//! The registry in etcd and in our own store: keys on the agent's lease, writes in guarded transactions, overrides from
-//! a watch. `etcd/presence.rs` sees to it that one agent at a time speaks for a node.
+//! The backend for etcd and muster's store: keys on the agent's lease, guarded transactions, and a watch on overrides.
+//! `etcd/presence.rs` ensures that a node has one active agent at a time.
 
 mod call;
 mod left;
@@ -36,21 +36,19 @@ use override_store::{EtcdOverrides, lacks_right};
 pub(crate) use presence::Presence;
 use presence::Refused;
 
-/// The way to a store.
 pub(crate) struct Etcd {
     connector: Connector,
     lease: LeaseId,
     ttl_seconds: i64,
     presence: Presence,
-    /// What is taken for its own beside what hangs on the lease.
+    /// Keys of gliderlabs registrator to adopt, in addition to those on the lease.
     left: Option<Arc<Left>>,
     locks: Option<LockKeeper>,
-    /// Whether the connector's last connection was used and is so no more.
+    /// Whether a session has used the connector's current connection, which must then have failed.
     used: bool,
 }
 
 impl Etcd {
-    /// A store that `connector` reaches, with keys on `lease`.
     #[must_use]
     pub(crate) fn new(
         connector: Connector,
@@ -69,7 +67,7 @@ impl Etcd {
         }
     }
 
-    /// Takes these entries below `roots` for its own.
+    /// Also adopts gliderlabs registrator's keys under `roots`.
     #[must_use]
     pub(crate) fn with_upstreams(
         mut self,
@@ -96,7 +94,7 @@ impl Etcd {
             ttl_seconds: self.ttl_seconds,
             left: self.left.clone(),
         };
-        // The lease first: the key that speaks for the node hangs on it. Nothing is kept alive before that key is ours.
+        // Take the lease first, because the presence key is attached to it. Renewals start only once that key is ours.
         let lease = terms.take(&client).await?.lease;
         let present = match self.presence.claim(&client, lease.id).await {
             Ok(present) => present,
@@ -106,17 +104,17 @@ impl Etcd {
                 return Err(Over { why, wait });
             }
         };
-        // While it was waited for, the lease may have ended, and the other agent may have written until now.
+        // Read again: during the wait, the lease may have expired or the other agent may have written.
         let (taken, held) = terms.read(&client, &self.presence).await?;
         let held = match held {
-            // Nothing is known of its keys then: what a container wants is written again, nothing is removed, and the lease
-            // is kept alive.
+            // Continue as if there were no keys: wanted keys are rewritten, nothing is deleted, and the lease stays
+            // alive.
             Err(Unread::Hidden(_)) => Vec::new(),
             held => held.map_err(String::from)?,
         };
         let held = leased(&taken, held);
         let (overrides, seen) = overrides_of(&client).await?;
-        // Before the first write, or a refused claim would count for a moment.
+        // Load the locks before the first write, or a route that another service owns would be served briefly.
         if let Some(locks) = &self.locks
             && let Err(Unread::Failed(why)) = locks.load(&client).await
         {
@@ -185,10 +183,10 @@ impl Backend for Etcd {
     }
 }
 
-/// What hangs on a lease.
+/// The keys attached to a lease, with their values.
 type Hanging = Result<Vec<(String, Held)>, Unread>;
 
-/// Which lease, and for how long.
+/// The lease to take, and further keys to adopt.
 #[derive(Clone, Debug)]
 struct Terms {
     lease: LeaseId,
@@ -202,7 +200,7 @@ impl Terms {
         taken.map_err(|error| error.to_string())
     }
 
-    /// The lease, and what hangs on it.
+    /// Takes the lease and reads its keys.
     async fn read(&self, client: &Client, presence: &Presence) -> Result<(Taken, Hanging), String> {
         let taken = self.take(client).await?;
         let held = match &taken.hidden {
@@ -223,14 +221,13 @@ impl Terms {
     }
 }
 
-/// What a session with a store is made of.
 struct EtcdSession {
     locks: Option<LockKeeper>,
     client: Client,
     lease: Lease,
     terms: Terms,
     presence: Presence,
-    /// Revision of the presence's key; `None` without a guard.
+    /// Revision of the presence key; `None` if this user may not access it.
     present: Option<i64>,
     /// Revision at which the overrides were read; `None` when this user may not read them.
     overrides: Option<i64>,
@@ -281,13 +278,13 @@ impl Session for EtcdSession {
             let mut hold = std::pin::pin!(self.lease.hold(&self.client, |left| expiry.hear(left)));
             loop {
                 tokio::select! {
-                    // Safe to cancel: `message` hands out an item or nothing.
+                    // Safe to cancel: `message` loses no item.
                     Some(said) = next(&mut watching) => {
                         if said.is_err() {
                             return "the watch on overrides broke".to_owned();
                         }
                         match overrides_of(&self.client).await {
-                            // Nobody listens any more only when the agent stops.
+                            // Fails only during shutdown.
                             Ok((fact, _)) => drop(facts.send(fact)),
                             Err(why) => return why,
                         }
@@ -328,7 +325,7 @@ impl Session for EtcdSession {
     }
 }
 
-/// 60 s until overrides that this user might not read are tried again: rights are given by hand.
+/// 60 s between retries of a denied read: permissions are granted by hand.
 const HIDDEN_AGAIN: Duration = Duration::from_secs(60);
 
 fn leased(taken: &Taken, held: Vec<(String, Held)>) -> Input {
@@ -339,9 +336,8 @@ fn leased(taken: &Taken, held: Vec<(String, Held)>) -> Input {
     }
 }
 
-/// Manual overrides, and the revision it was read at; [`Input::Hidden`] when this user may not
-/// read it. An answer proves that it is all there is: the store refuses a range unless all of it may be read (etcd
-/// documentation, "Role-based access control").
+/// Reads the overrides and their revision; [`Input::Hidden`] if access is denied. A successful response is complete:
+/// the store rejects a range unless the user may read all of it (etcd documentation, "Role-based access control").
 async fn overrides_of(client: &Client) -> Result<(Input, Option<i64>), String> {
     let options = GetOptions::new().with_prefix();
     let mut kv = client.kv_client();
@@ -370,7 +366,7 @@ async fn watch(client: &Client, revision: i64) -> Result<WatchStream, String> {
 }
 
 impl EtcdSession {
-    /// Whether the last of the answers to a refused transaction says that another agent speaks for the node.
+    /// Whether the last response of a failed transaction shows that the presence key is no longer ours.
     fn is_replaced(&self, answers: &[TxnOpResponse]) -> bool {
         let Some(revision) = self.present else {
             return false;
@@ -385,7 +381,7 @@ impl EtcdSession {
     }
 }
 
-/// The next change of the overrides, or never without a stream.
+/// Waits for the next change of the overrides; `None` without a stream.
 async fn next(watching: &mut Option<WatchStream>) -> Option<Result<(), ()>> {
     match watching {
         None => None,
@@ -455,7 +451,7 @@ async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
     }
 }
 
-/// Writes what the agent says about itself, for as long as it speaks for the node.
+/// Publishes the agent's status, guarded by the presence key.
 async fn say(session: Arc<EtcdSession>, value: String) -> Outcome {
     let guard = session
         .present
@@ -466,13 +462,13 @@ async fn say(session: Arc<EtcdSession>, value: String) -> Outcome {
         .and_then([TxnOp::put(session.presence.said(), value, Some(options))]);
     let mut kv = session.client.kv_client();
     match timeout(CALL_TIMEOUT, kv.txn(request)).await {
-        // A guard that does not hold is found by the next commit or look, which says so.
+        // A failed guard is detected and reported by the next commit.
         Ok(Ok(_)) => Outcome::Said,
         Ok(Err(error)) => {
             let why = failure::describe(&error);
             match failure::classify(&error) {
                 Class::Unreachable | Class::LeaseGone => Outcome::Over(why),
-                // Said again with the next change.
+                // Published again with the next change.
                 Class::Busy => Outcome::Said,
                 Class::Forbidden | Class::Refused => Outcome::Unsaid(why),
             }
@@ -498,8 +494,8 @@ async fn check(session: Arc<EtcdSession>) -> Outcome {
             Outcome::Done(Input::OnLease(keys.chain(left).collect()))
         }
         Ok(None) => Outcome::Over("the lease expired".to_owned()),
-        // Since 3.4.26 and 3.5.9 etcd tells the keys of a lease only to who may read them all. The lease lives on, and with
-        // it what is registered.
+        // Since 3.4.26 and 3.5.9, etcd lists a lease's keys only for a user who may read them all. The lease and its
+        // registrations are still alive.
         Err(LeaseError::Failed { source, reason, .. }) if lacks_right(&source) => {
             Outcome::Done(hidden_keys(reason))
         }
@@ -507,7 +503,7 @@ async fn check(session: Arc<EtcdSession>) -> Outcome {
     }
 }
 
-/// Values of the keys on a lease, in key order. Keys that are no text are not ours and left alone.
+/// Reads the values of `keys`, in key order. Keys that are not UTF-8 are not ours and are skipped.
 async fn read_keys(
     client: &Client,
     lease: LeaseId,

@@ -1,23 +1,22 @@
-//! Which process speaks for a node, as it writes itself into the registry so that others can tell whether it still
-//! runs. Reads the process table; knows no registry.
+//! The identity of an agent process, stored in the presence key
+//! so that another agent can look it up in the process table.
 
 use serde::{Deserialize, Serialize};
 
-/// Where the keys stand that name the agents of nodes.
+/// Prefix of the presence keys.
 pub(super) const PREFIX: &str = "/muster/agents/";
 
-/// A process, as others can tell whether it still runs.
+/// Identifies a process across PID reuse and reboots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// Name of its machine, for people.
+    /// Host name, for messages.
     pub(super) host: String,
-    /// Its number.
     pub(super) pid: u32,
-    /// The kernel's number for this boot of the machine.
+    /// The kernel's boot id.
     boot: String,
-    /// Its process namespace: the same number means another process in another one.
+    /// The PID namespace in which `pid` is valid.
     namespace: String,
-    /// When it started, in the kernel's ticks since boot; a number that is used again has another time.
+    /// Start time in clock ticks since boot; detects a reused PID.
     ticks: u64,
     /// Tells two agents of one process apart.
     nonce: u64,
@@ -40,7 +39,7 @@ impl Identity {
         }
     }
 
-    /// Whether it has ended, as far as this process can see; `None` when it cannot.
+    /// Whether the process has exited; `None` if it is not visible from `own`.
     pub(super) fn has_ended(&self, own: &Self) -> Option<bool> {
         let visible =
             !self.boot.is_empty() && self.boot == own.boot && self.namespace == own.namespace;
@@ -50,12 +49,8 @@ impl Identity {
 }
 
 impl Identity {
-    /// Whether this process may speak for `node` in place of `other`, which has not said good-bye: when it is known to
-    /// have ended, or when `takeover` says so, once. Where that cannot be seen from here, what the other one holds goes
-    /// with its session, so there is nothing to do but wait.
-    ///
-    /// # Errors
-    /// Who speaks for the node.
+    /// Succeeds if this process may replace `other` as the agent of `node`: `other` has exited, or `takeover` is set
+    /// (which is then cleared). If `other` is not visible from here, the caller must wait for its session to expire.
     pub(super) fn follow(
         &self,
         other: &Self,
@@ -76,7 +71,8 @@ impl Identity {
     }
 }
 
-/// When a process started: field 22 of its `stat` (proc(5)), counted behind the name, which may hold blanks.
+/// Returns a process's start time: field 22 of its `stat` (proc(5)). Fields are counted after the name, which may
+/// contain spaces.
 fn started_at(pid: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = stat.rsplit_once(')')?;

@@ -1,5 +1,5 @@
-//! What people say over the heads of all rules, where each kind of registry keeps it: written and read by the verbs, and
-//! followed by the agents of those registries that have no session of their own to tell of it.
+//! Storage of manual overrides (drain, maintenance, weight). The command line reads and writes them. The Consul and
+//! ZooKeeper sessions follow them through this module; the etcd session has a watch for that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::decide::agent::{Input, Secret};
 use crate::system::clock::wall_nanos;
 
-/// 10 s: what could not be read, or not be watched, is read again then.
+/// 10 s: the retry interval after a failure, and the polling interval without a watch.
 pub(super) const AGAIN: Duration = Duration::from_secs(10);
 
 /// Why something was not read. "You may not" and "not now" never mean that there is nothing.
@@ -39,12 +39,12 @@ impl From<Unread> for String {
     }
 }
 
-/// One registry's.
+/// Access to the overrides in one registry.
 pub(crate) trait OverrideStore: Send + Sync {
-    /// All of them with their keys. What proves that they are all stands with each registry.
+    /// Reads all overrides by key. Fails if the result could be incomplete.
     fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, Unread>>;
 
-    /// Says this under `key`, for as long as it `lasts` or for ever.
+    /// Writes an override that expires after `lasts`, or never.
     fn write<'a>(
         &'a self,
         key: &'a str,
@@ -52,10 +52,10 @@ pub(crate) trait OverrideStore: Send + Sync {
         lasts: Option<Duration>,
     ) -> BoxFuture<'a, Result<(), String>>;
 
-    /// Takes back what was said under `key`, if anything was.
+    /// Deletes the override at `key`, if there is one.
     fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), String>>;
 
-    /// Everything that stands below the prefix of a layout, of all nodes as far as the registry tells of them.
+    /// Reads all entries under a prefix, including those of other nodes if the registry exposes them.
     fn below<'a>(
         &'a self,
         root: &'a str,
@@ -65,14 +65,14 @@ pub(crate) trait OverrideStore: Send + Sync {
     fn change(&self) -> BoxFuture<'_, Result<(), String>>;
 }
 
-/// What holds now, and for how many milliseconds at least.
+/// Returns the overrides in force, and the milliseconds until the next one expires.
 pub(crate) fn now(said: &BTreeMap<String, Vec<u8>>) -> (Overrides, Option<u64>) {
     let entries = said.iter();
     let all = Overrides::read(entries.map(|(key, value)| (key.as_str(), value.as_slice())));
     all.at(wall_ms())
 }
 
-/// What holds now, for the agent.
+/// Reads the overrides at the start of a session.
 pub(super) async fn begin(words: &dyn OverrideStore) -> Result<Input, String> {
     match words.read().await {
         Ok(said) => Ok(Input::Overrides(now(&said).0)),
@@ -91,12 +91,12 @@ pub(super) fn hidden(why: String) -> Input {
     Input::Hidden { what, why }
 }
 
-/// Tells what holds whenever that changes. Ends when the agent does.
+/// Sends the overrides whenever they change or expire. Returns when the agent stops.
 pub(super) async fn follow(words: &dyn OverrideStore, facts: &UnboundedSender<Input>) {
     loop {
         let said = match words.read().await {
             Ok(said) => said,
-            // What was said before holds for as long as nobody tells otherwise.
+            // The last known overrides stay in force.
             Err(unread) => {
                 if let Unread::Hidden(why) = unread
                     && facts.send(hidden(why)).is_err()
@@ -127,7 +127,7 @@ pub(super) async fn follow(words: &dyn OverrideStore, facts: &UnboundedSender<In
     }
 }
 
-/// With the time at which it ends, for registries that end nothing by themselves.
+/// Adds the expiry time to the override, for registries that cannot expire keys.
 pub(super) fn ending(over: &Override, lasts: Option<Duration>) -> Override {
     let until = lasts.map(|lasts| {
         let lasts_ms = u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX);
@@ -143,7 +143,7 @@ fn wall_ms() -> u64 {
     u64::try_from(wall_nanos() / 1_000_000).unwrap_or(0)
 }
 
-/// Keeps a session `alive` and tells what holds meanwhile; returns why it is over.
+/// Runs the keep-alive future `alive` while following the overrides. Returns why the session ended.
 pub(super) async fn listening(
     alive: impl Future<Output = String>,
     words: &dyn OverrideStore,

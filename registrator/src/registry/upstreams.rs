@@ -1,18 +1,16 @@
-//! [pure] Entries that gliderlabs registrator left behind, told by the ids it gave them: the name of the host, a colon,
-//! the container, a colon, the port, and `:udp` where it is one. Knows no registry. An id that a label named cannot be
-//! told from anybody's.
+//! [pure] Recognizes entries of gliderlabs registrator by their default ids, `<host>:<container>:<port>[:udp]`. Entries
+//! with an id from a label cannot be recognized.
 
 use crate::decide::plan::Held;
 
-/// Which entries of gliderlabs registrator are this node's.
+/// Matches the entries that gliderlabs registrator wrote for this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Upstreams {
-    /// The host's name in ids, with the colon behind it.
+    /// The host name followed by a colon.
     host: String,
 }
 
 impl Upstreams {
-    /// Those of the host that is called `node`.
     #[must_use]
     pub(crate) fn of(node: &str) -> Self {
         Self {
@@ -20,7 +18,7 @@ impl Upstreams {
         }
     }
 
-    /// Whether it gave this id.
+    /// Whether `id` is a default id of this node.
     pub(super) fn wrote(&self, id: &str) -> bool {
         let Some(rest) = id.strip_prefix(&self.host) else {
             return false;
@@ -31,13 +29,13 @@ impl Upstreams {
             let first = bytes
                 .next()
                 .is_some_and(|byte| byte.is_ascii_alphanumeric());
-            // What Docker takes as a name.
+            // The characters that Docker allows in a container name.
             let others = bytes.all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
             first && others && port.parse::<u16>().is_ok()
         })
     }
 
-    /// Whether it wrote a key with this value below one of `roots`: `<service>/<id>` with an address and a port.
+    /// Whether the key is `<service>/<id>` under one of `roots`, with a matching id and an `address:port` value.
     pub(super) fn wrote_key(&self, roots: &[String], key: &str, value: &[u8]) -> bool {
         let at = std::str::from_utf8(value).ok();
         let at = at.and_then(|text| text.parse::<std::net::SocketAddr>().ok());
@@ -48,8 +46,8 @@ impl Upstreams {
         at.is_some() && id.is_some_and(|(_, id)| self.wrote(id))
     }
 
-    /// Such an entry as what it is to the agent: one of its own, whose value is not what any container wants. So it is
-    /// written again where a container has that id, and removed where none has.
+    /// Presents an entry as the agent's own, with an empty value. The agent then rewrites it if a container has that
+    /// id, and deletes it otherwise.
     pub(super) fn held(mod_revision: i64) -> Held {
         Held {
             value: Vec::new(),

@@ -1,9 +1,8 @@
-//! The registry in ZooKeeper: ephemeral nodes of the agent's session, written all at once or not at all. One more such
-//! node says which process speaks for this host's node, and guards every write.
+//! The ZooKeeper backend: ephemeral nodes, written in atomic transactions. A presence node names this host's active
+//! agent and guards every write.
 //!
-//! A session ends with its process: nobody else can go on with it. Its nodes stay until the servers have not heard of it
-//! for its time to live, and a restarted agent meanwhile replaces them one by one with its own, each in one step, so
-//! that readers never see them missing. A connection that is lost is not the session's end.
+//! A session survives a lost connection, but another process cannot adopt it. Its nodes stay until the TTL expires.
+//! Meanwhile a restarted agent replaces each one atomically, so readers never see it missing.
 
 mod override_store;
 
@@ -25,16 +24,16 @@ use crate::decide::plan::{Held, Txn, Write};
 use crate::registry::override_store::{begin, listening};
 use override_store::ZooKeeperOverrides;
 
-/// 3 tries for nodes whose parent somebody removed in between; each makes it anew.
+/// 3 retries, each after recreating the parent node, which another client may delete at any time.
 const PARENT_TRIES: usize = 3;
 
 /// How to reach `ZooKeeper`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Its servers, as its clients take them: `host:port`, with commas.
+    /// Comma-separated `host:port` list.
     pub servers: String,
-    /// Name and password that are shown to it (its scheme `digest`). Nodes are then for this user to change; without one
-    /// they are everybody's, as upstream writes them.
+    /// User and password for the `digest` scheme. Only this user can then change the nodes. Without a user they are
+    /// world-writable, as with gliderlabs registrator.
     pub user: Option<(String, String)>,
 }
 
@@ -48,12 +47,11 @@ impl std::fmt::Debug for Options {
     }
 }
 
-/// The way to `ZooKeeper`.
 pub(crate) struct ZooKeeper {
     options: Options,
     node_id: String,
     own: Identity,
-    /// Whether a living agent is replaced, once.
+    /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
     ttl: Duration,
 }
@@ -75,7 +73,7 @@ impl ZooKeeper {
         }
     }
 
-    /// A client; with `detached`, what its session made outlives it.
+    /// Connects. With `detached`, the session's nodes outlive the client.
     async fn connect(&self, detached: bool) -> Result<Client, String> {
         let options = zookeeper::Options {
             ttl: self.ttl,
@@ -113,7 +111,7 @@ impl ZooKeeper {
         })
     }
 
-    /// Who may do what with the nodes it makes.
+    /// The ACL of new nodes.
     fn access(&self) -> Access {
         match self.options.user {
             Some(_) => Access::Readable,
@@ -121,7 +119,7 @@ impl ZooKeeper {
         }
     }
 
-    /// Makes the node that names this process; returns its version.
+    /// Creates the presence node and returns its version.
     async fn speak(&mut self, session: &ZooKeeperSession) -> Result<i32, Over> {
         let key = session.presence.clone();
         let found = match session.client.get_data(&key).await {
@@ -142,7 +140,7 @@ impl ZooKeeper {
         };
         let write = Write {
             key,
-            // A struct of texts and numbers always has a JSON form.
+            // Serializing strings and numbers cannot fail.
             value: Some(serde_json::to_string(&self.own).unwrap_or_default()),
             guard: found.map_or(0, |stat| stat.mzxid),
         };
@@ -230,7 +228,7 @@ async fn nodes(
     Ok(found)
 }
 
-/// Names of the nodes below one, which need not be there.
+/// Lists a node's children; empty if the node does not exist.
 async fn children(client: &Client, path: &str) -> Result<Vec<String>, Error> {
     let path = if path.is_empty() { "/" } else { path };
     match client.list_children(path).await {
@@ -242,21 +240,21 @@ async fn children(client: &Client, path: &str) -> Result<Vec<String>, Error> {
 struct ZooKeeperSession {
     client: Client,
     words: ZooKeeperOverrides,
-    /// Who may do what with the nodes it makes.
+    /// The ACL of new nodes.
     access: Access,
-    /// The node that names the process.
+    /// Path of the presence node.
     presence: String,
     /// Its version as this process wrote it.
     present: i32,
-    /// What this session has made. Nobody else can make nodes of this session.
+    /// The nodes that this session has created. Complete, because no other client can use the session.
     nodes: Mutex<BTreeSet<String>>,
 }
 
-/// How a transaction ended that had an answer.
+/// The outcome of a transaction that got a response.
 enum Ended {
-    /// The number of the change.
+    /// The zxid of the transaction.
     Done(i64),
-    /// Something was not as it should be.
+    /// A guard failed.
     Guard,
 }
 
@@ -264,7 +262,6 @@ fn told(error: &Error) -> String {
     format!("ZooKeeper: {error}")
 }
 
-/// The node above.
 fn parent(key: &str) -> Option<&str> {
     let (parent, _) = key.rsplit_once('/')?;
     (!parent.is_empty()).then_some(parent)
@@ -287,7 +284,7 @@ impl ZooKeeperSession {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All writes or none. With `present`, only while that is the version of the node that names the process.
+    /// Applies the writes atomically. With `present`, only if the presence node has that version.
     async fn transact(&self, writes: &[Write], present: Option<i32>) -> Result<Ended, Error> {
         let mut tries = 0;
         loop {
@@ -317,7 +314,7 @@ impl ZooKeeperSession {
                     transaction.set_data(&write.key, value.as_bytes(), stat.version);
                 }
                 (Some(value), found) => {
-                    // A node's session cannot be changed, only the node be made anew.
+                    // A node's owner cannot be changed; the node must be deleted and recreated.
                     if let Some(stat) = found {
                         transaction.delete(&write.key, stat.version);
                     }
@@ -349,12 +346,12 @@ impl ZooKeeperSession {
         Ok(())
     }
 
-    /// Removes what became empty, as upstream does.
+    /// Removes parent nodes that became empty, as gliderlabs registrator does.
     async fn remove_parents(&self, writes: &[Write]) {
         let gone = writes.iter().filter(|write| write.value.is_none());
         let parents: BTreeSet<&str> = gone.filter_map(|write| parent(&write.key)).collect();
         for path in parents {
-            // One that is not empty stays; one that stays for another reason harms nobody.
+            // Fails if the node has children. Other failures are harmless.
             let _ = self.client.delete(path, None).await;
         }
     }
@@ -373,7 +370,7 @@ impl ZooKeeperSession {
             }
             Ok(Ended::Guard) => self.conflict(token, &txn).await,
             Err(error) if error.ends_session() => Outcome::Over(told(&error)),
-            // The session may live on behind a lost connection, and with it everything that hangs on it.
+            // The session and its nodes may survive a lost connection.
             Err(error) => Outcome::Done(Input::CommitFailed {
                 token,
                 why: told(&error),
@@ -381,7 +378,7 @@ impl ZooKeeperSession {
         }
     }
 
-    /// Reads what a refused transaction was about.
+    /// Reads the current state of a transaction's keys after a guard failed.
     async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
         match self.client.check_stat(&self.presence).await {
             Ok(Some(stat)) if self.owns(&stat) && stat.version == self.present => {}
@@ -419,7 +416,7 @@ impl ZooKeeperSession {
         }
     }
 
-    /// Those of the session's nodes that still are, with their values.
+    /// Reads the session's nodes that still exist.
     async fn ours(&self) -> Result<Vec<(String, Held)>, Error> {
         let nodes = self.nodes().clone();
         let mut found = Vec::with_capacity(nodes.len());

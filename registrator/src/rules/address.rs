@@ -1,6 +1,6 @@
-//! [pure] Where a port can be reached: address and port always from one and the same source, so that the pair is one
-//! somebody listens on. Never loopback or unspecified without having been told, and never by chance: of several
-//! networks the same one is chosen every time. Knows no names and no layouts.
+//! [pure] Chooses the address and port to register. Both always come from the same source, so the pair is reachable.
+//! Loopback and unspecified addresses are never chosen automatically, and the choice among several networks is
+//! deterministic.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,20 +13,19 @@ use crate::rules::scheme::Source;
 /// Addresses under which others reach this host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostAddresses {
-    /// Addresses a person named. They replace whatever a port is bound to.
+    /// Addresses set with `--ip`. They override a port's bind address.
     pub told: Vec<IpAddr>,
     /// Addresses of the interface with the default route, or of the preferred one. Never loopback or unspecified.
     pub detected: Vec<IpAddr>,
 }
 
-/// Which of several addresses is taken.
+/// How to choose among several addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preference {
     /// Names of container networks, best first; others come after, in the engine's order.
     pub networks: Vec<String>,
     /// Address ranges, best first; others come after.
     pub ranges: Vec<IpNet>,
-    /// Families.
     pub families: Families,
 }
 
@@ -38,9 +37,7 @@ pub enum Families {
     V4First,
     /// Both, IPv6 preferred.
     V6First,
-    /// IPv4 alone.
     V4,
-    /// IPv6 alone.
     V6,
 }
 
@@ -56,7 +53,7 @@ impl Preference {
             })
             .collect();
         let v6_first = self.families == Families::V6First;
-        // Stable: what is equally good stays in the order of its source.
+        // The sort is stable: equally ranked addresses keep their order.
         ranked.sort_by_key(|address| (self.rank(*address), address.is_ipv6() != v6_first));
         let mut seen = Vec::with_capacity(ranked.len());
         ranked.retain(|address| {
@@ -68,7 +65,7 @@ impl Preference {
         ranked
     }
 
-    /// Place of the first range that holds the address.
+    /// Index of the first range that contains the address.
     fn rank(&self, address: IpAddr) -> usize {
         let found = self
             .ranges
@@ -98,9 +95,10 @@ impl Preference {
     }
 }
 
-/// What every container of a Swarm task has. No document of Docker's promises it; tests see it on a real Swarm.
+/// A label on every container of a Swarm task. Docker does not document it; tests verify it on a real Swarm.
 const SWARM_TASK: &str = "com.docker.swarm.task.id";
-/// Over which Swarm spreads connections to published ports (Docker Engine API, EndpointPortConfig: `ingress`). Nobody else is on it, so its addresses are the last choice.
+/// The network over which Swarm balances published ports (Docker Engine API, EndpointPortConfig: `ingress`). Clients
+/// are not attached to it, so its addresses rank last.
 const SWARM_INGRESS: &str = "ingress";
 
 fn addresses(network: &Network) -> impl Iterator<Item = IpAddr> {
@@ -108,16 +106,15 @@ fn addresses(network: &Network) -> impl Iterator<Item = IpAddr> {
     v4.into_iter().chain(network.v6.map(IpAddr::V6))
 }
 
-/// A place where a port can be reached.
+/// Addresses and a port at which a container port is reachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     /// Preferred first; never empty.
     pub addresses: Vec<IpAddr>,
-    /// The port there.
     pub port: u16,
-    /// Whether the container port is reachable at further places, so that this one needs a name of its own.
+    /// True forevery endpoint of a container port but the first; those need a distinct name.
     pub further: bool,
-    /// How it was found, for people.
+    /// How the endpoint was chosen, for `explain`.
     pub how: String,
 }
 
@@ -132,10 +129,7 @@ impl Place {
     }
 }
 
-/// Where `port` of `container` can be reached, or why nowhere.
-///
-/// # Errors
-/// One line that says why, and mostly what to do.
+/// Returns the endpoints of a container port, or a one-line reason why it is unreachable.
 pub fn places(
     container: &Container,
     port: Port,
@@ -148,7 +142,7 @@ pub fn places(
         let at = own
             .or(published.map(|binding| binding.port))
             .unwrap_or(port.number);
-        let how = "the address its label says".to_owned();
+        let how = "the address from its label".to_owned();
         return Ok(vec![Place::new(vec![*address], at, how)]);
     }
     if let Source::HostAt(address) = source {
@@ -188,7 +182,7 @@ pub fn places(
     Ok(vec![Place::new(addresses, port.number, how)])
 }
 
-/// Compose calls network `back` of project `shop` `shop_back`; people say `back`.
+/// Also matches the short name: Compose names network `back` of project `shop` `shop_back`.
 fn is_called(network: &str, name: &str, container: &Container) -> bool {
     let project = container.labels.get("com.docker.compose.project");
     network == name
@@ -234,7 +228,7 @@ fn published(
     }
 }
 
-const NO_HOST_ADDRESS: &str = "no address of this host is known (name one with --ip)";
+const NO_HOST_ADDRESS: &str = "no address of this host is known (set one with --ip)";
 
 impl HostAddresses {
     /// Addresses of a service that listens in the host's network.
@@ -254,8 +248,8 @@ impl HostAddresses {
     ) -> Result<Vec<IpAddr>, String> {
         let local_only = bindings.iter().all(|binding| binding.address.is_loopback());
         if !self.told.is_empty() {
-            // A person may mean an address in front of this host (NAT), so it need not be the
-            // bound one; but the family must be served, and loopback bindings reach nobody else.
+            // `--ip` may be a NAT address, so it need not be the bind address. But the port must be bound in its
+            // family, and not only on loopback.
             if local_only && !self.told.iter().any(IpAddr::is_loopback) {
                 return Err(only_local(bindings));
             }
@@ -265,7 +259,7 @@ impl HostAddresses {
             });
             let served = preference.ranked(served);
             return if served.is_empty() {
-                Err("it is published for another address family than that of --ip".to_owned())
+                Err("it is not published for the address family of --ip".to_owned())
             } else {
                 Ok(served)
             };
@@ -298,7 +292,7 @@ fn only_local(bindings: &[Binding]) -> String {
         .map(|binding| binding.address.to_string())
         .collect();
     format!(
-        "it is published on {} only, which other hosts cannot reach (--ip 127.0.0.1 registers it all the same)",
+        "it is published on {} only, which other hosts cannot reach (--ip 127.0.0.1 registers it anyway)",
         at.join(" and ")
     )
 }

@@ -1,18 +1,18 @@
-//! [pure] The agent's own health checks: what a container's labels ask for, and what a row of answers means. Knows
-//! neither clocks nor sockets; `agent` says when to ask, a shell asks.
+//! [pure] The agent's own health checks: parses their labels and derives a state from consecutive results.
+//! `decide/agent` schedules the probes and `observe/probe.rs` runs them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use registrator_catalog::record::State;
 
-/// 10 s between two questions, the customary interval.
+/// 10 s between probes, the customary interval.
 const INTERVAL_MS_DEFAULT: u64 = 10_000;
-/// 5 s: who needs longer to answer a health check does not take traffic well either.
+/// 5 s: an instance that needs longer for a health check will not serve traffic well either.
 const TIMEOUT_MS_DEFAULT: u64 = 5_000;
 /// 100 ms: below it the checks of a busy host cost more than its work.
 const INTERVAL_MS_MIN: u64 = 100;
-/// One answer is enough to come, three in a row without are enough to go.
+/// One success marks an instance up; three consecutive failures mark it down.
 const RISE_DEFAULT: u32 = 1;
 const FALL_DEFAULT: u32 = 3;
 
@@ -21,20 +21,19 @@ const FALL_DEFAULT: u32 = 3;
 pub struct Check {
     /// Name of the instance, unique in the registry.
     pub instance: String,
-    /// Its id in layouts that have ids of their own.
+    /// The instance's id, which some layouts use in keys instead of its name.
     pub id: String,
     /// Full id of the container.
     pub container: String,
-    /// Which run of the container; another one starts from nothing.
+    /// Identifies the container's run; a restart resets the check.
     pub started_nanos: Option<i64>,
     /// Where the instance is reached.
     pub at: SocketAddr,
-    /// What is asked, and how answers count.
     pub terms: Terms,
 }
 
 impl Check {
-    /// Whether a key of the registry is one of this instance's, in whatever layout.
+    /// Whether a registry key belongs to this instance, in any layout.
     #[must_use]
     pub fn is_about(&self, key: &str) -> bool {
         let ends = |name: &str| {
@@ -45,45 +44,41 @@ impl Check {
     }
 }
 
-/// What is asked, and how answers count.
+/// The probe of a check, with its timing and thresholds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// The question.
     pub question: Question,
-    /// Milliseconds between two questions.
     pub interval_ms: u64,
-    /// Longest wait for an answer, in milliseconds.
     pub timeout_ms: u64,
-    /// Good answers in a row after which it is up.
+    /// Consecutive successes that mark the instance up.
     pub rise: u32,
-    /// Bad ones in a row after which it is down.
+    /// Consecutive failures that mark it down.
     pub fall: u32,
-    /// Milliseconds after the container's start in which bad answers do not count.
+    /// Time after the container's start during which failures are ignored.
     pub grace_ms: u64,
 }
 
-/// A question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// GET of this path, over TLS or not; a status of 200 to 399 is good.
+    /// An HTTP GET; a status from 200 to 399 passes.
     Http {
-        /// Whether over TLS; the certificate is not looked at, since it names no address.
+        /// Whether to use TLS. The certificate is not verified, because it does not name the IP address.
         tls: bool,
         /// Path and query.
         path: String,
     },
-    /// A connection that is accepted.
+    /// Passes if a connection is accepted.
     Tcp,
     /// `grpc.health.v1.Health/Check` of this service, empty for the server as a whole.
     Grpc(String),
-    /// A command inside the container that ends with 0.
+    /// A command inside the container; exit status 0 passes.
     Exec(String),
-    /// A command on the host that ends with 0, with `SERVICE_IP` and `SERVICE_PORT` in its environment.
+    /// A command on the host, with `SERVICE_IP` and `SERVICE_PORT` set; exit status 0 passes.
     Script(String),
 }
 
 impl Question {
-    /// The word for it in labels and records.
+    /// The name used in labels and records.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -98,7 +93,7 @@ impl Question {
 }
 
 impl Terms {
-    /// Reads the labels below `check.`; `None` when they ask nothing. What cannot be read is told in `faults`.
+    /// Parses the `check.*` labels; `None` if they define no check. Invalid labels are reported in `faults`.
     #[must_use]
     pub fn read(
         labels: &BTreeMap<String, String>,
@@ -141,7 +136,7 @@ impl Terms {
         if questions.len() > 1 {
             let names: Vec<&str> = questions.iter().map(Question::name).collect();
             faults.push(format!(
-                "labels check.{}: one check per port, the first one counts",
+                "labels check.{}: only one check per port is allowed; using the first",
                 names.join(", check.")
             ));
         }
@@ -150,7 +145,7 @@ impl Terms {
             match labels.get(name) {
             None => default,
             Some(text) => store_duration::setting_ms(text).filter(|ms| *ms >= least).unwrap_or_else(|| {
-                faults.push(format!("label check.{name}: {text:?} is not a time such as 5s of at least {least} ms"));
+                faults.push(format!("label check.{name}: {text:?} is not a duration of at least {least} ms, such as 5s"));
                 default
             }),
         }
@@ -183,21 +178,21 @@ impl Terms {
     }
 }
 
-/// What a check says, since when, and why.
+/// The current result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// [`State::Starting`] before there is a result, then up or down.
     pub state: State,
-    /// Since when, RFC 3339.
+    /// Time of the last state change, RFC 3339.
     pub since: String,
-    /// The last bad answer, empty without.
+    /// The error of the last probe; empty if it passed.
     pub why: String,
 }
 
-/// Findings by instance.
+/// Check results by instance.
 pub type Findings = BTreeMap<String, Finding>;
 
-/// What a row of answers means.
+/// Counts consecutive probe results and derives the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Streak {
     state: State,
@@ -216,7 +211,7 @@ impl Default for Streak {
 }
 
 impl Streak {
-    /// One that is already up: an earlier process of the agent found that.
+    /// Starts in the up state, for an instance that an earlier agent process found healthy.
     #[must_use]
     pub fn up() -> Self {
         Self {
@@ -225,13 +220,13 @@ impl Streak {
         }
     }
 
-    /// What it says.
     #[must_use]
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// Takes an answer; bad ones do not count while `in_grace`. Whether the state changed.
+    /// Records a probe result and returns whether the state changed. While `in_grace`, failures count only if the
+    /// instance is already up.
     pub fn take(&mut self, good: bool, terms: &Terms, in_grace: bool) -> bool {
         let before = self.state;
         if good {

@@ -1,5 +1,5 @@
-//! [pure] A container as the rules see it: what inspect says, reduced to what decides about a
-//! registration. Made by `docker::inspect`; read by `desired`. Knows no wire types of the engine.
+//! [pure] The parts of a container inspection that affect registration, independent of the engine's wire types. Built
+//! by `docker::inspect`, read by `desired`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,16 +8,16 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use registrator_catalog::record::Proto;
 use serde::{Deserialize, Serialize};
 
-/// One container, at one moment.
+/// A snapshot of one container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Container {
     /// Full id.
     pub id: String,
     /// Name without the leading slash.
     pub name: String,
-    /// Tags that the agent's own templates over the engine's answer give it.
+    /// Tags rendered from the agent's Go templates.
     pub agent_tags: Vec<String>,
-    /// Why those templates, or some of the container's own tags, gave none.
+    /// The error from those templates, or from templates in the container's tags.
     pub agent_tags_fault: Option<String>,
     /// Image as it was given when the container was created.
     pub image: String,
@@ -25,22 +25,21 @@ pub struct Container {
     pub labels: BTreeMap<String, String>,
     /// Environment as `NAME=value`, in the order of the engine.
     pub env: Vec<String>,
-    /// What runs right now.
     pub run: Run,
-    /// What the engine's health check says; `None` without one.
+    /// Result of the engine's health check; `None` if the container has no check.
     pub health: Option<Health>,
-    /// When this incarnation started, as the engine writes it; empty when it never did.
+    /// Start time of this run in the engine's format; empty if it never started.
     pub started_at: String,
     /// The same in nanoseconds since 1970.
     pub started_nanos: Option<i64>,
     /// Ports the image or the command line declares.
     pub exposed: BTreeSet<Port>,
-    /// Ports that are reachable on the host, with where. A port without a binding is not in it.
+    /// Published ports with their host bindings. Ports without a binding are omitted.
     pub published: BTreeMap<Port, Vec<Binding>>,
     /// How it is attached to the network.
     pub network_mode: NetworkMode,
-    /// Ports of its network on which something listens that others can reach; `None` when nobody could look. Only
-    /// looked at in the host's network, where declared ports say nothing.
+    /// Ports with a listener that other hosts can reach; `None` if unknown. Only read in host network mode, where
+    /// declared ports are unreliable.
     pub listening: Option<BTreeSet<Port>>,
     /// Its addresses, one entry per network, in the order the engine prefers them: highest gateway
     /// priority first, then by name.
@@ -51,7 +50,7 @@ pub struct Container {
     pub stop_timeout_seconds: u64,
 }
 
-/// 10 s: what the engine waits between the stop signal and SIGKILL when nobody says otherwise.
+/// 10 s: the engine's default delay between the stop signal and SIGKILL.
 pub const STOP_TIMEOUT_SECONDS_DEFAULT: u64 = 10;
 
 /// Whether the container can serve.
@@ -74,7 +73,7 @@ pub enum Health {
     Starting,
     /// Passed.
     Healthy,
-    /// Failed as often in a row as it may.
+    /// Reached its limit of consecutive failures.
     Unhealthy,
 }
 
@@ -83,7 +82,6 @@ pub enum Health {
 pub struct Port {
     /// Its number, never zero.
     pub number: u16,
-    /// Its protocol.
     pub proto: Proto,
 }
 
@@ -122,7 +120,7 @@ pub struct Binding {
 /// How a container is attached to the network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkMode {
-    /// Bridges and overlays: it has addresses of its own.
+    /// Bridge and overlay networks, where the container has its own addresses.
     Own,
     /// It shares the host's network.
     Host,
@@ -135,7 +133,6 @@ pub enum NetworkMode {
 /// One network of a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// Its name.
     pub name: String,
     /// The container's IPv4 address there.
     pub v4: Option<Ipv4Addr>,
@@ -143,7 +140,7 @@ pub struct Network {
     pub v6: Option<Ipv6Addr>,
 }
 
-/// Whether a container with this id and name is called that.
+/// Whether `name` is the container's name, its id, or an id prefix of at least 12 characters.
 pub(crate) fn is_called((id, own_name): (&str, &str), name: &str) -> bool {
     own_name == name.trim_start_matches('/')
         || id == name
@@ -151,13 +148,13 @@ pub(crate) fn is_called((id, own_name): (&str, &str), name: &str) -> bool {
 }
 
 impl Container {
-    /// The part of the id that people see.
+    /// The 12-character id that `docker ps` shows.
     #[must_use]
     pub fn short_id(&self) -> &str {
         self.id.get(..12).unwrap_or(&self.id)
     }
 
-    /// Whether the engine or a person calls it that: by id, by the part of it that people see, or by name.
+    /// Whether `name` is the container's name, id or short id.
     #[must_use]
     pub fn is_called(&self, name: &str) -> bool {
         is_called((&self.id, &self.name), name)
@@ -172,8 +169,8 @@ impl Container {
             || (pod.len() == 12 && pod.bytes().all(|byte| byte.is_ascii_hexdigit()))
     }
 
-    /// It with the network of `owner`, whose network it shares: addresses are the owner's, and of the owner's published
-    /// ports those that `ports` holds or it declares itself.
+    /// Returns a copy that uses the network of `owner`: the owner's addresses, and those of the owner's published ports
+    /// that are in `ports` or that this container exposes.
     #[must_use]
     pub fn on_network_of(&self, owner: &Self, ports: &BTreeSet<Port>) -> Self {
         let mut own = self.clone();

@@ -1,7 +1,6 @@
-//! [pure] From a container to the records it should have: which ports count, and for each an address
-//! and a port from one and the same source, so that the pair is always one somebody listens on.
-//! Every port gets a verdict with its reason, because "why is my container not there?" is the most
-//! frequent question. Knows no store, no clock; `agent` decides when to ask.
+//! [pure] Computes the records that a container should have: which ports to register, and at which address. Every port
+//! gets a verdict with a reason, because "why is my container not registered?" is the most frequent question. Uses no
+//! store and no clock.
 
 mod draft;
 mod left_out;
@@ -29,7 +28,7 @@ use crate::rules::template::{Filter, Subject};
 use draft::Draft;
 pub use left_out::LeftOut;
 
-/// What holds for all containers of one agent.
+/// Settings that apply to all containers of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// Name of this host in records and ids.
@@ -38,28 +37,26 @@ pub struct Rules {
     pub internal: bool,
     /// The host's own addresses.
     pub host: HostAddresses,
-    /// Which of several addresses is taken.
     pub preference: Preference,
     /// Where and how records are written. Never empty.
     pub layouts: Vec<Layout>,
-    /// Layouts of the user's own, beside them.
+    /// Additional layouts defined by templates.
     pub own_layouts: Vec<OwnLayout>,
-    /// What a health check decides, unless a container's labels say otherwise.
+    /// The default health gate; a container's labels can override it.
     pub gate: Gate,
-    /// Which containers count.
     pub admission: Admission,
     /// Tags of every instance; templates.
     pub tags: Vec<String>,
     /// Whether services are named as gliderlabs registrator names them: an ignored port still counts when it decides
     /// whether a container has several.
     pub upstream_names: bool,
-    /// What the names and ids of containers' services begin with.
+    /// Prefix for the service names and ids of containers.
     pub service_prefix: Option<String>,
-    /// For how many milliseconds a container that failed stays registered; `None` is not at all.
+    /// How long a failed container stays registered; `None` removes it immediately.
     pub keep_failed_ms: Option<u64>,
     /// Whether checks may run scripts on the host.
     pub scripts: bool,
-    /// The routes that containers may claim; `None` is any.
+    /// The routes that containers may claim; `None` allows all.
     pub routes: Option<Allowed>,
     /// Owners of routes, as the store has them.
     pub owners: Owners,
@@ -68,7 +65,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Rules for a host called `node` that writes `layouts`, everything else as it is by default.
+    /// Returns the default rules for a host named `node` that writes `layouts`.
     #[must_use]
     pub fn new(node: &str, layouts: Vec<Layout>) -> Self {
         Self {
@@ -92,14 +89,14 @@ impl Rules {
     }
 }
 
-/// Which containers count, and which of their ports.
+/// Selects the containers and ports to register.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Admission {
     /// Only containers with the label `muster.enable=true`.
     pub opt_in: bool,
-    /// Only ports with a name somebody gave them.
+    /// Only ports with an explicit service name.
     pub explicit: bool,
-    /// Only containers this lets through.
+    /// Only containers that match this filter.
     pub filter: Option<Filter>,
     /// Label whose value is the address of a container's services.
     pub address_label: Option<String>,
@@ -112,13 +109,12 @@ pub struct Evaluation {
     pub wanted: BTreeMap<String, String>,
     /// One verdict per port, in order.
     pub verdicts: Vec<Verdict>,
-    /// Why no port was looked at, if so.
+    /// Why the whole container is skipped.
     pub skipped: Option<LeftOut>,
-    /// What is odd about the container's settings.
     pub warnings: Vec<String>,
-    /// What of its labels for other front ends is not supported.
+    /// Unsupported labels of other proxies.
     pub unsupported: Vec<String>,
-    /// The instances to be asked how they are.
+    /// The health checks to run.
     pub checks: Vec<Check>,
 }
 
@@ -131,27 +127,22 @@ impl Evaluation {
     }
 }
 
-/// What was decided about one port, and why.
+/// The decision about one port, with its reasons.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
     /// The port inside the container.
     pub port: Port,
-    /// The decision.
     pub outcome: Outcome,
-    /// What is odd about its settings.
     pub warnings: Vec<String>,
-    /// The keys that come of it.
+    /// The keys written for this port.
     pub keys: Vec<String>,
-    /// What decided: where the name and the address come from, what keeps it out.
+    /// Lines for `explain`: the origin of the name, address, routes and state.
     pub because: Vec<String>,
 }
 
-/// A decision about a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is registered.
     Registered(Arc<Record>),
-    /// It is not, for this reason.
     Skipped(LeftOut),
 }
 
@@ -174,18 +165,18 @@ struct Candidate {
     places: Vec<Place>,
 }
 
-/// What goes into records beside the container itself.
+/// Inputs of an evaluation that change while the container's settings stay the same.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment<'a> {
-    /// What the engine's health check makes of the container.
+    /// The state derived from the engine's health check.
     pub state: State,
-    /// What the agent's own checks say.
+    /// Results of the agent's own checks.
     pub findings: &'a Findings,
     /// The time, RFC 3339 with milliseconds.
     pub updated_at: &'a str,
 }
 
-/// Decides about every port of `container`, none of which has been asked how it is.
+/// Evaluates every port of `container` as if none of the agent's checks had run yet.
 #[must_use]
 pub fn evaluate(
     container: &Container,
@@ -202,7 +193,7 @@ pub fn evaluate(
     evaluate_at(container, rules, moment)
 }
 
-/// Decides about every port of `container`.
+/// Evaluates every port of `container`.
 #[must_use]
 pub fn evaluate_at(container: &Container, rules: &Rules, moment: Moment<'_>) -> Evaluation {
     let mut evaluation = Evaluation::default();
@@ -271,7 +262,7 @@ pub fn evaluate_at(container: &Container, rules: &Rules, moment: Moment<'_>) -> 
     let mut routes = claims.assign(&offered.collect::<Vec<_>>(), rules.routes.as_ref());
     evaluation.warnings.append(&mut claims.faults);
     evaluation.unsupported = claims.unsupported;
-    // A port that only a claim names changes no other one's name.
+    // A port that appears only in a route label must not add a suffix to the names of other ports.
     let declared = eligible.iter().filter(|one| !claimed.contains(&one.port));
     let several = declared.count() + ignored > 1;
     let alone = eligible.len() == 1;
@@ -346,12 +337,12 @@ fn decide(
     (verdict, check)
 }
 
-/// Why the container does not count, if so.
+/// Returns the reason if the container is excluded.
 fn not_admitted(admission: &Admission, scheme: &Scheme, subject: &Subject) -> Option<LeftOut> {
     match scheme.enable {
-        Some(false) => return Some("its label muster.enable says no".to_owned().into()),
+        Some(false) => return Some("its label muster.enable is false".to_owned().into()),
         None if admission.opt_in => {
-            let text = "it has no label muster.enable=true, which --opt-in asks for";
+            let text = "it has no label muster.enable=true, which --opt-in requires";
             return Some(text.to_owned().into());
         }
         Some(true) | None => {}
@@ -360,7 +351,7 @@ fn not_admitted(admission: &Admission, scheme: &Scheme, subject: &Subject) -> Op
     match filter.passes(subject) {
         Ok(true) => None,
         Ok(false) => Some(LeftOut::Ruled(format!(
-            "the filter {} does not let it through",
+            "it does not match the filter {}",
             filter.text()
         ))),
         Err(why) => Some(LeftOut::Unclear(format!(
@@ -370,13 +361,13 @@ fn not_admitted(admission: &Admission, scheme: &Scheme, subject: &Subject) -> Op
     }
 }
 
-/// Why a port does not count, if so.
+/// Returns the reason if the port is excluded.
 fn left_out(settings: &PortLabels, admission: &Admission) -> Option<String> {
     if let Some(label) = &settings.ignore {
         return Some(format!("{label} is set"));
     }
     (admission.explicit && settings.name.is_none())
-        .then(|| "nobody gave it a name, which --explicit asks for".to_owned())
+        .then(|| "it has no service name, which --explicit requires".to_owned())
 }
 
 /// The layouts a container is written in.
@@ -427,8 +418,8 @@ fn not_serving(container: &Container) -> Option<String> {
     }
 }
 
-/// The ports to decide about, with their names where labels give some: those that labels of the scheme name, else the
-/// declared, the published and those that a `SERVICE_<port>_` label names.
+/// Returns the candidate ports with their optional names. If `muster.*` labels name ports, only those; otherwise the
+/// exposed and published ports and those with a `SERVICE_<port>_NAME` label.
 fn candidates(
     container: &Container,
     rules: &Rules,
@@ -458,8 +449,8 @@ fn candidates(
     ports.into_iter().map(|port| (None, port)).collect()
 }
 
-/// Ports that only labels for other front ends name: those reach a container at its own address, whether the image declares
-/// the port or not.
+/// Returns the ports named only by labels of other proxies. Those proxies connect to the container's address, whether
+/// or not the image exposes the port.
 fn claimed_ports(
     container: &Container,
     rules: &Rules,
@@ -486,7 +477,7 @@ pub fn labelled_ports(container: &Container) -> BTreeSet<Port> {
         .collect()
 }
 
-/// Where a port can be reached, or why nowhere.
+/// Returns the endpoints of a port, or the reason to skip it.
 fn places_of(
     container: &Container,
     port: Port,
@@ -524,23 +515,21 @@ fn places_of(
     let mut found = places(container, port, source, &rules.host, &rules.preference)?;
     let label = rules.admission.address_label.as_ref();
     if let Some(text) = label.and_then(|label| container.labels.get(label)) {
-        // An address with a prefix length or a path behind it, as some tools write it.
+        // Some tools append a prefix length or a path to the address.
         let address = text.split('/').next().unwrap_or_default().trim();
         let address: IpAddr = address.parse().map_err(|_| {
-            LeftOut::Unclear(format!(
-                "its address label has {text:?}, which is no IP address"
-            ))
+            LeftOut::Unclear(format!("its address label {text:?} is not an IP address"))
         })?;
         for place in &mut found {
             place.addresses = vec![address];
-            "the address its label says".clone_into(&mut place.how);
+            "the address from its label".clone_into(&mut place.how);
         }
     }
     Ok(found)
 }
 
-/// Adds the record's entries to `wanted`, and returns their keys and which layouts could not take it, and why. A
-/// record without a place in any of them, or whose key another port has, is refused.
+/// Adds the record's entries to `wanted`. Returns their keys, and warnings from layouts that could not store the
+/// record. Fails if no layout can store it or another port has the same key.
 fn write(
     record: &Record,
     chosen: &Chosen<'_>,
@@ -558,21 +547,24 @@ fn write(
                 left_out.extend(layout.left_out(record));
             }
             Err(why) if count == 1 => return Err(LeftOut::Unclear(why)),
-            Err(why) => faults.push(format!("not below {}: {why}", layout.root())),
+            Err(why) => faults.push(format!("not written under {}: {why}", layout.root())),
         }
     }
     for layout in chosen.own {
         match layout.entry(record).and_then(bounded) {
             Ok(found) => entries.extend(found),
-            Err(why) => faults.push(format!("not below {}: {why}", layout.root())),
+            Err(why) => faults.push(format!("not written under {}: {why}", layout.root())),
         }
     }
     if faults.len() == count {
-        faults.extend((count == 0).then(|| "its label muster.layout leaves no layout".to_owned()));
+        faults.extend(
+            (count == 0)
+                .then(|| "its label muster.layout selects none of the agent's layouts".to_owned()),
+        );
         return Err(LeftOut::Unclear(faults.join("; ")));
     }
     if entries.is_empty() && record.state == State::Up && record.weight > 0 {
-        faults.push(format!("no layout has a place for {}", record.proto));
+        faults.push(format!("no layout supports {}", record.proto));
         return Err(LeftOut::Ruled(faults.join("; ")));
     }
     if let Some(taken) = entries.iter().find(|entry| wanted.contains_key(&entry.key)) {
@@ -587,10 +579,10 @@ fn write(
     Ok((keys, faults))
 }
 
-/// 128 KiB: the values of ten ports go into one request of etcd's, 1.5 MiB, and one into Consul's 512 KiB.
+/// 128 KiB: the values of ten ports fit into one etcd request (1.5 MiB), and each fits Consul's limit of 512 KiB.
 const VALUE_BYTES_MAX: usize = 128 << 10;
 
-/// The entries, if no store would refuse them for their size.
+/// Rejects values above [`VALUE_BYTES_MAX`].
 fn bounded<E>(entries: E) -> Result<E, String>
 where
     for<'a> &'a E: IntoIterator<Item = &'a Entry>,

@@ -158,7 +158,7 @@ fn addresses_of_published_ports() {
             &["[::]:10000"],
             &["10.9.9.9"],
             v4,
-            "another address family",
+            "not published for the address family",
         ),
         (
             "local",
@@ -280,7 +280,7 @@ fn names() {
         (
             &[("SERVICE_80_ID", "one"), ("SERVICE_443_IGNORE", "x")],
             "/s/nginx/one = 10.0.0.1:1080\n443/tcp: SERVICE_443_IGNORE is set\n\
-             warning: SERVICE_443_IGNORE=x is no boolean; taken as true, as registrator does",
+             warning: SERVICE_443_IGNORE=x is not a boolean; treating it as true, as registrator does",
         ),
         (
             &[("SERVICE_NAME", "a\nb"), ("SERVICE_443_NAME", "good")],
@@ -441,7 +441,7 @@ fn other_ways_to_be_attached() {
     container.listening = Some([port("80")].into());
     assert_eq!(
         decide(&container, &rules(&[], &[])),
-        "80/tcp: no address of this host is known (name one with --ip)"
+        "80/tcp: no address of this host is known (set one with --ip)"
     );
     container.exposed.clear();
     assert_eq!(
@@ -568,7 +568,7 @@ fn a_layout_that_cannot_take_a_record_spares_the_others() {
     assert_eq!(evaluation.wanted.len(), 2);
     let told = &evaluation.verdicts[0].warnings;
     assert!(
-        told[0].starts_with("not below /n/: its value would have"),
+        told[0].starts_with("not written under /n/: its value would have"),
         "{told:?}"
     );
 }
@@ -605,7 +605,7 @@ proptest! {
             }
             for (layout, key) in rules.layouts.iter().zip(["/s", "/n"]) {
                 let Ok(mut entries) = layout.entries(record) else {
-                    let told = format!("not below {}", layout.root());
+                    let told = format!("not written under {}", layout.root());
                     prop_assert!(verdict.warnings.iter().any(|text| text.starts_with(&told)));
                     continue;
                 };

@@ -1,5 +1,5 @@
-//! [pure] Why is my container not there? Everything decided about one container: for every port the rule, the label it
-//! came from, the keys, and what the store says about them. For people as text, for programs as JSON.
+//! [pure] Explains why a container is or is not registered, as text or JSON. For every port: the deciding rule and
+//! label, the keys, and their state in the store.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,26 +10,21 @@ use serde::Serialize;
 
 use crate::rules::desired::{Evaluation, Outcome};
 
-/// What was decided about a container, and what came of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Explanation {
-    /// Its name.
     pub container: String,
-    /// Its full id.
     pub id: String,
-    /// Why none of its ports counts, if so.
+    /// Why the whole container is skipped.
     pub skipped: Option<String>,
-    /// What is odd about its settings.
     pub warnings: Vec<String>,
-    /// What of its labels for other front ends is not supported.
+    /// Unsupported labels of other proxies.
     pub unsupported: Vec<String>,
-    /// What failed last, until it succeeds.
+    /// The last inspection or write error; cleared on success.
     pub last_error: Option<String>,
-    /// One entry per port and place.
+    /// One entry per port and endpoint.
     pub ports: Vec<PortExplanation>,
 }
 
-/// What was decided about a port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PortExplanation {
     /// The port inside the container, `80/tcp`.
@@ -42,29 +37,26 @@ pub struct PortExplanation {
     pub state: Option<String>,
     /// Why it is not registered, if so.
     pub skipped: Option<String>,
-    /// What decided.
+    /// The origin of the name, address, routes and state.
     pub because: Vec<String>,
-    /// What is odd about its settings.
     pub warnings: Vec<String>,
-    /// Its keys.
     pub keys: Vec<KeyExplanation>,
 }
 
 /// A key that should be in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct KeyExplanation {
-    /// The key.
     pub key: String,
     /// The value it should have.
     pub wanted: String,
     /// The value it has; `None` when it is not there.
     pub stored: Option<String>,
-    /// Whether the two say the same.
+    /// Whether the two values are equal apart from the timestamp.
     pub same: bool,
 }
 
 impl Explanation {
-    /// Of the container called `name`, with the values the store holds.
+    /// Compares a container's evaluation with the values in the store.
     #[must_use]
     pub fn new(
         name: &str,
@@ -109,7 +101,6 @@ impl Explanation {
         }
     }
 
-    /// For people.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = format!(

@@ -1,6 +1,5 @@
-//! [pure] The gate between a container that runs and one that is registered: what the engine's own
-//! health check (`HEALTHCHECK`) has to say first. A container without one has nothing to wait for.
-//! Knows no ports and no layouts; it says which state the container's records are in.
+//! [pure] The health gate: derives the state of a container's records from the engine's `HEALTHCHECK`, and decides
+//! whether to register them yet. A container without a health check always passes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,10 +8,9 @@ use registrator_catalog::record::State;
 
 use crate::rules::container::{Container, Health};
 
-/// What is done about a health check, and how long a check that has not decided is waited for.
+/// The health check policy, and how long to wait for a first result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gate {
-    /// What is done.
     pub policy: Policy,
     /// Milliseconds after its start at which a container whose check has neither passed nor failed
     /// is taken for healthy; `None` waits as long as the engine does. The engine's first check is
@@ -20,13 +18,13 @@ pub struct Gate {
     pub timeout_ms: Option<u64>,
 }
 
-/// What is done about a health check.
+/// How a health check affects registration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// Nothing.
+    /// The check is ignored.
     Off,
-    /// Registered only while it is healthy. The default: nobody writes a health check to have it
-    /// ignored, and no consumer has to know about states.
+    /// Registered only while healthy. This is the default: it respects the check, and consumers need not understand
+    /// states.
     #[default]
     Wait,
     /// Registered at once, with the check's result as state. Layouts without states hold it only
@@ -36,24 +34,24 @@ pub enum Policy {
 
 /// Label with a policy for one container.
 const POLICY_LABEL: &str = "muster.gate";
-/// Label with a time for one container, such as `10s`.
+/// Label with a timeout for one container, such as `10s`.
 const TIMEOUT_LABEL: &str = "muster.gate.timeout";
 
-/// What the gate says at one moment.
+/// The gate's decision about a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Passage {
     /// State of the container's records.
     pub state: State,
-    /// Why there should be no records at all, if so.
+    /// The reason, if the container must not be registered.
     pub closed: Option<&'static str>,
-    /// In how many milliseconds the answer may be another one without anything having happened.
+    /// Milliseconds until the timeout changes the decision.
     pub again_ms: Option<u64>,
-    /// Labels that cannot be read, for which the agent's own settings hold.
+    /// Invalid labels; the agent's settings apply instead.
     pub warnings: Vec<String>,
 }
 
 impl Gate {
-    /// What is done about checks of `container`.
+    /// Returns the policy from the container's label, or the agent's default.
     #[must_use]
     pub fn policy_of(self, container: &Container) -> Policy {
         let label = container.labels.get(POLICY_LABEL);
@@ -62,7 +60,7 @@ impl Gate {
             .unwrap_or(self.policy)
     }
 
-    /// What this gate, or the one in the container's labels, says at `now_nanos` (since 1970).
+    /// Evaluates the gate at Unix time `now_nanos`. The container's labels override this gate's settings.
     #[must_use]
     pub fn ask(mut self, container: &Container, now_nanos: i64) -> Passage {
         let mut warnings = Vec::new();
@@ -70,7 +68,7 @@ impl Gate {
             match text.parse() {
                 Ok(policy) => self.policy = policy,
                 Err(Unknown) => warnings.push(format!(
-                    "label {POLICY_LABEL}: {text:?} is not off, wait or mark; the agent's {} holds",
+                    "label {POLICY_LABEL}: {text:?} is not off, wait or mark; using the agent's policy {}",
                     self.policy
                 )),
             }
@@ -79,7 +77,7 @@ impl Gate {
             match store_duration::setting_ms(text) {
                 Some(ms) => self.timeout_ms = Some(ms),
                 None => warnings.push(format!(
-                    "label {TIMEOUT_LABEL}: {text:?} is not a time such as 10s"
+                    "label {TIMEOUT_LABEL}: {text:?} is not a duration such as 10s"
                 )),
             }
         }
@@ -118,7 +116,7 @@ impl Gate {
     }
 }
 
-/// A text that names no policy.
+/// The error for an unknown policy name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unknown;
 

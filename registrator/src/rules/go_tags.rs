@@ -1,6 +1,6 @@
-//! [pure] Tags in Go's template language, as gliderlabs registrator takes them with `-tags`: templates over what the engine
-//! says about a container, in the engine's own words (`{{.Config.Hostname}}`, `{{strSlice .ID 0 12}}`). `template.rs` has the
-//! other language. Functions that fetch something (`httpGet`) do not exist here.
+//! [pure] Tags in Go's template language, as in gliderlabs registrator's `-tags`. Templates read the engine's inspect
+//! response (`{{.Config.Hostname}}`, `{{strSlice .ID 0 12}}`). Functions that fetch data (`httpGet`) are not supported.
+//! Tera templates are in `template.rs`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 use crate::rules::container::Container;
 use crate::rules::labels::split_tags;
 
-/// A text of tags with commas between them, some of which may come from templates.
+/// A template that renders to comma-separated tags.
 #[derive(Clone)]
 pub struct GoTags {
     text: String,
@@ -21,10 +21,6 @@ pub struct GoTags {
 }
 
 impl GoTags {
-    /// Reads a text.
-    ///
-    /// # Errors
-    /// One line that says what is wrong with it.
     pub fn parse(text: &str) -> Result<Self, String> {
         let template = Template::parse("tags", text.as_bytes(), Arc::new(functions()));
         Ok(Self {
@@ -33,17 +29,14 @@ impl GoTags {
         })
     }
 
-    /// The tags of the container that the engine describes so.
-    ///
-    /// # Errors
-    /// One line, when it asks for something the container does not have.
+    /// Renders the tags from an inspect response. Fails if the template refers to a missing field.
     pub fn render(&self, inspected: &Json) -> Result<Vec<String>, String> {
         let text = self.template.render(value(inspected));
         let text = text.map_err(|fault| fault.to_string())?;
         let text = String::from_utf8_lossy(&text);
         if text.contains(NO_VALUE) {
             return Err(format!(
-                "{:?} asks for something that is not there",
+                "{:?} refers to a field that the container does not have",
                 self.text
             ));
         }
@@ -51,8 +44,8 @@ impl GoTags {
     }
 }
 
-/// Fills in the templates that stand in a container's own tags (`SERVICE_TAGS`, `SERVICE_<port>_TAGS`), as a fork of gliderlabs
-/// registrator takes them. One that fails gives no tags; why, for each.
+/// Renders the templates in `SERVICE_TAGS` and `SERVICE_<port>_TAGS` in place, as a fork of gliderlabs registrator
+/// does. A failing template yields no tags. Returns the errors.
 pub(crate) fn fill_in(container: &mut Container, inspected: &Json) -> Vec<String> {
     let mut faults = Vec::new();
     let mut fill = |name: &str, text: &str| {
@@ -101,11 +94,11 @@ impl fmt::Debug for GoTags {
     }
 }
 
-/// What Go's templates write for a key that a map does not have.
+/// Go's output for a missing map key.
 const NO_VALUE: &str = "<no value>";
 
-/// The engine's answer with the names that Go programs use: its `Id` is their `ID`. Lists of texts and maps of texts keep
-/// their types, on which functions insist.
+/// Converts the inspect response to template values, renaming `Id` to Go's `ID`. String lists and string maps keep
+/// their types, which the functions require.
 fn value(json: &Json) -> Value {
     match json {
         Json::Null => Value::Nil,
@@ -241,7 +234,8 @@ fn split<'a>(separator: &Value, within: &'a Value) -> Vec<&'a str> {
     }
 }
 
-/// The part between one or two places. Places beyond the end, or within a character, give the whole text.
+/// Returns the substring for one or two byte offsets, or the whole string if an offset is out of range or inside a
+/// character.
 fn slice(within: &Value, places: &[Value]) -> Value {
     let within = text(within);
     let places: Vec<usize> = places
@@ -257,7 +251,7 @@ fn slice(within: &Value, places: &[Value]) -> Value {
     part.unwrap_or(within).into()
 }
 
-/// The element at a place from 0, or from the end where the place is negative; the last or first one beyond them.
+/// Returns the element at an index, clamped to the list. A negative index counts from the end.
 fn element(place: i64, all: &[&str]) -> Result<Value, Failure> {
     let Some(last) = all.len().checked_sub(1) else {
         return Err(Failure::new("the list is empty"));

@@ -1,8 +1,6 @@
-//! [pure] Names and metadata from `SERVICE_*` labels and environment, with the precedence of
-//! gliderlabs registrator: labels beat the environment, a port's own key beats the general one. A range
-//! of ports and a port with its protocol, which a fork brought, stand between and above.
-//! Where upstream was surprising (`SERVICE_IGNORE=false` ignored the service) the value is read for
-//! what it says and a warning tells so. Knows no ports of its own; it answers for the ones asked.
+//! [pure] Names and metadata from `SERVICE_*` labels and variables, with gliderlabs registrator's precedence: labels
+//! override the environment, and per-port keys override general ones. Port ranges and per-protocol keys come from a
+//! fork. Unlike upstream, `SERVICE_IGNORE=false` keeps the service, with a warning.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +22,11 @@ struct Setting {
     scope: Scope,
     key: String,
     value: String,
-    /// As it was written, for people.
+    /// The original name, for messages.
     origin: String,
 }
 
-/// Which ports a setting is about; a later kind beats an earlier one.
+/// The ports that a setting applies to. Later variants take precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Scope {
     /// `SERVICE_<KEY>`.
@@ -52,7 +50,7 @@ impl Scope {
     }
 }
 
-/// What the settings say about one port.
+/// The merged settings of one port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortLabels {
     /// `NAME`, when given.
@@ -65,23 +63,22 @@ pub struct PortLabels {
     pub id: Option<String>,
     /// `TAGS`, split, in order.
     pub tags: Vec<String>,
-    /// `IGNORE`: the label that says so.
+    /// The name of the `IGNORE` label, if it excludes the port.
     pub ignore: Option<String>,
     /// Everything else.
     pub attributes: BTreeMap<String, String>,
     /// Name of the port, when it has one beside its number.
     pub port_name: Option<String>,
-    /// Where address and port come from, when somebody said so.
+    /// Where address and port come from, if set.
     pub source: Option<Source>,
-    /// Share of traffic, when somebody said so.
+    /// Share of traffic, if set.
     pub weight: Option<u32>,
-    /// Rank, when somebody said so.
     pub priority: Option<u32>,
-    /// Whether it is taken out by a label.
+    /// Whether a label puts the port in maintenance.
     pub maintenance: bool,
-    /// How it is checked: the kind of check with what it asks for, and its numbers.
+    /// The `check.*` labels, without that prefix.
     pub check: BTreeMap<String, String>,
-    /// Settings that are right enough to go on but not what upstream would have done.
+    /// Non-fatal problems, such as values that upstream interprets differently.
     pub warnings: Vec<String>,
 }
 
@@ -114,13 +111,12 @@ impl Labels {
         Self { settings }
     }
 
-    /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.settings.is_empty()
     }
 
-    /// Ports that have settings of their own; a number without a protocol is of TCP.
+    /// Returns the ports that have per-port settings. The protocol defaults to TCP.
     pub fn ports(&self) -> impl Iterator<Item = Port> + '_ {
         self.ports_with(|_| true)
     }
@@ -178,13 +174,14 @@ impl Labels {
                 )),
                 None => {
                     labels.warnings.push(format!(
-                        "{origin}={value} is no boolean; taken as true, as registrator does"
+                        "{origin}={value} is not a boolean; treating it as true, as registrator does"
                     ));
                     labels.ignore = Some(origin.clone());
                 }
             }
         }
-        // Of metabrainz' registrator. To gliderlabs' it is an attribute, which it stays.
+        // `SERVICE_IP` comes from the metabrainz fork. gliderlabs registrator treats it as an attribute, so it is kept
+        // as one too.
         let address = merged
             .get("ip")
             .and_then(|setting| setting.value.parse().ok());
@@ -195,7 +192,7 @@ impl Labels {
     }
 }
 
-/// `80_name` as the settings of port 80 and `name`; `None` when no port is named.
+/// Splits `80_name` into port 80 and `name`; `None` if there is no port.
 fn scoped(rest: &str) -> Option<(Scope, &str)> {
     let (ports, key) = rest.split_once('_').filter(|(_, key)| !key.is_empty())?;
     let number = |text: &str| {
@@ -219,7 +216,7 @@ fn scoped(rest: &str) -> Option<(Scope, &str)> {
     Some((Scope::Number(number), key))
 }
 
-/// What people write for yes and no; `None` for anything else.
+/// Parses the common spellings of true and false.
 #[must_use]
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {

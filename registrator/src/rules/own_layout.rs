@@ -1,15 +1,13 @@
-//! [pure] A layout of the user's own: a template for keys and one for values, filled in from the record, for consumers that
-//! none of the catalogue's layouts is for. Holds only what is up. Values are the user's business; keys are not: one that
-//! leaves its root, or is no text, is refused.
+//! [pure] A user-defined layout: a key template and a value template, rendered from the record. Only instances that are
+//! up are written. Values are not validated; a key that is malformed or outside its root is rejected.
 
 use registrator_catalog::layout::Entry;
 use registrator_catalog::record::{Record, State};
 use tera::{Context, Tera};
 
-/// The word for it in the label `muster.layout`.
+/// This layout's name in the label `muster.layout`.
 pub const NAME: &str = "template";
 
-/// One layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnLayout {
     key: String,
@@ -19,9 +17,6 @@ pub struct OwnLayout {
 
 impl OwnLayout {
     /// Reads `<key> = <value>`, such as `/vulcand/backends/{{ name }}/servers/{{ instance }} = {"URL":"http://{{ address }}:{{ port }}"}`.
-    ///
-    /// # Errors
-    /// One line that says what is wrong with it.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (key, value) = text
             .split_once(" = ")
@@ -35,9 +30,7 @@ impl OwnLayout {
             .unwrap_or(key.len());
         let root = key[..fixed].rfind('/').map_or("", |slash| &key[..=slash]);
         if root.trim_matches('/').is_empty() {
-            return Err(
-                "the key has to begin with a fixed folder of its own, such as /mine/".to_owned(),
-            );
+            return Err("the key must begin with a fixed folder, such as /mine/".to_owned());
         }
         for (name, template) in [("key", key), ("value", value)] {
             let read = Tera::new().add_raw_template(name, template);
@@ -50,21 +43,18 @@ impl OwnLayout {
         })
     }
 
-    /// What every key begins with, ending in a slash.
+    /// The fixed prefix of all keys, ending in a slash.
     #[must_use]
     pub fn root(&self) -> &str {
         &self.root
     }
 
-    /// The entry of `record`; none when it is not up.
-    ///
-    /// # Errors
-    /// One line, when a template cannot be filled in or the key is none.
+    /// Renders the entry of `record`; `None` unless it is up. Fails on a template error or an invalid key.
     pub fn entry(&self, record: &Record) -> Result<Option<Entry>, String> {
         if record.state != State::Up {
             return Ok(None);
         }
-        // A record has names for keys, so it always has this form.
+        // Cannot fail: a record serializes to a map with string keys.
         let context = Context::from_serialize(record).unwrap_or_default();
         let fill = |what: &str, template: &str| {
             let filled = Tera::one_off(template, &context, false);
@@ -77,7 +67,9 @@ impl OwnLayout {
             || key.chars().any(odd)
             || names.split('/').any(|name| name.is_empty() || name == "..")
         {
-            return Err(format!("key: {key:?} is none"));
+            return Err(format!(
+                "key: {key:?} is invalid; it must stay under its fixed folder, without whitespace or empty segments"
+            ));
         }
         Ok(Some(Entry {
             key,
@@ -125,7 +117,7 @@ mod tests {
         let evaluation = evaluate(&container, &rules, State::Up, "now");
         assert_eq!(evaluation.wanted.len(), 1);
         assert!(
-            evaluation.verdicts[0].warnings[0].starts_with("not below /x/: value: "),
+            evaluation.verdicts[0].warnings[0].starts_with("not written under /x/: value: "),
             "{evaluation:?}"
         );
         assert!(matches!(

@@ -1,5 +1,5 @@
-//! [pure] Which routes a container claims: read from its own labels and from those that people have for other front ends,
-//! and handed to the port that they are for. What is not understood is said and claims nothing; nothing is guessed.
+//! [pure] Reads the routes that a container claims, from `muster.*` labels and those of other proxies, and assigns them
+//! to ports. An invalid or unsupported label is reported and claims nothing.
 
 mod caddy;
 mod nginx_proxy;
@@ -17,14 +17,14 @@ use registrator_catalog::route::{Route, RouteError, covers};
 use crate::rules::container::{Container, Port};
 pub(crate) use own::{OF_HEADERS, OF_ROUTE};
 
-/// Says that a container, or all of an agent, has no route.
+/// The value that disables routes for a container or a whole agent.
 const NONE: &str = "none";
 
-/// Everything that the labels of one container say about routes.
+/// The routes claimed by one container's labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claims {
     claims: Vec<Claim>,
-    /// Own labels that cannot be taken.
+    /// Invalid `muster.*` labels.
     pub faults: Vec<String>,
     /// Labels for other front ends, or parts of them, that are not supported.
     pub unsupported: Vec<String>,
@@ -42,15 +42,14 @@ struct Claim {
 /// Which port of the container a route is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Pick {
-    /// The only one.
+    /// The container's only TCP port.
     Only,
-    /// The one that labels of this scheme call so.
+    /// The port with this name in `muster.ports.<name>`.
     Named(String),
-    /// This number.
     Number(u16),
-    /// The only one, or else 80, as nginx-proxy and Caddy have it.
+    /// The only port, or else 80, as in nginx-proxy and Caddy.
     OnlyOr80,
-    /// The one with the lowest number, as Traefik has it.
+    /// The lowest port, as in Traefik.
     Lowest,
 }
 
@@ -59,7 +58,6 @@ enum Pick {
 pub struct Offered<'a> {
     /// Name from `muster.ports.<name>.`.
     pub name: Option<&'a str>,
-    /// The port.
     pub port: Port,
 }
 
@@ -68,10 +66,7 @@ pub struct Offered<'a> {
 pub struct Allowed(Vec<Route>);
 
 impl Allowed {
-    /// Reads `shop.example.com,*.internal`; `none` allows none.
-    ///
-    /// # Errors
-    /// The first part that is no route, with why.
+    /// Parses a list such as `shop.example.com,*.internal`. `none` allows no routes.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.trim() == NONE {
             return Ok(Self(Vec::new()));
@@ -117,7 +112,7 @@ impl Claims {
         })
     }
 
-    /// Hands the routes to the ports that are registered. What finds none, or is not allowed, becomes a fault.
+    /// Assigns the routes to registered ports. Reports routes that match no port or are not allowed.
     pub fn assign(
         &mut self,
         offered: &[Offered<'_>],
@@ -136,10 +131,10 @@ impl Claims {
                 .map(|(port, _)| *port);
             match (found, other) {
                 (Ok(port), None) => routes.entry(port).or_default().push(route),
-                // Said twice: routers for HTTP and for HTTPS, or labels for two front ends.
+                // A duplicate: separate routers for HTTP and HTTPS, or labels for two proxies.
                 (Ok(port), Some(other)) if port == other => {
                     let mut taken = routes.entry(port).or_default().iter_mut();
-                    // The router for HTTP mostly redirects and has no options of its own.
+                    // Merge the options: the HTTP router usually only redirects and has none.
                     if let Some(first) = taken.find(|first| first.place() == route.place()) {
                         first.strip |= route.strip;
                         first
@@ -169,7 +164,7 @@ impl Claims {
         });
     }
 
-    /// A label that claims nothing.
+    /// Reports a label whose route is rejected.
     fn refuse(&mut self, label: &str, why: impl std::fmt::Display) {
         if label.starts_with(crate::rules::scheme::PREFIX) {
             self.faults.push(format!("label {label}: {why}"));
@@ -179,7 +174,7 @@ impl Claims {
         }
     }
 
-    /// A part of a label without which its route is claimed all the same.
+    /// Reports an ignored option; the route is still claimed.
     fn ignore(&mut self, label: &str, why: impl std::fmt::Display) {
         self.unsupported.push(format!("{label} {why}"));
     }
@@ -195,19 +190,19 @@ impl Pick {
             [] => "no TCP port is registered".to_owned(),
             ports => {
                 let ports = ports.iter().map(|port| port.number.to_string());
-                format!("registered are {}", ports.collect::<Vec<_>>().join(", "))
+                format!("registered ports: {}", ports.collect::<Vec<_>>().join(", "))
             }
         };
         let found = match (self, ports.as_slice()) {
             (Self::Only | Self::OnlyOr80, [only]) => Some(*only),
             (Self::Only, []) => {
                 return Err(
-                    "no TCP port is registered; label muster.port says which one it is".to_owned(),
+                    "no TCP port is registered; set one with the label muster.port".to_owned(),
                 );
             }
             (Self::Only, _) => {
                 return Err(format!(
-                    "which port? {}; label muster.ports.<name>.route is for one of them, and muster.port leaves only one",
+                    "the port is ambiguous; {}; select one with the label muster.port, or use muster.ports.<name>.route",
                     listed()
                 ));
             }
@@ -222,7 +217,7 @@ impl Pick {
         found.ok_or_else(|| match self {
             Self::Named(name) => format!("port {name} is not registered, or does not speak TCP"),
             Self::Number(number) => format!("port {number} is not registered; {}", listed()),
-            Self::OnlyOr80 => format!("it has to say which port; {}", listed()),
+            Self::OnlyOr80 => format!("a port must be specified; {}", listed()),
             Self::Only | Self::Lowest => listed(),
         })
     }
@@ -235,7 +230,7 @@ fn tcp(number: u16) -> Port {
     }
 }
 
-/// Whether a service's scheme, as a label has it, is HTTPS.
+/// Parses a scheme label; returns true for HTTPS.
 fn is_https(scheme: Option<&str>) -> Result<bool, String> {
     match scheme
         .map(|text| text.trim().to_ascii_lowercase())
@@ -247,18 +242,18 @@ fn is_https(scheme: Option<&str>) -> Result<bool, String> {
     }
 }
 
-/// A port's number as a label has it.
+/// Parses a port number.
 fn number(text: &str) -> Result<u16, String> {
     let port = text.trim().parse().ok().filter(|port| *port > 0);
-    port.ok_or_else(|| format!("{text:?} is no port from 1 to 65535"))
+    port.ok_or_else(|| format!("{text:?} is not a port from 1 to 65535"))
 }
 
-/// A host as other front ends want it, which is one without a path.
+/// Parses a host name. Labels of other proxies allow no path after it.
 fn host(text: &str) -> Result<String, RouteError> {
     let route = Route::parse(text)?;
     match route.path.as_str() {
         "/" => Ok(route.host),
-        _ => Err(RouteError::Host("a path stands behind it")),
+        _ => Err(RouteError::Host("it must not be followed by a path")),
     }
 }
 

@@ -91,7 +91,7 @@ fn own_labels() {
         ),
         (
             &["muster.route=a.test", "muster.route.timeout=soon"],
-            &["label muster.route: its option timeout: \"soon\" is not a time from 1s to 24h"],
+            &["label muster.route: its option timeout: \"soon\" is not a duration from 1s to 24h"],
         ),
         (
             &["muster.route=a.test", "muster.route.body-max=9x"],
@@ -133,14 +133,14 @@ fn the_port_is_never_guessed() {
         (
             &[],
             own,
-            "label muster.route: a.test: no TCP port is registered; label muster.port says which one it is",
+            "label muster.route: a.test: no TCP port is registered; set one with the label muster.port",
         ),
         (&["53/udp"], own, "label muster.route: a.test: no TCP port…"),
         (&["80", "53/udp"], own, "80 a.test"),
         (
             &["80", "443"],
             own,
-            "label muster.route: a.test: which port? registered are 80, 443; label muster.ports.<name>.route is for one of them, and muster.port leaves only one",
+            "label muster.route: a.test: the port is ambiguous; registered ports: 80, 443; select one with the label muster.port, or use muster.ports.<name>.route",
         ),
         (
             &["web=80", "admin=9000"],
@@ -157,7 +157,7 @@ fn the_port_is_never_guessed() {
         (
             &["443", "8080"],
             &["VIRTUAL_HOST=a.test"],
-            "no route from VIRTUAL_HOST: a.test: it has to say which port; registered are 443, 8080",
+            "no route from VIRTUAL_HOST: a.test: a port must be specified; registered ports: 443, 8080",
         ),
         (
             &["80", "8080"],
@@ -167,7 +167,7 @@ fn the_port_is_never_guessed() {
         (
             &["80"],
             &["VIRTUAL_HOST=a.test", "VIRTUAL_PORT=8080"],
-            "no route from VIRTUAL_HOST: a.test: port 8080 is not registered; registered are 80",
+            "no route from VIRTUAL_HOST: a.test: port 8080 is not registered; registered ports: 80",
         ),
     ] {
         let found = told_of(ports, settings, None);
@@ -217,7 +217,7 @@ fn variables_of_nginx_proxy() {
         ),
         (
             &["VIRTUAL_HOST=a.test", "VIRTUAL_PORT=70000"],
-            &["no route from VIRTUAL_PORT: \"70000\" is no port from 1 to 65535"],
+            &["no route from VIRTUAL_PORT: \"70000\" is not a port from 1 to 65535"],
         ),
         (
             &["VIRTUAL_HOST=a.test", "VIRTUAL_PATH=~ ^/(x|y)"],
@@ -273,7 +273,7 @@ fn routers_of_traefik() {
         (
             "Host()",
             &[
-                "no route from traefik.http.routers.web.rule: Host() names nothing; a shell takes backticks away…",
+                "no route from traefik.http.routers.web.rule: Host() is empty; put the label in single quotes…",
             ],
         ),
         (
@@ -308,7 +308,7 @@ fn routers_of_traefik() {
         ),
         (
             "Host(`a.test`) && Host(`b.test`)",
-            &["no route from traefik.http.routers.web.rule: no request has two hosts…"],
+            &["no route from traefik.http.routers.web.rule: a request cannot match two hosts…"],
         ),
         (
             "Host(`a.test`",
@@ -337,12 +337,12 @@ fn what_stands_beside_a_rule_of_traefik() {
         ),
         (
             &["traefik.http.services.web.loadbalancer.server.port=8x"],
-            &[&*format!("{refused}\"8x\" is no port from 1 to 65535")],
+            &[&*format!("{refused}\"8x\" is not a port from 1 to 65535")],
         ),
         (
             &["traefik.http.routers.web.service=api@internal"],
             &[&*format!(
-                "{refused}its service api@internal is none of this container"
+                "{refused}its service api@internal is not defined on this container"
             )],
         ),
         (
@@ -358,7 +358,7 @@ fn what_stands_beside_a_rule_of_traefik() {
                 "traefik.http.middlewares.m.stripprefix.prefixes=/api/v1",
             ],
             &[&*format!(
-                "{refused}stripprefix /api/v1 is another path than /api, which is not supported"
+                "{refused}stripprefix /api/v1 differs from the route's path /api, which is not supported"
             )],
         ),
         (
@@ -370,7 +370,7 @@ fn what_stands_beside_a_rule_of_traefik() {
         (
             &[middleware],
             &[&*format!(
-                "{refused}its middleware m is none of this container, and may keep people out"
+                "{refused}its middleware m is not defined on this container and may restrict access"
             )],
         ),
         (
@@ -382,12 +382,12 @@ fn what_stands_beside_a_rule_of_traefik() {
         ),
         (
             &[middleware, "traefik.http.middlewares.m.chain.middlewares=m"],
-            &[&*format!("{refused}its middlewares are a circle")],
+            &[&*format!("{refused}its middleware chains form a cycle")],
         ),
         (
             &["traefik.http.routers.web.entrypoints=admin"],
             &[&*format!(
-                "{refused}its entry point admin is not known; known are web, websecure, http, https"
+                "{refused}its entry point admin is not known; expected one of web, websecure, http, https"
             )],
         ),
         // As people have it: one router for HTTP, which leads to HTTPS, and one for that.
@@ -452,7 +452,7 @@ fn sites_of_caddy() {
         ),
         (
             &["caddy=a.test", "caddy.reverse_proxy=app:80"],
-            &["no route from caddy: \"app:80\" is not supported; {{upstreams 80}} is"],
+            &["no route from caddy: \"app:80\" is not supported; use the form {{upstreams 80}}"],
         ),
         (
             &["caddy=a.test"],

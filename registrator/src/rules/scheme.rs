@@ -1,5 +1,5 @@
-//! [pure] The `muster.*` labels of a container: typed, checked, and a word about each that is not understood. A label
-//! below `muster.ports.<name>.` is about one port, which gets that name; any other is about all of them.
+//! [pure] Parses and validates the `muster.*` labels of a container. Labels under `muster.ports.<name>.` apply to one
+//! port and give it that name; the others apply to all ports.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,7 +9,6 @@ use crate::rules::labels::{PortLabels, boolean, split_tags};
 use crate::rules::routes::{OF_HEADERS, OF_ROUTE};
 use crate::rules::template::Subject;
 
-/// What every label of the scheme begins with.
 pub const PREFIX: &str = "muster.";
 
 /// All `muster.*` labels of one container.
@@ -21,14 +20,14 @@ pub struct Scheme {
     pub layouts: Option<Vec<String>>,
     /// `drain.delay`: milliseconds between leaving the registry and being stopped.
     pub drain_delay_ms: Option<u64>,
-    /// Labels that are not understood, each with why. They are as good as absent.
+    /// One message per invalid label. Invalid labels are ignored.
     pub faults: Vec<String>,
     all: Wishes,
     /// By name of the port.
     ports: BTreeMap<String, Wishes>,
 }
 
-/// What is said about a port, or about all.
+/// The settings of one port, or of all ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Wishes {
     port: Option<Port>,
@@ -52,9 +51,9 @@ pub enum Source {
     Container,
     /// The container on one network, at its own port.
     Network(String),
-    /// Another address of the host, at the published port; counts where the host would count without it.
+    /// Another address of the host, at the published port. Applies only where the default is `Host`.
     HostAt(IpAddr),
-    /// An address somebody wrote down, with a port of its own or the published one.
+    /// An explicit address, with an explicit port or the published one.
     Literal(IpAddr, Option<u16>),
 }
 
@@ -80,7 +79,7 @@ pub(crate) const OF_CHECK: [&str; 11] = [
     "http", "https", "tcp", "grpc", "exec", "script", "interval", "timeout", "rise", "fall",
     "grace",
 ];
-/// 16 bits is what DNS has room for, and nobody splits traffic finer.
+/// DNS SRV records have 16 bits for weight and priority.
 const SHARE_MAX: u32 = 65_535;
 
 impl Scheme {
@@ -106,9 +105,9 @@ impl Scheme {
                 continue;
             }
             let label = format!("{PREFIX}ports.{name}.port");
-            scheme
-                .faults
-                .push(format!("label {label} is missing: which port is {name}?"));
+            scheme.faults.push(format!(
+                "label {label} is missing: set it to the number of port {name}"
+            ));
             scheme.ports.remove(&name);
         }
         scheme
@@ -123,9 +122,10 @@ impl Scheme {
             }
             "drain.delay" => {
                 let delay = store_duration::setting_ms(value);
-                self.drain_delay_ms = Some(delay.ok_or_else(|| not(value, "a time such as 10s"))?);
+                self.drain_delay_ms =
+                    Some(delay.ok_or_else(|| not(value, "a duration such as 10s"))?);
             }
-            // Read by `gate`, which knows what they mean.
+            // Parsed in `gate`.
             "gate" | "gate.timeout" => {}
             _ => match key.strip_prefix("ports.") {
                 Some(rest) => {
@@ -144,7 +144,7 @@ impl Scheme {
         Ok(())
     }
 
-    /// The ports that the labels name, with their names. When there are any, no other port counts.
+    /// Returns the ports that the labels name. If there are any, all other ports are ignored.
     pub fn ports(&self) -> impl Iterator<Item = (Option<&str>, Port)> + '_ {
         let of_all = self.all.port.map(|port| (None, port));
         let named = self.ports.iter().filter_map(|(name, wishes)| {
@@ -154,12 +154,9 @@ impl Scheme {
         of_all.into_iter().chain(named)
     }
 
-    /// Puts what the labels say over what `SERVICE_*` said about the port that is called `name`.
+    /// Overrides the `SERVICE_*` settings of the port `name` with these labels.
     ///
-    /// A tag or attribute whose template fails is left out with a warning.
-    ///
-    /// # Errors
-    /// One line, when the template of a name or an id fails: without them nothing can be registered.
+    /// A tag or attribute whose template fails is left out with a warning. A failing name or id template is an error.
     pub fn apply(
         &self,
         name: Option<&str>,
@@ -180,7 +177,7 @@ impl Scheme {
             };
             if let Some(text) = &wishes.name {
                 labels.name = Some(render("name", text)?);
-                // A name that somebody wrote is the name: the port has one of its own.
+                // An explicit name gets no port suffix; the port is named separately.
                 labels.name_is_of_port = true;
                 labels.name_origin = Some(label("name"));
             }
@@ -216,7 +213,7 @@ impl Scheme {
     }
 }
 
-/// What `SERVICE_*` said and a label of the scheme says otherwise.
+/// Returns a warning for each `SERVICE_*` value that a `muster.*` label overrides.
 fn overruled(before: &PortLabels, after: &PortLabels) -> Vec<String> {
     let mut told = Vec::new();
     let mut compare = |key: &str, origin: &str, old: Option<&String>, new: Option<&String>| {
@@ -224,7 +221,7 @@ fn overruled(before: &PortLabels, after: &PortLabels) -> Vec<String> {
             && old != new
         {
             told.push(format!(
-                "{origin}={old} does not count: {PREFIX}{key} says {new}"
+                "{origin}={old} is overridden by {PREFIX}{key}={new}"
             ));
         }
     };
@@ -267,7 +264,7 @@ impl Wishes {
             "weight" => self.weight = Some(share()?),
             "priority" => self.priority = Some(share()?),
             "maintenance" => self.maintenance = Some(yes_or_no(value)?),
-            // Read by `routes`, which knows what they mean.
+            // Parsed in `routes`.
             "route" => {}
             _ => match key.split_once('.') {
                 Some(("meta", name)) if !name.is_empty() => {
@@ -308,7 +305,9 @@ fn literal(text: &str) -> Result<Source, String> {
         },
     };
     if address.is_unspecified() || address.is_multicast() {
-        return Err(format!("{address} is not one a client can connect to"));
+        return Err(format!(
+            "{address} is not an address that a client can connect to"
+        ));
     }
     Ok(Source::Literal(address, port))
 }
@@ -321,19 +320,19 @@ fn not(text: &str, want: &str) -> String {
     format!("{text:?} is not {want}")
 }
 
-/// What to say about a key nobody knows.
+/// Returns the message for an unknown key, with a suggestion if one is close.
 fn unknown(key: &str) -> String {
     let last = key.rsplit_once("check.").map_or(key, |(_, last)| last);
     let known = OF_CONTAINER.iter().chain(&OF_PORT).chain(&OF_CHECK);
     let near = known
         .map(|name| (strsim::damerau_levenshtein(name, last), *name))
-        // A third of the letters wrong is a typing error, more is another word.
+        // Up to a third of the letters may differ in a typo.
         .filter(|(distance, name)| *distance <= name.len().div_ceil(3))
         .min();
     match near {
         Some((_, name)) => format!("is unknown; did you mean {name}?"),
         None => format!(
-            "is unknown; known are {}, {}, meta.<key>, check.<key>, ports.<name>.<key>",
+            "is unknown; expected one of {}, {}, meta.<key>, check.<key>, ports.<name>.<key>",
             OF_CONTAINER.join(", "),
             OF_PORT.join(", ")
         ),

@@ -106,13 +106,13 @@ fn what_is_wrong_is_named_and_the_rest_holds() {
         ("port", "70000", "is not a port such as 80"),
         ("weight", "-1", "is not a number from 0 to 65535"),
         ("weight", "65536", "is not a number from 0 to 65535"),
-        ("drain.delay", "soon", "is not a time"),
+        ("drain.delay", "soon", "is not a duration"),
         ("nmae", "x", "did you mean name?"),
         ("check.intervall", "5s", "did you mean interval?"),
         ("ports.http.prot", "80", "did you mean port?"),
         ("ports.http", "80", "is unknown"),
         ("ports.http.name", "x", "muster.ports.http.port is missing"),
-        ("colour", "red", "known are enable, layout"),
+        ("colour", "red", "expected one of enable, layout"),
         ("name", " ", "is empty"),
     ] {
         let scheme = Scheme::new(&labels(&[(key, text), ("priority", "7")]));

@@ -1,5 +1,5 @@
-//! [pure] Services that no container offers: systemd units, other hosts. A file lists them; each becomes something that
-//! looks like a container with labels, so that rules, checks, layouts and the lease are the same.
+//! [pure] Static services from a file, such as systemd units or other hosts. Each is converted to a container with
+//! labels, so the same rules, checks, layouts and lease apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -42,10 +42,8 @@ struct Service {
     route: Option<String>,
 }
 
-/// Reads a file of services; what is wrong with one of them leaves only that one out and is told.
-///
-/// # Errors
-/// One line, when the file as a whole cannot be read.
+/// Parses a services file. Returns the valid services and a message for each invalid one. Fails only if the file as a
+/// whole is malformed.
 pub fn read(text: &str) -> Result<(Vec<Container>, Vec<String>), String> {
     let text = &textfile::json_as_yaml(text);
     let file: File = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
@@ -55,13 +53,13 @@ pub fn read(text: &str) -> Result<(Vec<Container>, Vec<String>), String> {
         let number = number + 1;
         match serde_yaml::from_value::<Service>(as_meant(value)) {
             Ok(service) if service.port == 0 => {
-                faults.push(format!("service {number}: port 0 is none"));
+                faults.push(format!("service {number}: port 0 is invalid"));
             }
             Ok(service) => {
                 let container = container(service);
                 if let Some(twin) = found.insert(container.id.clone(), container) {
                     faults.push(format!(
-                        "service {number}: {} is listed twice at this place",
+                        "service {number}: {} is listed twice with the same address and port",
                         twin.name
                     ));
                 }
@@ -72,7 +70,7 @@ pub fn read(text: &str) -> Result<(Vec<Container>, Vec<String>), String> {
     Ok((found.into_values().collect(), faults))
 }
 
-/// A service with numbers where they were written in quotes, texts that look like numbers, and the protocol in capitals.
+/// Normalizes quoted numbers, numeric names and tags, and an upper-case protocol.
 fn as_meant(mut service: Value) -> Value {
     let Value::Mapping(fields) = &mut service else {
         return service;
@@ -150,7 +148,7 @@ fn container(service: Service) -> Container {
         agent_tags_fault: None,
         id: digest(&place),
         name: service.name,
-        // Every container has one, so this says that there is none.
+        // An empty image marks a static service; real containers always have one.
         image: String::new(),
         labels,
         env: Vec::new(),
@@ -178,7 +176,7 @@ fn plain(value: &Value) -> String {
     }
 }
 
-/// 64 bits of a place as the id of what stands there: the same after every restart. FNV-1a with a finisher.
+/// Hashes name, address and port into an id that is stable across restarts. 64-bit FNV-1a with a finalizer.
 fn digest(place: &str) -> String {
     let mut hash: u64 = 0xCBF2_9CE4_8422_2325;
     for byte in place.bytes() {
@@ -222,7 +220,8 @@ mod tests {
         .unwrap();
         assert_eq!((found.len(), faults.len()), (2, 4), "{faults:?}");
         assert!(
-            faults[0].starts_with("service 3: ") && faults[3].ends_with("twice at this place"),
+            faults[0].starts_with("service 3: ")
+                && faults[3].ends_with("twice with the same address and port"),
             "{faults:?}"
         );
         let rules = Rules::new("n", vec![Layout::new(Kind::Native, "s")]);

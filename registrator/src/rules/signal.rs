@@ -1,18 +1,18 @@
 //! [pure] Signals as Docker writes them: `SIGTERM`, `term`, `15`, `SIGRTMIN+3`. Numbers are those of
 //! Linux on x86, ARM and RISC-V, which is where containers run.
 
-/// SIGTERM, what `docker stop` sends when the image says nothing else.
+/// SIGTERM, the default signal of `docker stop`.
 pub const TERM: i32 = 15;
 /// SIGKILL, after which no process answers requests.
 pub const KILL: i32 = 9;
 
-/// SIGINT and SIGQUIT: with SIGTERM what programs take as "finish your requests and exit".
+/// SIGINT and SIGQUIT: like SIGTERM, they usually request a graceful shutdown.
 const INT: i32 = 2;
 const QUIT: i32 = 3;
 
-/// Whether a process that gets it is expected to end, although its container names another stop signal:
-/// `docker stop --signal` (API 1.42) sends what the caller chose, and nothing in the event tells that from `docker kill`.
-/// A process that goes on is registered again when its stop timeout is over.
+/// Whether the signal is expected to stop a process even if the container has another stop signal. `docker stop
+/// --signal` (API 1.42) sends any signal, and its event looks like that of `docker kill`. A process that survives is
+/// registered again after its stop timeout.
 #[must_use]
 pub fn ends(signal: i32) -> bool {
     matches!(signal, TERM | KILL | INT | QUIT)

@@ -1,6 +1,6 @@
-//! [pure] Templates in labels and filters over containers, both in Tera's language with one fixed set of names:
-//! `container`, `labels`, `image`, `networks`, `compose`, `swarm`, `node`. Strict: what is not there is a fault of the
-//! one service that asked for it, never an empty text.
+//! [pure] Tera templates in labels, and container filters. Both see the same variables: `container`, `labels`, `image`,
+//! `networks`, `compose`, `swarm`, `node`. An undefined variable is an error for the service that uses it; it never
+//! renders as an empty string.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use tera::{Context, Tera};
 
 use crate::rules::container::Container;
 
-/// What a template may say about a container.
+/// The variables available to a template.
 #[derive(Debug, Serialize)]
 struct Facts<'a> {
     container: Named<'a>,
@@ -18,7 +18,7 @@ struct Facts<'a> {
     labels: &'a BTreeMap<String, String>,
     env: BTreeMap<&'a str, &'a str>,
     networks: Vec<&'a str>,
-    /// Only what the container has: a name that is missing is an error, not an empty text.
+    /// Absent labels are omitted, so that using one is an error.
     compose: BTreeMap<&'static str, &'a str>,
     swarm: BTreeMap<&'static str, &'a str>,
     node: &'a str,
@@ -32,13 +32,13 @@ struct Named<'a> {
     image: &'a str,
 }
 
-/// Labels that Compose puts on its containers, and what templates call them.
+/// Template names of the labels that Compose sets.
 pub(crate) const COMPOSE: [(&str, &str); 3] = [
     ("project", "com.docker.compose.project"),
     ("service", "com.docker.compose.service"),
     ("number", "com.docker.compose.container-number"),
 ];
-/// The same of Swarm, on the containers of its tasks.
+/// Template names of the labels that Swarm sets on task containers.
 pub(crate) const SWARM: [(&str, &str); 4] = [
     ("service", "com.docker.swarm.service.name"),
     ("task", "com.docker.swarm.task.name"),
@@ -51,7 +51,6 @@ pub(crate) const SWARM: [(&str, &str); 4] = [
 pub struct Subject(Context);
 
 impl Subject {
-    /// `container` on the host called `node`.
     #[must_use]
     pub fn new(container: &Container, node: &str) -> Self {
         let known = |table: &[(&'static str, &str)]| {
@@ -78,14 +77,11 @@ impl Subject {
             swarm: known(&SWARM),
             node,
         };
-        // Maps with text keys and lists of texts always have this form.
+        // Serializing string maps and string lists cannot fail.
         Self(Context::from_serialize(&facts).unwrap_or_default())
     }
 
-    /// `text` with its expressions filled in; a text without any as it is.
-    ///
-    /// # Errors
-    /// One line that says what cannot be filled in.
+    /// Renders `text` as a template. Errors are one line.
     pub fn render(&self, text: &str) -> Result<String, String> {
         if !text.contains("{{") && !text.contains("{%") {
             return Ok(text.to_owned());
@@ -94,17 +90,14 @@ impl Subject {
     }
 }
 
-/// Whether `text` can be parsed; what it asks for depends on the container.
-///
-/// # Errors
-/// One line that says what is wrong with it.
+/// Checks the syntax of a template. Variables are checked only when it is rendered.
 pub fn parse(text: &str) -> Result<(), String> {
     Tera::new()
         .add_raw_template("text", text)
         .map_err(|error| said(&error))
 }
 
-/// An expression over containers that says which of them are registered.
+/// An expression that selects the containers to register.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     text: String,
@@ -113,9 +106,6 @@ pub struct Filter {
 
 impl Filter {
     /// Reads an expression such as `compose.project == "shop" and image is starting_with(pat="web")`.
-    ///
-    /// # Errors
-    /// One line that says what is wrong with it.
     pub fn parse(text: &str) -> Result<Self, String> {
         let template = format!("{{% if {text} %}}yes{{% endif %}}");
         Tera::new()
@@ -127,10 +117,7 @@ impl Filter {
         })
     }
 
-    /// Whether it lets `subject` through.
-    ///
-    /// # Errors
-    /// One line, when it asks for something the container does not have.
+    /// Whether `subject` matches. Fails if the expression needs a value that the container lacks.
     pub fn passes(&self, subject: &Subject) -> Result<bool, String> {
         let answer = Tera::one_off(&self.template, &subject.0, false);
         answer
@@ -138,14 +125,14 @@ impl Filter {
             .map_err(|error| said(&error))
     }
 
-    /// As a person wrote it.
+    /// The source text of the expression.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text
     }
 }
 
-/// Tera's message without the drawing around it: the first line that says something.
+/// Formats a Tera error and its causes on one line, without the source excerpt.
 pub(crate) fn said(error: &tera::Error) -> String {
     let text = error.to_string();
     let mut line = text.lines().next().unwrap_or_default().trim().to_owned();

@@ -1,5 +1,5 @@
-//! What a person sets: flags, and a YAML file with the same names. A flag beats the file, the file
-//! beats the default. Reads the files that options name; everything after works on [`Config`] alone.
+//! Builds the validated [`Config`] from flags and a YAML file with the same names. Flags override the file, and the
+//! file overrides the defaults.
 
 mod access;
 mod args;
@@ -43,22 +43,21 @@ use crate::rules::template::{self, Filter};
 /// 5 min: longer than a reboot of the owner's host.
 const ROUTE_HOLD_DEFAULT: Duration = Duration::from_secs(300);
 
-/// Everything the agent needs to know, checked.
+/// The agent's validated configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// What decides about registrations, as the flags have it.
+    /// The settings that affect registration, by flag name; published with the agent's status.
     pub deciding: BTreeMap<String, String>,
-    /// The engine, the first one of several.
+    /// URL of the first engine.
     pub docker_host: String,
-    /// The further engines, each with a session, a lease and a node of its own.
+    /// Additional engines. Each has a separate session, lease and node.
     pub further: Vec<EngineAt>,
-    /// Certificates towards engines on `tcp://` and `https://`; without them `tcp://` is in the clear.
+    /// TLS files for `tcp://` and `https://` engines. Without them, `tcp://` is unencrypted.
     pub docker_tls: Option<EngineTls>,
-    /// Settings of ssh(1) towards engines on `ssh://`; `None`: the user's and the system's.
+    /// ssh(1) configuration file for `ssh://` engines; `None` uses the user's and the system's.
     pub docker_ssh_config: Option<PathBuf>,
-    /// What kind of registry is written to.
     pub registry: Registry,
-    /// The way to the store, where that is the registry.
+    /// Connection options for [`Registry::Etcd`].
     pub store: Options,
     /// Time to live of the lease in seconds. At least 1; the store may grant more.
     pub ttl_seconds: i64,
@@ -76,9 +75,9 @@ pub struct Config {
     pub ips: Vec<IpAddr>,
     /// Register container addresses instead of published ports.
     pub internal: bool,
-    /// Time between two lists of all containers.
+    /// Interval between full container listings.
     pub resync: Duration,
-    /// What happens to the keys when the agent is told to stop.
+    /// What happens to the keys on shutdown.
     pub on_stop: StopPolicy,
     /// Where to serve the HTTP API.
     pub listen: Option<SocketAddr>,
@@ -90,7 +89,7 @@ pub struct Config {
     pub interface: Option<String>,
     /// Tags of every instance; templates.
     pub tags: Vec<String>,
-    /// The same in Go's template language.
+    /// Tags of every instance, if `--tags` is a Go template.
     pub go_tags: Option<GoTags>,
     /// Whether services are named as upstream names them.
     pub upstream_names: bool,
@@ -104,22 +103,22 @@ pub struct Config {
     pub routes: Option<Allowed>,
     /// How long a service keeps a route after its last instance has left.
     pub route_hold: Duration,
-    /// File with services that no container offers.
+    /// File with static services.
     pub services: Option<PathBuf>,
     /// File to keep for Prometheus' `file_sd`.
     pub file_sd: Option<PathBuf>,
     /// Whether to take the lease from a running agent with the same node id.
     pub takeover: bool,
-    /// Whether entries that gliderlabs registrator left in Consul count as this agent's.
+    /// Whether to adopt the entries that gliderlabs registrator left for this node.
     pub cleanup: bool,
-    /// Whether the agent says in the store how it is doing, see [`registrator_catalog::agent`].
+    /// Whether to publish the agent's status in the store, see [`registrator_catalog::agent`].
     pub publish_status: bool,
 }
 
-/// A kind of registry, and the way to it.
+/// The kind of registry, with its connection options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Registry {
-    /// What speaks etcd's protocol: [`Config::store`].
+    /// etcd or muster's store, see [`Config::store`].
     #[default]
     Etcd,
     /// Services with a Consul agent.
@@ -130,23 +129,21 @@ pub enum Registry {
     ZooKeeper(zookeeper::Options),
 }
 
-/// What happens to the keys when the agent is told to stop.
+/// What happens to the keys on shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StopPolicy {
     /// They stay until the TTL has passed, so that a restarted agent finds them.
     #[default]
     Keep,
-    /// They go at once.
+    /// They are deleted immediately.
     Revoke,
 }
 
-/// 30 s: only a host or agent that dies needs it, containers that stop are deregistered at once; a
-/// longer outage of the agent than a slow restart should not unregister what still serves.
+/// 30 s: long enough for a slow restart of the agent. The TTL matters only when a host or agent dies; a stopped
+/// container is deregistered immediately.
 pub const TTL_SECONDS_DEFAULT: i64 = 30;
-/// 60 s: two cheap calls a minute, one to the engine against events it lost and one for the keys on
-/// the lease against somebody who deleted some.
+/// 60 s: two cheap calls a minute, which detect events lost by the engine and keys deleted by another client.
 pub const RESYNC_DEFAULT: Duration = Duration::from_secs(60);
-/// Where keys begin.
 pub const PREFIX_DEFAULT: &str = "/services";
 
 impl Config {
@@ -191,7 +188,7 @@ impl Config {
         }
     }
 
-    /// One set of settings for each engine; what can be only once stays with the first.
+    /// Returns one configuration per engine. Only the first has the static services.
     #[must_use]
     pub fn per_engine(&self) -> Vec<Self> {
         let further = self.further.iter().map(|engine| Self {
@@ -204,10 +201,7 @@ impl Config {
         std::iter::once(first).chain(further).collect()
     }
 
-    /// Checks flags and the file they name, and reads the certificates they name.
-    ///
-    /// # Errors
-    /// The first thing that is wrong, with where it stands.
+    /// Merges flags and configuration file, validates them, and loads the certificates. Returns the first error.
     pub fn resolve(args: &Args) -> Result<Self, ConfigError> {
         let file = match &args.config {
             Some(path) => read_file(path)?,
@@ -241,7 +235,7 @@ impl Config {
         } else {
             config.docker_host = engine::of_machine();
         }
-        // Any text but none, as Docker's tools read it.
+        // Any non-empty value enables it, as in Docker's tools.
         if args
             .docker_tls_verify
             .as_ref()
@@ -273,7 +267,7 @@ impl Config {
         if let Some(registry) = &registry {
             config.registry = other_registry(&registry.at, args, config.store.user.as_ref())?;
         }
-        // Upstream's 0 is "not set", and people write its defaults down.
+        // For gliderlabs registrator 0 means "not set", and existing command lines spell it out.
         let is_set = |text: &String| registry.is_none() || text != "0";
         if let Some(text) = pick(&args.ttl, file.ttl).filter(is_set) {
             let ttl = store_duration::setting(&text).filter(|ttl| *ttl >= Duration::from_secs(1));
@@ -282,7 +276,7 @@ impl Config {
                 .filter(|seconds| *seconds <= TTL_SECONDS_MAX);
             config.ttl_seconds = seconds
                 .and_then(|seconds| i64::try_from(seconds).ok())
-                .ok_or_else(|| wrong("ttl", &text, "a time from 1s to 24h, such as 30s"))?;
+                .ok_or_else(|| wrong("ttl", &text, "a duration from 1s to 24h, such as 30s"))?;
         }
         if let Some(text) = args.ttl_refresh.as_ref().filter(|text| is_set(text)) {
             let refresh = store_duration::setting(text).filter(|refresh| refresh.as_secs() > 0);
@@ -291,14 +285,18 @@ impl Config {
                     i64::try_from(r.as_secs()).is_ok_and(|r| r < config.ttl_seconds)
                 });
             if !fits {
-                return Err(wrong("ttl-refresh", text, "less than the --ttl beside it"));
+                return Err(wrong(
+                    "ttl-refresh",
+                    text,
+                    "less than --ttl, which must be given too",
+                ));
             }
         }
-        // Upstream's 0 is "never"; the look here is cheap and writes nothing that is right.
+        // For gliderlabs registrator 0 means "never". Our resync is cheap and rewrites nothing, so it stays on.
         if let Some(text) = pick(&args.resync, file.resync).filter(is_set) {
             config.resync = store_duration::setting(&text)
                 .filter(|resync| *resync >= Duration::from_secs(1))
-                .ok_or_else(|| wrong("resync", &text, "a time of at least 1s, such as 60s"))?;
+                .ok_or_else(|| wrong("resync", &text, "a duration of at least 1s, such as 60s"))?;
         }
         let prefix = pick(&args.prefix, file.prefix).unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
         let flag = (!args.layout.is_empty()).then(|| args.layout.join(","));
@@ -308,7 +306,7 @@ impl Config {
             Registry::Consul(_) | Registry::ZooKeeper(_)
         );
         if alone && (asked.is_some() || !args.layout_template.is_empty()) {
-            let want = "one for this registry, which has a form of its own";
+            let want = "supported by this registry, which has a fixed layout";
             return Err(wrong("layout", &asked.unwrap_or_default(), want));
         }
         config.layouts = match (asked, registry) {
@@ -324,7 +322,7 @@ impl Config {
             let mut roots =
                 others.chain(config.own_layouts.iter().map(|own| own.root().to_owned()));
             if roots.any(|root| root.starts_with(own.root()) || own.root().starts_with(&root)) {
-                let want = "kept apart: another layout writes below that folder";
+                let want = "separate from the other layouts: choose another key prefix";
                 return Err(wrong("layout-template", text, want));
             }
             config.own_layouts.push(own);
@@ -335,7 +333,7 @@ impl Config {
         }
         if let Some(text) = pick(&args.gate_timeout, file.gate_timeout) {
             let timeout = store_duration::setting_ms(&text);
-            let want = "a time such as 10s";
+            let want = "a duration such as 10s";
             config.gate.timeout_ms =
                 Some(timeout.ok_or_else(|| wrong("gate-timeout", &text, want))?);
         }
@@ -346,7 +344,7 @@ impl Config {
             return Err(wrong(
                 "node",
                 name,
-                "for several engines: write NODE=URL for each in --docker-host",
+                "allowed with several engines: write NODE=URL for each in --docker-host",
             ));
         }
         config.node = config.node.or(first_node);
@@ -399,7 +397,7 @@ impl Config {
         if let Some(text) = pick(&args.route_hold, file.route_hold) {
             config.route_hold = store_duration::setting(&text)
                 .filter(|hold| (5..=86_400).contains(&hold.as_secs()))
-                .ok_or_else(|| wrong("route-hold", &text, "a time from 5s to 24h"))?;
+                .ok_or_else(|| wrong("route-hold", &text, "a duration from 5s to 24h"))?;
         }
         config.services = args.services.clone().or(file.services);
         config.file_sd = args.file_sd.clone().or(file.file_sd);
@@ -426,7 +424,7 @@ impl Config {
     }
 }
 
-/// Tags as they stand or in Tera's language, else all of them in Go's, as gliderlabs registrator takes them.
+/// Parses tags as plain text or Tera templates. Falls back to one Go template, as gliderlabs registrator uses.
 fn read_tags(text: &str) -> Result<(Vec<String>, Option<GoTags>), ConfigError> {
     let tags = split_tags(text);
     let Err(why) = tags.iter().try_for_each(|tag| template::parse(tag)) else {
@@ -441,10 +439,10 @@ fn read_tags(text: &str) -> Result<(Vec<String>, Option<GoTags>), ConfigError> {
     }
 }
 
-/// 24 h: a lease that long no longer tells whether anybody lives.
+/// 24 h: a longer lease is useless for detecting a dead agent.
 const TTL_SECONDS_MAX: u64 = 86_400;
 
-/// What a registry that does not speak etcd's protocol needs beside its place.
+/// Builds the connection options for the registry at `at`.
 fn other_registry(
     at: &At,
     args: &Args,
@@ -467,7 +465,7 @@ fn other_registry(
         At::ZooKeeper(servers) => {
             if let Some(file) = args.cacert.as_ref().or(args.cert.as_ref()) {
                 let want =
-                    "left out: ZooKeeper is spoken to without TLS, so put a tunnel in front of it";
+                    "supported: the ZooKeeper client has no TLS, so put a tunnel in front of it";
                 return Err(wrong("cacert", &file.display().to_string(), want));
             }
             Registry::ZooKeeper(zookeeper::Options {
@@ -488,7 +486,7 @@ fn layouts(text: Option<String>, prefix: &str) -> Result<Vec<Layout>, ConfigErro
     for part in text.split(',').map(str::trim) {
         let layout = Layout::parse(part, prefix)?;
         if layouts.iter().any(|other| other.overlaps(&layout)) {
-            let want = "kept apart: give each layout a prefix of its own with layout=/prefix";
+            let want = "free of overlaps: give each layout a separate prefix with layout=/prefix";
             return Err(wrong("layout", &text, want));
         }
         layouts.push(layout);

@@ -1,6 +1,5 @@
-//! [pure] The command line of gliderlabs registrator in our words: its flags have one dash and names of their own, and
-//! its registry is one word at the end (`etcd://host:2379/prefix`). What is not one of its flags is left as it is, so
-//! that flags of both kinds go together.
+//! [pure] Translates gliderlabs registrator's command line: single-dash flags, and a registry URI as the last argument
+//! (`etcd://host:2379/prefix`). Other arguments pass through, so both styles can be mixed.
 
 use std::ffi::OsString;
 
@@ -18,16 +17,16 @@ pub(crate) const VALUES: [(&str, &str); 9] = [
     ("retry-attempts", "retry-attempts"),
     ("retry-interval", "retry-interval"),
 ];
-/// Flags without.
+/// Boolean flags, and our names for them.
 pub(crate) const SWITCHES: [(&str, &str); 4] = [
     ("internal", "internal"),
     ("explicit", "explicit"),
     ("cleanup", "cleanup"),
-    // Of a fork: the container's own address, which is what internal means.
+    // A fork's flag with the same meaning as `internal`.
     ("ip-from-container", "internal"),
 ];
 
-/// The words behind the program's name, with upstream's flags and registry spelled as ours.
+/// Translates the arguments after the program name.
 #[must_use]
 pub fn spelled_out(words: Vec<OsString>) -> Vec<OsString> {
     let mut out = Vec::with_capacity(words.len());
@@ -41,7 +40,7 @@ pub fn spelled_out(words: Vec<OsString>) -> Vec<OsString> {
         };
         if !text.starts_with('-') {
             let text = &with_slashes(text);
-            // Another one stays where it is, and is refused as one word too many.
+            // A second URI passes through and is rejected as an extra argument.
             if is_url(text) && !registry_seen && !takes_a_value(out.last()) {
                 registry_seen = true;
                 out.push(OsString::from(format!("--registry={text}")));
@@ -55,7 +54,7 @@ pub fn spelled_out(words: Vec<OsString>) -> Vec<OsString> {
             Some((name, value)) => (name, Some(value)),
             None => (name, None),
         };
-        // With two dashes it is ours, unless only upstream has that name.
+        // As in Go's flag package, one or two dashes are accepted.
         let known = |table: &[(&str, &'static str)]| {
             let found = table.iter().find(|(theirs, _)| *theirs == name);
             found.map(|(_, ours)| *ours)
@@ -64,7 +63,7 @@ pub fn spelled_out(words: Vec<OsString>) -> Vec<OsString> {
             match given.map(|value| (value, boolean(value))) {
                 None | Some((_, Some(true))) => out.push(OsString::from(format!("--{ours}"))),
                 Some((_, Some(false))) => {}
-                // What clap says about it names the flag.
+                // Pass the invalid value on, so that clap reports it.
                 Some((value, None)) => out.push(OsString::from(format!("--{ours}={value}"))),
             }
         } else if let Some(ours) = known(&VALUES) {
@@ -93,7 +92,7 @@ pub fn spelled_out(words: Vec<OsString>) -> Vec<OsString> {
     out
 }
 
-/// A registry without its place, such as `consul:`, as a whole URL.
+/// Expands a bare scheme such as `consul:` to a URL.
 fn with_slashes(text: &str) -> String {
     match text {
         "consul:" | "consulkv:" | "etcd:" | "zookeeper:" => format!("{text}//"),
@@ -101,7 +100,7 @@ fn with_slashes(text: &str) -> String {
     }
 }
 
-/// Whether it begins as a URL does: a template or a filter may have one within.
+/// Whether the text starts with a URL scheme. A template or filter may contain a URL further in.
 fn is_url(text: &str) -> bool {
     let scheme = text.split_once("://").map(|(scheme, _)| scheme);
     scheme.is_some_and(|scheme| {
@@ -111,13 +110,13 @@ fn is_url(text: &str) -> bool {
     })
 }
 
-/// Whether the word before asks for this one: a long flag of ours without an equals sign.
+/// Whether the previous argument is one of our flags that may take a URL as its value.
 fn takes_a_value(before: Option<&OsString>) -> bool {
     const URLS: [&str; 4] = ["--docker-host", "--docker", "--endpoints", "--config"];
     before.is_some_and(|word| URLS.iter().any(|flag| word == flag))
 }
 
-/// What Go's flag package takes for a boolean.
+/// Parses a boolean as Go's flag package does.
 fn boolean(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),

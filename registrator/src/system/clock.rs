@@ -1,4 +1,5 @@
-//! The wall clock, and seeds made of it.
+//! Reads the wall clock,
+//! and derives random seeds from it.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

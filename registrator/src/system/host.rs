@@ -1,5 +1,5 @@
-//! The host's own addresses: those of the interface a person named, those in preferred ranges, else the source address
-//! that the kernel would use towards the rest of the world. Sends nothing.
+//! Detects the host's addresses: those of `--interface`, those in preferred ranges, or else the source address of the
+//! default route. Sends no packets.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -11,7 +11,7 @@ pub(crate) fn addresses(interface: Option<&str>, preference: &Preference) -> Vec
     if interface.is_none() && preference.ranges.is_empty() {
         return of_default_route();
     }
-    // An interface list that cannot be had is as good as an empty one: the reason is told with every port.
+    // Treat a failure as an empty list: each affected port then reports the missing address.
     let all = if_addrs::get_if_addrs().unwrap_or_default();
     let mut found: Vec<IpAddr> = all
         .iter()
@@ -36,8 +36,8 @@ pub(crate) fn addresses(interface: Option<&str>, preference: &Preference) -> Vec
 }
 
 fn of_default_route() -> Vec<IpAddr> {
-    // TEST-NET-1 (RFC 5737) and the documentation prefix (RFC 3849): never anybody's own network, so
-    // only a default route leads there. Connecting a UDP socket looks up the route and sends nothing.
+    // TEST-NET-1 (RFC 5737) and the documentation prefix (RFC 3849) are never local networks, so only a default route
+    // matches. Connecting a UDP socket looks up the route and sends nothing.
     let beyond = [
         SocketAddr::from((Ipv4Addr::new(192, 0, 2, 1), 9)),
         SocketAddr::from((Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1), 9)),
@@ -57,7 +57,7 @@ fn source_towards(beyond: SocketAddr) -> Option<IpAddr> {
     is_for_others(address).then_some(address)
 }
 
-/// Not loopback, unspecified or of one link only.
+/// Whether the address is neither loopback, unspecified nor link-local.
 fn is_for_others(address: IpAddr) -> bool {
     let of_link = match address {
         IpAddr::V4(v4) => v4.is_link_local(),

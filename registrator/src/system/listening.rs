@@ -1,5 +1,5 @@
-//! On which ports something listens in a container's network, as the kernel's tables of its process say (proc(5),
-//! `/proc/<pid>/net/tcp`). Only for the host's network, where a declared port says nothing about who listens.
+//! Reads a container's listening ports from `/proc/<pid>/net/tcp` and its siblings (proc(5)). Used only in host network
+//! mode, where an exposed port does not imply a listener.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -9,11 +9,11 @@ use registrator_catalog::record::Proto;
 
 use crate::rules::container::Port;
 
-/// Ports on which others can reach something in the network of process `pid` of container `id`; `None` when the agent
-/// cannot see that process, as from a container with process numbers of its own.
+/// Returns the non-loopback listening ports in the network of container `id`, whose process is `pid`. `None` if that
+/// process is not visible, as when the agent runs in another PID namespace.
 pub(crate) fn ports(pid: i64, id: &str) -> Option<BTreeSet<Port>> {
     let folder = PathBuf::from(format!("/proc/{pid}"));
-    // The same number may be another process in this namespace; only the container's own names its id.
+    // In our namespace the PID may be another process; check that its cgroup names the container.
     let group = std::fs::read_to_string(folder.join("cgroup")).ok()?;
     if !group.contains(id) {
         return None;
@@ -32,7 +32,7 @@ pub(crate) fn ports(pid: i64, id: &str) -> Option<BTreeSet<Port>> {
     Some(found)
 }
 
-/// The ports of a table's lines that listen (TCP state 0A) or receive from anybody (UDP state 07), not on loopback.
+/// Returns the ports of listening TCP (state 0A) and unconnected UDP (state 07) sockets, except on loopback.
 fn read(table: &str, proto: Proto) -> BTreeSet<Port> {
     let state = if proto == Proto::Tcp { "0A" } else { "07" };
     let port = |line: &str| {
@@ -47,7 +47,7 @@ fn read(table: &str, proto: Proto) -> BTreeSet<Port> {
     table.lines().skip(1).filter_map(port).collect()
 }
 
-/// Groups of four bytes, each in the machine's own order.
+/// Parses an address written as 32-bit hex words in native byte order.
 fn address_of(hex: &str) -> Option<IpAddr> {
     let word = |at: usize| {
         u32::from_str_radix(hex.get(at..at + 8)?, 16)

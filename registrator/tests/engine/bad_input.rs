@@ -54,12 +54,12 @@ fn what_is_wrong_is_left_out_and_told_once() {
         (
             &["SERVICE_80_IGNORE=perhaps"],
             0,
-            "SERVICE_80_IGNORE=perhaps is no boolean",
+            "SERVICE_80_IGNORE=perhaps is not a boolean",
         ),
         (&["muster.nmae=x"], 2, "did you mean name?"),
         (&["muster.tags={{ nothing.there }}"], 2, "nothing"),
-        (&["muster.name=___"], 1, "not below /skydns/"),
-        (&["muster.name=a/b"], 1, "not below /native"),
+        (&["muster.name=___"], 1, "not written under /skydns/"),
+        (&["muster.name=a/b"], 1, "not written under /native"),
         (
             &[
                 "muster.name=mine",
@@ -67,7 +67,7 @@ fn what_is_wrong_is_left_out_and_told_once() {
                 "muster.meta.colour=red",
             ],
             2,
-            "SERVICE_COLOUR=blue does not count",
+            "SERVICE_COLOUR=blue is overridden",
         ),
         (&["muster.layout=native,nothing"], 1, "nothing"),
     ];

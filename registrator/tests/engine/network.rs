@@ -230,7 +230,7 @@ fn a_port_that_is_published_for_ipv6_alone() {
         let skipped = agent.status().skipped;
         let told = skipped
             .iter()
-            .any(|one| one.why.contains("another address family"));
+            .any(|one| one.why.contains("not published for the address family"));
         if told {
             Ok(())
         } else {

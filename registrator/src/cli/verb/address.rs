@@ -36,7 +36,7 @@ pub async fn explain(args: &Args, name: &str) -> Option<ExitCode> {
     };
     if !name.contains(['/', ':'])
         && let Ok((look, container)) = Look::of(&config, name).await
-        // The engine also takes `db` for the beginning of an id.
+        // The engine would also match a short name such as `db` as an id prefix.
         && (container.name == name || name.len() >= 12)
     {
         return Some(answer(
@@ -137,7 +137,11 @@ async fn follow(
             "start `muster confd --proxy` or `muster up --proxy`",
         )?,
         Ok(all) => all,
-        Err(why) => trace.fail("front end", why, "the user needs to read /muster/status/")?,
+        Err(why) => trace.fail(
+            "front end",
+            why,
+            "grant the user read access to /muster/status/",
+        )?,
     };
     for front_end in &front_ends {
         if trace.configuration(front_end).is_some() {
@@ -151,7 +155,7 @@ async fn follow(
             if timeout(RESPONSE_TIMEOUT, response).await.is_err() {
                 trace.fail::<()>(
                     "response",
-                    format!("none within {RESPONSE_TIMEOUT:?}"),
+                    format!("timed out after {RESPONSE_TIMEOUT:?}"),
                     "check the firewall of the front end, and the service's log",
                 );
             }
@@ -167,7 +171,7 @@ async fn labels(trace: &mut Trace, config: &Config, asked: &Route) -> Vec<String
         Ok::<_, String>((look.containers().await?, look))
     };
     let Ok((containers, look)) = looked.await else {
-        trace.note("label", "not checked: this host's engine cannot be asked");
+        trace.note("label", "not checked: this host's engine is unreachable");
         return Vec::new();
     };
     let mut faults = Vec::new();
@@ -222,7 +226,7 @@ async fn response(
     let mut secure = None;
     if let Some(https) = proxy.https {
         let at = reachable(config, https).await;
-        // It does not listen until it has a certificate.
+        // The proxy listens for HTTPS only once it has a certificate.
         if let Ok(stream) = probe::over_tls(at, Some(&host)).await
             && let Some([first, ..]) = stream.get_ref().1.peer_certificates()
             && let Ok(found) = Certificate::parse(first)
@@ -263,7 +267,7 @@ async fn response(
         )?,
         Ok(status) if status.is_server_error() => {
             let hint = match status {
-                StatusCode::INTERNAL_SERVER_ERROR => "the service answers so; see its log",
+                StatusCode::INTERNAL_SERVER_ERROR => "the service returned this error; see its log",
                 _ => {
                     "the service must listen on the registered port, not only on loopback, and the front end must reach its address"
                 }

@@ -1,5 +1,5 @@
-//! The agent that runs for this node, as verbs find it in the store: what it was told decides where the command line says
-//! nothing, so that they tell what it does.
+//! Reads the settings that this node's running agent has published. They fill in unset flags, so that verbs report what
+//! the agent really does.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use tokio::time::timeout;
 use super::look::{Look, store, values};
 use crate::settings::config::{Args, Config, Registry, apply};
 
-/// 5 s: a verb says by itself what cannot be reached.
+/// 5 s, then the verb continues and reports an unreachable engine or store itself.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The settings with those of the running agent, if there is one.
+/// Returns `config` merged with the running agent's settings, if there is one.
 pub(super) async fn settled(args: &Args, config: Config) -> Config {
-    // A file that is named has them all; other registries have no place for them.
+    // A configuration file is complete, and only etcd registries hold published settings.
     if args.config.is_some() || config.registry != Registry::Etcd {
         return config;
     }
@@ -37,10 +37,13 @@ async fn of_agent(args: &Args, config: &Config) -> Option<Config> {
     };
     let mut args = args.clone();
     let taken = apply(&mut args, &said.settings);
-    // A registry among them names a place, which is the one that was asked just now.
+    // Keep the endpoints just used, even if the agent's registry URI names others.
     let endpoints = config.store.endpoints.iter().map(ToString::to_string);
     args.endpoints = Some(endpoints.collect::<Vec<_>>().join(","));
     let settled = Config::resolve(&args).ok().filter(|_| !taken.is_empty())?;
-    eprintln!("note: as the running agent was told: {}", taken.join(" "));
+    eprintln!(
+        "note: using the running agent's settings: {}",
+        taken.join(" ")
+    );
     Some(settled)
 }

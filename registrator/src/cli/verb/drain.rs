@@ -1,5 +1,5 @@
-//! Verbs that say something over all rules: drain, maintenance, weights, and taking them back. The agent concerned sees
-//! it in the store and does it; `--wait` watches the store until nobody is sent there any more.
+//! The verbs for overrides: `drain`, `maintenance`, `weight`, `undrain` and `overrides`. The affected agent reads the
+//! override from the store and applies it. `--wait` polls the store until the target is out of traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,9 +18,9 @@ use crate::rules::container::Container;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::{Args, Config, Registry};
 
-/// 50 ms between two looks while waiting: an agent needs a few milliseconds.
+/// 50 ms between polls: an agent reacts within a few milliseconds.
 const PERIOD: Duration = Duration::from_millis(50);
-/// 30 s: an agent that has not followed by then does not run.
+/// 30 s: an agent that has not reacted by then is not running.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 
 /// 90 s for requests in flight at the front ends: longer than the built-in proxy waits for a silent service.
@@ -48,14 +48,14 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
         .as_deref()
         .is_some_and(|then| then != "stop" || !matches!(target, Target::Container { .. }))
     {
-        return Err("--then takes stop, and only for a container".to_owned());
+        return Err("--then accepts only stop, and only for a container".to_owned());
     }
     if verb == "undrain" {
         store.erase(&target.key()).await?;
         print(
             args.json,
             &json!({"undrained": target.key()}),
-            &format!("{target}: as its labels say\n"),
+            &format!("{target}: override removed\n"),
         );
         return Ok(DONE);
     }
@@ -64,11 +64,11 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
     let mut over = said.map_or_else(Override::default, |(_, over)| over.clone());
     let id = look.as_ref().map(|(_, container)| container.id.clone());
     if over.container.is_some() && over.container != id {
-        // It has ended with the container that had the name before.
+        // The override belonged to an earlier container with this name.
         (over.state, over.reason, over.container) = (None, None, None);
     }
     match verb {
-        // To take one away. Who comes in its place, under the same name perhaps, is wanted.
+        // A drain is bound to the container's id, so that a replacement with the same name gets traffic.
         "drain" => (over.state, over.container) = (Some(State::Draining), id),
         "maintenance" => (over.state, over.container) = (Some(State::Maintenance), None),
         _ => {
@@ -82,15 +82,15 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
     over.reason = args.reason.clone().or(over.reason);
     let time = |text: &str| {
         store_duration::setting(text)
-            .ok_or_else(|| format!("--timeout: {text:?} is not a time such as 30s"))
+            .ok_or_else(|| format!("--timeout: {text:?} is not a duration such as 30s"))
     };
     let limit = args.timeout.as_deref().map(time).transpose()?;
     let began = Instant::now();
     let lasts = args.expires.as_deref().map(lasting).transpose()?;
     store.write(&target.key(), &over, lasts).await?;
-    // What was asked for, not how it is kept.
+    // Leave internal fields out of the output.
     (over.until, over.container) = (None, None);
-    // It is in force: who may not read what is registered has to go without.
+    // The override is already in force, so ignore a failure to read the registrations.
     let notes = notes(config, store, &target, &over).await;
     for note in notes.unwrap_or_default() {
         eprintln!("note: {note}");
@@ -128,7 +128,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
             );
         }
         look.engine.stop_now(&container.name, grace).await?;
-        // It is stopped; whoever starts it again wants it back.
+        // Remove the drain, so that the container gets traffic if it is started again.
         store.erase(&target.key()).await?;
         text.push_str(&format!(
             "stopped after {} ms\n",
@@ -143,7 +143,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
     Ok(DONE)
 }
 
-/// Takes back what was said of a container that is gone; `None` when nothing was.
+/// Deletes the overrides of a container that no longer exists; `None` if there are none.
 async fn forget(store: &dyn OverrideStore, name: &str, json: bool) -> Result<Option<u8>, String> {
     let name = name.strip_prefix("container/").unwrap_or(name);
     let (said, _) = now(&store.read().await?);
@@ -156,7 +156,7 @@ async fn forget(store: &dyn OverrideStore, name: &str, json: bool) -> Result<Opt
         .collect();
     for target in &targets {
         store.erase(&target.key()).await?;
-        let text = format!("{target}, which is gone: forgotten\n");
+        let text = format!("{target} no longer exists: override removed\n");
         print(json, &json!({"undrained": target.key()}), &text);
     }
     Ok((!targets.is_empty()).then_some(DONE))
@@ -177,7 +177,7 @@ async fn target(
         Some(("container", _)) | None => {}
         Some(_) => {
             return Err(format!(
-                "{text:?} is no target: write service/<name>, node/<name> or a container"
+                "{text:?} is not a valid target: write service/<name>, node/<name> or a container"
             ));
         }
     }
@@ -190,13 +190,13 @@ async fn target(
     Ok((target, Some((look, container))))
 }
 
-/// For how long something is to hold.
+/// Parses the value of `--for`.
 fn lasting(text: &str) -> Result<Duration, String> {
     let found = store_duration::setting(text).filter(|lasts| lasts.as_secs() > 0);
-    found.ok_or_else(|| format!("--for: {text:?} is not a time such as 10m"))
+    found.ok_or_else(|| format!("--for: {text:?} is not a duration such as 10m"))
 }
 
-/// Waits until no layout offers the target any more, which as a container would have these keys.
+/// Waits until no layout offers the target. For a container, `keys` are its expected keys.
 async fn await_gone(
     config: &Config,
     store: &dyn OverrideStore,
@@ -207,7 +207,7 @@ async fn await_gone(
     loop {
         let mut offered = Vec::new();
         let of_node = match target {
-            // There each entry says whose it is, as etcd's do by their ids.
+            // Consul and ZooKeeper record each entry's owner; in etcd the id shows it.
             Target::Node(node) if config.registry != Registry::Etcd => {
                 held(config, node, &BTreeMap::new()).await?
             }
@@ -220,7 +220,8 @@ async fn await_gone(
                 };
                 let ours = match &found.record {
                     Some(record) => is_of(record, target) && record.state <= State::Up,
-                    // Layouts without states hold nothing else. Many name node and container in the id.
+                    // Layouts without states hold only instances that are up. Their ids usually name node and
+                    // container.
                     None => match target {
                         Target::Service(name) => *name == found.name,
                         Target::Node(node) => {
@@ -270,8 +271,8 @@ async fn await_requests(
     Ok(front_ends::await_idle(store, &registry, &instances, limit).await)
 }
 
-/// What a person should know who says that: nobody has that name, or nobody else offers a service any more. Layouts without
-/// records do not tell.
+/// Returns warnings: the target matches no instance, or a service is left without one. Only layouts with full records
+/// are considered.
 async fn notes(
     config: &Config,
     store: &dyn OverrideStore,
@@ -290,7 +291,7 @@ async fn notes(
         .partition(|record| is_of(record, target));
     if ours.is_empty() && !others.is_empty() {
         return Ok(vec![format!(
-            "nobody is registered as {target} now; it holds for whoever comes"
+            "no registered instance matches {target}; the override will apply to future ones"
         )]);
     }
     if over.state.is_none() && over.weight != Some(0) {
@@ -303,7 +304,7 @@ async fn notes(
     let names: BTreeSet<&str> = ours.iter().map(|record| record.name.as_str()).collect();
     let left = names.into_iter().filter(|name| !still_up(name));
     Ok(left
-        .map(|name| format!("no other instance of {name} is up: it has nobody now"))
+        .map(|name| format!("no other instance of {name} is up: the service is now unavailable"))
         .collect())
 }
 

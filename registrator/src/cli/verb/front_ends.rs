@@ -1,4 +1,5 @@
-//! The front ends as their confds announce them, and the wait for their requests in flight.
+//! Reads the front ends that confd instances announce,
+//! and waits for their requests in flight during a drain.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,10 +11,10 @@ use tokio::time::{Instant, sleep};
 use crate::registry::OverrideStore;
 use crate::settings::config::{Config, Registry};
 
-/// 200 ms between two looks: a confd announces a change within seconds.
+/// 200 ms between polls: confd announces a change within seconds.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// The prefix of the records that front ends read, where they can announce themselves.
+/// Returns the prefix of the records that front ends read; `None` without a native layout in etcd.
 pub(super) fn registry(config: &Config) -> Option<String> {
     let native = config
         .layouts
@@ -56,7 +57,7 @@ pub(super) async fn await_idle(
                 "requests in flight may be cut: read {CONFD_PREFIX}: {why}"
             )],
         };
-        // The store has just answered, so a first read fails for lack of rights.
+        // The store has just responded, so a failing first read means a missing permission.
         if left.is_empty() || !was_read || Instant::now() >= deadline {
             return left;
         }

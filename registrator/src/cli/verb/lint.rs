@@ -1,4 +1,5 @@
-//! What is wrong with labels: of a container, or of every service in a Compose file.
+//! `registrator lint`: checks the labels of a container,
+//! or of every service in a Compose file.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::rules::routes::Claims;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::Config;
 
-/// Faults of labels and environment.
+/// Returns the problems in labels and environment.
 fn faults(labels: &BTreeMap<String, String>, env: &[String], ports: &[Port]) -> Vec<String> {
     let scheme = Scheme::new(labels);
     let mut faults = scheme.faults.clone();
@@ -43,7 +44,7 @@ fn faults(labels: &BTreeMap<String, String>, env: &[String], ports: &[Port]) -> 
                 .map(|warning| format!("port {port}: {warning}")),
         );
         if let Some(name) = own.name.filter(|name| !is_label(name)) {
-            faults.push(format!("port {port}: the name {name:?} is no host name; SkyDNS and Traefik get another spelling"));
+            faults.push(format!("port {port}: the name {name:?} is not a valid host name; it is rewritten for SkyDNS and Traefik"));
         }
     }
     faults
@@ -185,7 +186,7 @@ mod tests {
             [
                 "label service_name: only the upper-case prefix SERVICE_ is read",
                 "port 80/tcp: SERVICE_IGNORE=false keeps the service; registrator would have ignored it",
-                "port 80/tcp: the name \"My_Web\" is no host name; SkyDNS and Traefik get another spelling",
+                "port 80/tcp: the name \"My_Web\" is not a valid host name; it is rewritten for SkyDNS and Traefik",
             ]
         );
         assert!(compose("a: 1").is_err() && compose(": :").is_err());

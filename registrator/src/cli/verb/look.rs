@@ -1,4 +1,5 @@
-//! One look at engine and store with the agent's own settings and rules.
+//! One-off reads of the engine and the registry for the verbs.
+//! Containers are evaluated with the same rules as in the agent.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ use crate::rules::desired::{Evaluation, Moment, Rules, evaluate_at, labelled_por
 use crate::settings::config::{Config, Registry};
 use crate::system::clock::wall_nanos;
 
-/// The engine, answering.
+/// A connected engine and the rules of its node.
 pub(super) struct Look {
     pub(super) engine: Engine,
     pub(super) rules: Rules,
@@ -45,7 +46,7 @@ impl Look {
         })
     }
 
-    /// The first engine that has the container a person calls `name`, and the container.
+    /// Finds a container by name or id on the first engine that has it.
     pub(super) async fn of(config: &Config, name: &str) -> Result<(Self, Container), String> {
         let mut whys = Vec::new();
         for engine in config.per_engine() {
@@ -65,18 +66,18 @@ impl Look {
         Err(whys.join("; "))
     }
 
-    /// The container a person calls `name`, with the network it may share.
+    /// Inspects a container and resolves a shared network.
     async fn container(&self, name: &str) -> Result<Container, String> {
         let found = self.engine.inspect_now(name).await?;
         let container = found.ok_or_else(|| format!("there is no container {name}"))?;
         self.attached(container).await
     }
 
-    /// All that run.
+    /// Inspects all running containers.
     pub(super) async fn containers(&self) -> Result<Vec<Container>, String> {
         let mut found = Vec::new();
         for summary in self.engine.list_now().await? {
-            // One that ended meanwhile is not there.
+            // Skip containers that were removed after the listing.
             if let Some(container) = self.engine.inspect_now(&summary.id).await? {
                 found.push(self.attached(container).await?);
             }
@@ -96,8 +97,8 @@ impl Look {
         }
     }
 
-    /// What an agent that starts now would decide about each of them, and what the registry holds of this node. Like that
-    /// agent it asks no instance how it is: one with a check is what the registry says that it was found to be.
+    /// Evaluates the containers as a newly started agent would, and returns this node's stored keys too. No probes run:
+    /// check results are taken from the registry.
     pub(super) async fn decisions(
         &self,
         config: &Config,
@@ -118,7 +119,7 @@ impl Look {
         (decided.collect(), held)
     }
 
-    /// What an agent decides when all checks of a container pass: only then it is known under which keys it stands.
+    /// Evaluates a container as if all its checks passed, which yields all its keys.
     pub(super) fn at_best(&self, container: &Container) -> Evaluation {
         let first = self.decide(container, &Findings::new());
         if first.checks.is_empty() {
@@ -134,7 +135,7 @@ impl Look {
         self.decide(container, &findings.collect())
     }
 
-    /// What an agent would decide that found this, crash loops aside.
+    /// Evaluates a container with the given check results, without crash-loop damping.
     fn decide(&self, container: &Container, findings: &Findings) -> Evaluation {
         let now = wall_nanos();
         let stamp = timestamp::format_millis(u64::try_from(now / 1_000_000).unwrap_or(0));
@@ -155,7 +156,7 @@ impl Look {
         evaluation
     }
 
-    /// Takes manual overrides from the registry, where it keeps that.
+    /// Loads the overrides and route owners from the registry.
     pub(super) async fn read_overrides(&mut self, config: &Config) -> Result<(), String> {
         self.rules.overrides = now(&override_store(config).await?.read().await?).0;
         Box::pin(self.read_owners(config)).await;
@@ -172,7 +173,7 @@ impl Look {
         }
     }
 
-    /// What the registry holds of this node, and of what it should hold.
+    /// Reads this node's keys, and the keys in `wanted`.
     pub(super) async fn held(
         &self,
         config: &Config,
@@ -182,7 +183,7 @@ impl Look {
     }
 }
 
-/// What was found out about the instances that are asked, as the registry has it.
+/// Derives check results from the stored records.
 fn found(checks: &[Check], held: &BTreeMap<String, Vec<u8>>) -> Findings {
     let mut findings = Findings::new();
     for check in checks {
@@ -193,7 +194,7 @@ fn found(checks: &[Check], held: &BTreeMap<String, Vec<u8>>) -> Findings {
                     Some(health) => (State::Up, health.since),
                     None => continue,
                 },
-                // Other layouts hold only what is well.
+                // Other layouts hold only healthy instances.
                 Err(_) if findings.contains_key(&check.instance) => continue,
                 Err(_) => (State::Up, String::new()),
             };
@@ -204,7 +205,7 @@ fn found(checks: &[Check], held: &BTreeMap<String, Vec<u8>>) -> Findings {
     findings
 }
 
-/// What the registry holds of `node`, and of what it should hold.
+/// Reads the keys of `node`, and the keys in `wanted`.
 pub(super) async fn held(
     config: &Config,
     node: &str,
@@ -217,9 +218,8 @@ pub(super) async fn held(
     registry.look(&roots, wanted).await
 }
 
-/// Where the registry keeps manual overrides.
 pub(super) async fn override_store(config: &Config) -> Result<Box<dyn OverrideStore>, String> {
-    // The node matters to nobody there.
+    // Overrides do not depend on the node.
     let mut registry: Box<dyn Backend> = backend(config, "", "", None);
     registry.override_store().await
 }
@@ -237,7 +237,7 @@ pub(super) async fn store(config: &Config) -> Result<Client, String> {
     Ok(connection.client)
 }
 
-/// Values of these keys, as far as they are there.
+/// Reads the values of those `keys` that exist.
 pub(super) async fn values(
     client: &Client,
     keys: impl IntoIterator<Item = &String>,

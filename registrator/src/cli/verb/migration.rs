@@ -1,5 +1,5 @@
-//! `registrator check-migration`: what the registry has of this node from the registrator that runs now, beside what this one
-//! would write, change and remove there, as one table. Writes nothing.
+//! `registrator check-migration`: compares this node's keys, as written by the current registrator, with those that
+//! this one would write. Prints a table and changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ const SHOWN_CHARS_MAX: usize = 60;
 
 type Held = BTreeMap<String, Vec<u8>>;
 
-/// One key: what becomes of it, and why.
+/// The planned change of one key, with the reason.
 #[derive(Debug, PartialEq, Eq)]
 struct Row {
     result: &'static str,
@@ -24,7 +24,6 @@ struct Row {
     why: String,
 }
 
-/// Shows the table.
 pub(super) async fn run(config: &Config, json: bool) -> Done {
     let (mut wanted, mut held, mut left) = (BTreeMap::new(), Held::new(), Held::new());
     for config in config.per_engine() {
@@ -47,7 +46,7 @@ pub(super) async fn run(config: &Config, json: bool) -> Done {
     Ok(if changes { WOULD_CHANGE } else { DONE })
 }
 
-/// What stands in an etcd under ids of this node, whoever wrote it. Other registries tell by themselves what is whose.
+/// Reads all etcd keys with this node's ids, regardless of their writer. Other backends track ownership themselves.
 async fn of_others(config: &Config, node: &str) -> Result<Held, String> {
     if config.registry != Registry::Etcd {
         return Ok(Held::new());
@@ -82,11 +81,11 @@ fn rows(wanted: &BTreeMap<String, String>, held: &Held, left: &Held) -> Vec<Row>
             }
             (Some(new), None) => ("new", short(new)),
             (None, _) if held.contains_key(key) => {
-                ("removed", "nothing that runs here is registered so".to_owned())
+                ("removed", "no running container has this key".to_owned())
             }
             (None, _) => (
                 "stays",
-                "another program wrote it, and nothing that runs here is registered so; -cleanup removes it"
+                "another program wrote it, and no running container has this key; -cleanup removes it"
                     .to_owned(),
             ),
         };

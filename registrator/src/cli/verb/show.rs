@@ -1,4 +1,5 @@
-//! Verbs that look and change nothing.
+//! The read-only verbs:
+//! `explain`, `plan`, `list`, `events` and `doctor`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use crate::observe::docker::Engine;
 use crate::rules::explain::Explanation;
 use crate::settings::config::{Config, Registry};
 
-/// One container, decision by decision.
+/// Prints every decision about one container.
 pub(super) async fn explain(config: &Config, name: &str, json: bool) -> Done {
     let (mut look, container) = Look::of(config, name).await?;
     let ready = look.read_overrides(config).await;
@@ -41,7 +42,7 @@ pub(super) async fn plan(config: &Config, json: bool) -> Done {
         let (decided, of_node) = look.decisions(&config, &containers).await;
         held.extend(of_node?);
         for (container, evaluation) in containers.iter().zip(decided) {
-            // Beside the answer, which programs read.
+            // Warnings go to stderr, because programs parse stdout.
             for fault in evaluation.warnings.iter().chain(&evaluation.unsupported) {
                 eprintln!("{}: {fault}", container.name);
             }
@@ -81,10 +82,10 @@ pub(super) async fn plan(config: &Config, json: bool) -> Done {
     Ok(status)
 }
 
-/// What the layouts hold, this node's first where the layout tells.
+/// Lists the registrations in all layouts.
 pub(super) async fn list(config: &Config, json: bool) -> Done {
     let engines = config.per_engine();
-    // Where all engines' nodes are known by name, theirs alone.
+    // Filter by node if every engine's node name is configured.
     let nodes: Option<Vec<String>> = engines.iter().map(|part| part.node.clone()).collect();
     let mut rows = Vec::new();
     let mut text = String::new();
@@ -93,7 +94,7 @@ pub(super) async fn list(config: &Config, json: bool) -> Done {
         if config.registry == Registry::Etcd {
             all = override_store(config).await?.below(&layout.root()).await?;
         } else {
-            // These tell what one node has.
+            // Consul and ZooKeeper are read per node.
             for config in &engines {
                 let node = Look::new(config).await?.rules.node;
                 all.extend(held(config, &node, &BTreeMap::new()).await?);
@@ -149,7 +150,7 @@ pub(super) async fn events(config: &Config, json: bool) -> Done {
     Ok(DONE)
 }
 
-/// Shows what an engine says; names the engine where there are several.
+/// Prints an engine's events, followed by `host` if given.
 async fn show_events(mut inbox: UnboundedReceiver<Input>, host: Option<&str>, json: bool) {
     let behind = host.map(|host| format!(" {host}")).unwrap_or_default();
     while let Some(fact) = inbox.recv().await {
@@ -174,10 +175,10 @@ async fn show_events(mut inbox: UnboundedReceiver<Input>, host: Option<&str>, js
     }
 }
 
-/// What `doctor` looked at, and what it found or what is wrong.
+/// The name and result of one `doctor` check.
 type Line = (&'static str, Result<String, String>);
 
-/// One line per thing that has to work.
+/// Checks engine, addresses, registry and agent; prints one line for each.
 pub(super) async fn doctor(config: &Config, json: bool) -> Done {
     let mut lines: Vec<Line> = Vec::new();
     let mut nodes = Vec::new();
@@ -220,7 +221,7 @@ pub(super) async fn doctor(config: &Config, json: bool) -> Done {
                     .map(|value| String::from_utf8_lossy(value).into_owned());
                 lines.push((
                     "agent",
-                    agent.ok_or_else(|| format!("none runs for node {node}")),
+                    agent.ok_or_else(|| format!("no agent is running for node {node}")),
                 ));
             }
         }
@@ -229,7 +230,7 @@ pub(super) async fn doctor(config: &Config, json: bool) -> Done {
     tell(&lines, json)
 }
 
-/// Shows them; good when all are.
+/// Prints the results. The exit status is 0 only if all checks passed.
 fn tell(lines: &[Line], json: bool) -> Done {
     let mut text = String::new();
     for (what, found) in lines {
@@ -250,7 +251,7 @@ fn tell(lines: &[Line], json: bool) -> Done {
     })
 }
 
-/// Looks at one engine; returns its node's name.
+/// Checks one engine and returns its node's name.
 async fn doctor_of_engine(config: &Config, lines: &mut Vec<Line>) -> Option<String> {
     let looked = Look::new(config).await;
     let (facts, _) = tokio::sync::mpsc::unbounded_channel();
@@ -277,7 +278,7 @@ async fn doctor_of_engine(config: &Config, lines: &mut Vec<Line>) -> Option<Stri
     lines.push((
         "addresses",
         match (all.is_empty(), config.internal) {
-            (true, false) => Err("none of this host is known: name one with --ip".to_owned()),
+            (true, false) => Err("no address of this host is known: set one with --ip".to_owned()),
             (true, true) => Ok("containers' own".to_owned()),
             (false, _) => Ok(format!("{} ({how})", all.join(", "))),
         },

@@ -1,17 +1,17 @@
-//! A container that dies over and over is held back until it has shown that it stays: each of its
-//! short lives would be an address that fails, and two writes for every reader to follow.
+//! Crash-loop damping: a container that keeps dying is not registered until it stays up. Each short run would publish a
+//! failing address and cause two writes forevery watcher.
 
 use std::collections::VecDeque;
 
 use crate::rules::container::Container;
 
-/// 5: a container that waits for its database by dying mostly finds it within a few starts; the
-/// engine's own restarts take 3 s for so many.
+/// 5: a container that exits until its database is up usually succeeds within a few starts. The engine needs 3 s for
+/// five restarts.
 const DEATHS: usize = 5;
 /// 60 s: the longest the engine waits between two restarts.
 const WINDOW_NANOS: i64 = 60_000_000_000;
-/// 15 s, the window shared among the lives between its deaths: whoever dies often enough to be held
-/// back does not live long enough to be let go, so that a steady loop does not flap at a slower pace.
+/// 15 s, the window divided by the runs in it: a container that dies often enough to be held back never runs long
+/// enough to be released, so a steady loop does not flap.
 const STABLE_NANOS: i64 = WINDOW_NANOS / (DEATHS as i64 - 1);
 
 /// The latest deaths of one container, by the engine's clock.
@@ -22,19 +22,18 @@ pub(super) struct Damping {
     held: bool,
 }
 
-/// How a container stands.
+/// Whether a container is held back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// Nothing is against it.
     Free,
-    /// It just ran long enough to be let go.
+    /// The container has just run long enough to be released.
     Freed,
-    /// It has to run for so many milliseconds more.
+    /// The container must run for this many more milliseconds.
     Held(u64),
 }
 
 impl Damping {
-    /// It ended without having been told to.
+    /// Records an exit that no stop signal caused.
     pub(super) fn died(&mut self, at_nanos: i64) {
         if self.deaths.len() == DEATHS {
             self.deaths.pop_front();
@@ -44,7 +43,7 @@ impl Damping {
         self.held |= self.deaths.len() == DEATHS && at_nanos.saturating_sub(first) <= WINDOW_NANOS;
     }
 
-    /// Whether the container, which runs, is still held back.
+    /// Returns whether the running container is still held back, and releases it when due.
     pub(super) fn standing(&mut self, container: &Container, now_nanos: i64) -> Standing {
         if !self.held {
             return Standing::Free;
@@ -60,12 +59,11 @@ impl Damping {
         Standing::Freed
     }
 
-    /// Whether it is held back, as far as was asked; also while it waits for its next life.
+    /// Whether the container is held back; also true between restarts.
     pub(super) fn is_held(&self) -> bool {
         self.held
     }
 
-    /// Why it is held back.
     pub(super) fn reason() -> String {
         format!(
             "it died {DEATHS} times within {} s; held back until it has run for {} s",

@@ -1,6 +1,5 @@
-//! What was decided about a container, in as little room as it can be kept in for as long as the container runs: keys and
-//! values are shared with whoever else names them, lists have no room to grow, and a record stands there as its JSON
-//! form, which mostly is a value already.
+//! The compact form of an evaluation, kept while the container runs. Keys and values are shared, lists have no spare
+//! capacity, and a record is kept as JSON, which is usually one of the values anyway.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,24 +13,22 @@ use crate::rules::check::Check;
 use crate::rules::container::Port;
 use crate::rules::desired::{Evaluation, LeftOut, Outcome, Verdict};
 
-/// An [`Evaluation`] that is kept.
+/// Compact form of [`Evaluation`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Decided {
     /// Keys and values that should be in the store.
     pub(super) wanted: LiteMap<Arc<str>, Arc<[u8]>>,
-    /// One ruling per port and place.
+    /// One entry per port and endpoint.
     pub(super) rulings: Box<[Ruling]>,
-    /// Why no port was looked at, if so.
+    /// Why the whole container is skipped.
     pub(super) skipped: Option<LeftOut>,
-    /// What is odd about the container's settings.
     pub(super) warnings: Box<[String]>,
-    /// What of its labels for other front ends is not supported.
+    /// Unsupported labels of other proxies.
     unsupported: Box<[String]>,
-    /// The instances to be asked how they are.
     pub(super) checks: Box<[Check]>,
 }
 
-/// A [`Verdict`] that is kept.
+/// Compact form of [`Verdict`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Ruling {
     pub(super) port: Port,
@@ -41,14 +38,14 @@ pub(super) struct Ruling {
     because: Box<[String]>,
 }
 
-/// An [`Outcome`] that is kept.
+/// Compact form of [`Outcome`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ruled {
     Offered(Box<Offer>),
     Skipped(LeftOut),
 }
 
-/// What of a record is asked for all the time, and all of it.
+/// A record as JSON, with its frequently read fields unpacked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Offer {
     pub(super) name: Box<str>,
@@ -108,7 +105,7 @@ impl Ruling {
                 Ruled::Skipped(why) => Outcome::Skipped(why.clone()),
                 Ruled::Offered(offer) => match Record::from_json(&offer.record) {
                     Ok(record) => Outcome::Registered(Arc::new(record)),
-                    // It was a record when it was written there.
+                    // Unreachable: the JSON was serialized from a record.
                     Err(error) => Outcome::Skipped(error.to_string().into()),
                 },
             },
@@ -137,12 +134,10 @@ impl Offer {
 }
 
 impl Decided {
-    /// Nothing, for this reason.
     pub(super) fn skipped(why: &str) -> Self {
         Self::left_out(why.to_owned().into())
     }
 
-    /// Nothing, for this reason.
     pub(super) fn left_out(why: LeftOut) -> Self {
         Self {
             skipped: Some(why),
@@ -170,7 +165,7 @@ impl Decided {
         offers.flat_map(|offer| offer.locks.iter().map(|lock| (lock.as_str(), &*offer.name)))
     }
 
-    /// It as it was made.
+    /// Expands to the original evaluation.
     pub(super) fn evaluation(&self) -> Evaluation {
         Evaluation {
             wanted: self.texts(|_| true),
@@ -182,7 +177,7 @@ impl Decided {
         }
     }
 
-    /// Those of the wanted keys and values whose key `counts`.
+    /// Returns the wanted keys and values for which `counts` is true.
     pub(super) fn texts(&self, counts: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
         let counted = self.wanted.iter().filter(|(key, _)| counts(key));
         let text = |(key, value): (&Arc<str>, &Arc<[u8]>)| {
@@ -191,13 +186,13 @@ impl Decided {
         counted.map(text).collect()
     }
 
-    /// The value wanted under that key, if it says the same as what stands there.
+    /// Returns the wanted value of `key` if it equals `stored` apart from the timestamp.
     pub(super) fn same(&self, key: &str, stored: &[u8]) -> Option<&Arc<[u8]>> {
         let wanted = self.wanted.get(key);
         wanted.filter(|wanted| same_apart_from_time(wanted, stored))
     }
 
-    /// The store's value says the same as the wanted one, of which none is needed beside it.
+    /// Replaces the wanted value with the equivalent stored one, so that only one copy stays in memory.
     pub(super) fn agree(&mut self, key: &str, stored: &Arc<[u8]>) {
         let Some(wanted) = self.wanted.get_mut(key) else {
             return;
@@ -212,7 +207,7 @@ impl Decided {
         }
     }
 
-    /// Why keys that were wanted are not any more.
+    /// The reason to log when keys are deleted.
     pub(super) fn why_fewer(&self) -> String {
         let state = self
             .rulings
@@ -225,7 +220,7 @@ impl Decided {
             (Some(why), _) => why.to_string(),
             (None, Some(state)) => format!("it is {state}"),
             (None, None) => {
-                // A port that was reached so far that its name and address were known.
+                // Use a port that was skipped after its name and address had been resolved.
                 let refused = self
                     .rulings
                     .iter()

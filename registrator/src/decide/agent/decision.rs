@@ -1,5 +1,5 @@
-//! What a container should have, decided anew whenever something about it changed: rules, gate, crash loops, a stop that
-//! is under way, and the network it shares with another.
+//! Evaluates a container again after every change. Combines the rules, the health gate, crash-loop damping, a stop in
+//! progress and shared networks.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use super::tracked::Halted;
 use crate::rules::container::{Container, NetworkMode, Run};
 use crate::rules::desired::{LeftOut, Moment, evaluate_at, labelled_ports};
 
-/// 1 s, for the first minute: what listens at all mostly does so within a second of its start.
+/// 1 s, during the first minute: most servers listen within a second of their start.
 const LISTENER_MS: u64 = 1_000;
 const YOUNG_NANOS: i64 = 60_000_000_000;
 
@@ -40,7 +40,7 @@ impl Agent {
         }
     }
 
-    /// Decides anew what a container should have, and what those should that share its network.
+    /// Evaluates a container and the containers that share its network.
     pub(super) fn evaluate(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
         self.evaluate_one(now, id, effects);
         let checks = self
@@ -48,7 +48,7 @@ impl Agent {
             .get(id)
             .map(|tracked| tracked.decided.checks.clone());
         if self.monitor(now, id, &checks.unwrap_or_default()) {
-            // An earlier process found the answer already.
+            // A check took over its result from an earlier agent process.
             self.evaluate_one(now, id, effects);
         }
         let Some(tracked) = self.containers.get(id) else {
@@ -67,8 +67,8 @@ impl Agent {
         }
     }
 
-    /// A container that shares another one's network as if it had that one's; itself when the other does not run. `None`
-    /// while the agent has not looked at every container yet: the other one may be among the rest.
+    /// Returns the container with the network of `owner`, or unchanged if the owner is not running. Returns `None` if
+    /// the owner is unknown and the first sync is incomplete.
     fn attached(&self, seen: &Container, owner: &str) -> Option<Container> {
         let mut all = self.containers.values();
         let owner = all.find(|other| other.runs() && other.is_called(owner));
@@ -79,7 +79,7 @@ impl Agent {
         }
     }
 
-    /// Decides anew what a container should have, and queues what follows from it.
+    /// Evaluates one container and queues its writes.
     fn evaluate_one(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
         let seen = self.containers.get(id);
         let mut seen = seen.and_then(|tracked| tracked.seen.as_ref()?.container());
@@ -127,7 +127,7 @@ impl Agent {
                     _ => Standing::Free,
                 };
                 if standing == Standing::Freed {
-                    let text = "runs for long enough, no longer held back".to_owned();
+                    let text = "has run long enough, no longer held back".to_owned();
                     note(effects, Level::Info, &tracked.name, text);
                 }
                 let mut warnings = passage.warnings;
@@ -177,7 +177,7 @@ impl Agent {
         self.claim(id);
         self.queue_write(id);
         if was_unclear && !is_unclear && self.synced {
-            // What was kept because it may have been this container's can be told now.
+            // Keys that were kept because they might belong to this container can be cleaned up now.
             self.claim_left_over();
         }
     }

@@ -1,5 +1,5 @@
-//! What the agent orders: questions to the engine, transactions for the store, lines for the log.
-//! Every order carries a token; its answer comes back as an input with the same one.
+//! The agent's output: requests to the engine and the registry, probes and log lines. A request's token comes back in
+//! the input that carries its response.
 
 use std::fmt;
 
@@ -7,60 +7,49 @@ use super::input::Token;
 use crate::decide::plan::Txn;
 use crate::rules::check::Check;
 
-/// An order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// List the containers that run, are paused or wait to be restarted.
     List {
-        /// Comes back with the answer.
         token: Token,
     },
     /// Inspect one container.
     Inspect {
-        /// Comes back with the answer.
         token: Token,
         /// Full id of the container.
         id: String,
     },
     /// Commit one transaction, every put on the agent's lease.
     Commit {
-        /// Comes back with the answer.
         token: Token,
-        /// The writes.
         txn: Txn,
     },
     /// List the keys on the lease; answered by [`super::Input::OnLease`].
     Check,
     /// Read everything on the lease again; answered by [`super::Input::Leased`].
     Reload,
-    /// Ask an instance how it is; answered by [`super::Input::Probed`].
+    /// Run a health check; answered by [`super::Input::Probed`].
     Probe {
-        /// Comes back with the answer.
         token: Token,
-        /// Whom and what.
         check: Box<Check>,
     },
-    /// A change somebody may want to read about.
     Note(Note),
 }
 
-/// A change, for the log.
+/// A log line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
-    /// How much it matters.
     pub level: Level,
     /// Name of the container, or `engine`, `store`.
     pub subject: String,
-    /// One line.
     pub text: String,
 }
 
-/// How much a note matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// State change.
     Info,
-    /// Went on differently than intended.
+    /// Something went wrong, and the agent continues.
     Warn,
 }
 

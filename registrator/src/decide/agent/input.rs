@@ -1,4 +1,5 @@
-//! What the agent is told: facts from the engine, from the store, and that time passed.
+//! The agent's input: events and responses from the engine and the registry,
+//! probe results and timer ticks.
 
 use std::net::IpAddr;
 
@@ -8,122 +9,101 @@ use registrator_catalog::route::lock::Owners;
 use crate::decide::plan::Held;
 use crate::rules::container::Container;
 
-/// Both clocks of one moment.
+/// The current time on both clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Milliseconds on a clock that never steps; for waiting.
+    /// Monotonic milliseconds, for timers.
     pub mono_ms: u64,
-    /// Nanoseconds since 1970 on the wall; for records and for ages of the engine's events.
+    /// Unix time in nanoseconds, for records and for comparison with the engine's events.
     pub wall_nanos: i64,
 }
 
-/// Ties an answer to its question; an answer to a question nobody asks any more is thrown away.
+/// Matches a response to its request. A response with an outdated token is dropped.
 pub type Token = u64;
 
-/// A fact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// The engine's event stream is open; its events are being collected.
     EngineUp,
     /// The event stream ended or could not be opened.
     EngineDown {
-        /// Why, in one line.
         why: String,
     },
     /// Containers that run, are paused or wait to be restarted, as the engine listed them.
     Listed {
-        /// Of [`super::Effect::List`].
         token: Token,
-        /// One entry per container.
         containers: Vec<Summary>,
     },
-    /// The list could not be had.
     ListFailed {
-        /// Of [`super::Effect::List`].
         token: Token,
-        /// Why, in one line.
         why: String,
     },
-    /// The answer about one container.
     Inspected {
-        /// Of [`super::Effect::Inspect`].
         token: Token,
         /// Full id of the container.
         id: String,
-        /// What the engine said.
         answer: Inspected,
     },
-    /// The engine said that something happened.
+    /// An event from the engine.
     Happened(Event),
-    /// Manual overrides, as the store has it. Replaces what was said before.
+    /// All manual overrides in the store. Replaces the previous set.
     Overrides(Overrides),
     /// The owners of all routes, as the store has them.
     Owners(Owners),
-    /// The registry does not let this user read something, or does not say whether it does. What was known of it holds.
+    /// The registry denies read access, or may be filtering its response. The last known data stays valid.
     Hidden {
-        /// What.
         what: Secret,
-        /// Why, in one line.
         why: String,
     },
-    /// The host's own addresses, where they were found by looking at its routes.
+    /// The host's addresses, detected from its routing table.
     HostAddresses(Vec<IpAddr>),
-    /// The lease is held, and this is all that hangs on it. Replaces everything known of the store.
+    /// The lease is held, with these keys attached. Replaces the agent's view of the store.
     Leased {
-        /// Its id.
         lease: i64,
-        /// Whether it was alive before this session.
+        /// Whether the lease existed before this session.
         adopted: bool,
         /// Every key on the lease with its value, in key order.
         held: Vec<(String, Held)>,
     },
-    /// The keys that hang on the lease right now, in any order.
+    /// The keys currently attached to the lease, in any order.
     OnLease(Vec<String>),
-    /// The store cannot be reached or the lease is gone; a [`Input::Leased`] will follow some day.
+    /// The store is unreachable or the lease is lost. [`Input::Leased`] follows after recovery.
     StoreAway {
-        /// Why, in one line.
         why: String,
     },
-    /// The transaction happened.
+    /// The transaction was committed.
     Committed {
-        /// Of [`super::Effect::Commit`].
         token: Token,
-        /// The store's revision of it.
         revision: i64,
     },
-    /// A guard of the transaction did not hold; nothing happened.
+    /// A guard of the transaction failed; nothing was written.
     Conflicted {
-        /// Of [`super::Effect::Commit`].
         token: Token,
-        /// Its keys as they are; absent keys are `None`.
+        /// The current state of the transaction's keys; `None` for an absent key.
         actual: Vec<(String, Option<Held>)>,
     },
-    /// The transaction failed, perhaps after it happened.
+    /// The request failed; the transaction may still have been committed.
     CommitFailed {
-        /// Of [`super::Effect::Commit`].
         token: Token,
-        /// Why, in one line.
         why: String,
     },
-    /// An instance answered its check, or did not.
+    /// The result of a health check.
     Probed {
-        /// Of [`super::Effect::Probe`].
         token: Token,
-        /// Name of the instance.
         instance: String,
-        /// A good answer, or what was wrong, in one line.
+        /// The error is a one-line description of the failure.
         answer: Result<(), String>,
     },
     /// The deadline of [`super::Agent::next_deadline`] passed.
     Tick,
 }
 
-/// What a registry may keep to itself.
+/// Data to which the registry may deny read access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Secret {
     /// Manual overrides.
     Overrides,
-    /// What it holds of this node.
+    /// This node's registrations.
     Keys,
 }
 
@@ -136,7 +116,7 @@ impl std::fmt::Display for Secret {
     }
 }
 
-/// What the list says about a container.
+/// One entry of the engine's container list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// Full id.
@@ -145,18 +125,16 @@ pub struct Summary {
     pub name: String,
     /// Whether its process runs and is not paused.
     pub running: bool,
-    /// Ports and addresses as text: two summaries with the same shape register the same.
+    /// Ports and addresses as text. Equal texts lead to equal registrations.
     pub shape: String,
 }
 
-/// An answer to an inspection.
+/// The result of an inspection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Inspected {
-    /// The container.
     Found(Box<Container>),
     /// There is no such container.
     Gone,
-    /// No answer.
     Failed(String),
 }
 
@@ -167,7 +145,6 @@ pub struct Event {
     pub time_nanos: i64,
     /// Full id of the container.
     pub id: String,
-    /// What happened.
     pub action: Action,
 }
 
@@ -178,31 +155,26 @@ pub enum Action {
     Start,
     /// Its process ended.
     Die,
-    /// Its process ended by itself with a status that says it failed.
+    /// Its process exited on its own with a failure status.
     Fail,
     /// `docker stop` finished.
     Stop,
     /// A signal was delivered.
     Kill {
-        /// Its number.
         signal: i32,
     },
-    /// Frozen.
     Pause,
-    /// Thawed.
     Unpause,
-    /// Its name changed.
     Rename,
     /// Its resources or restart policy changed, or a network was attached or detached.
     Update,
     /// The result of its health check changed.
     Health,
-    /// Removed.
     Destroy,
 }
 
 impl Action {
-    /// The engine's word for it.
+    /// The action's name in the engine's API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

@@ -1,7 +1,6 @@
-//! Looking at containers: who is to be inspected, how many at a time, and which answers count. An
-//! answer that was asked for before the process changed is thrown away, and so is one that
-//! contradicts a death the engine itself told of, unless it insists. A pause or a start from before the
-//! answer was asked for is in it already and only asks for another look.
+//! Queues inspections, limits their concurrency and filters their results. A result requested before the process
+//! changed is dropped. So is one that contradicts a `die` event, unless it keeps repeating. A pause or start from
+//! before the request is already part of the result and only triggers another inspection.
 
 use std::sync::Arc;
 
@@ -16,14 +15,14 @@ use crate::rules::container::Run;
 
 /// 16: an inspection takes the engine about a millisecond of one core; more at once only queue there.
 const INSPECTS_MAX: usize = 16;
-/// 3: an engine whose clock stepped back may contradict its own events; after three answers that say
-/// the same, the answer is believed.
+/// 3: an engine whose clock stepped back may contradict its own events. After three contradicting results, the next one
+/// is accepted.
 const DOUBTS_MAX: u8 = 3;
 
 /// What about a container may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// Whether its process runs: answers from before must not count.
+    /// The process state: results of earlier requests are stale.
     Process,
     /// Anything else.
     Content,
@@ -82,7 +81,7 @@ impl Agent {
                         .zip(tracked.died_nanos)
                         .is_some_and(|(started, died)| started <= died);
                 if contradicts && tracked.doubts < DOUBTS_MAX {
-                    // The answer is from before the death we heard of.
+                    // The result predates the `die` event.
                     tracked.doubts += 1;
                     tracked.look = Look::Waiting;
                     let wait = millis(tracked.backoff.delay());
@@ -156,7 +155,7 @@ impl Agent {
         }
     }
 
-    /// A container of the first list has been looked at; when all have, the agent is in sync.
+    /// Marks a container of the first listing as inspected. The agent is in sync after the last one.
     pub(super) fn looked_at(&mut self, id: &str) {
         let Some(unseen) = &mut self.unseen else {
             return;
@@ -164,7 +163,8 @@ impl Agent {
         unseen.remove(id);
         if unseen.is_empty() && !self.synced {
             self.synced = true;
-            // Containers whose network's owner was not on the list: only now is it certain that it does not run.
+            // Revisit containers whose network owner was not listed: only now is it certain that the owner is not
+            // running.
             let undecided = |id: &&String| {
                 let tracked = self.containers.get(id.as_str());
                 tracked.is_some_and(|tracked| tracked.decided == Decided::default())

@@ -1,5 +1,5 @@
-//! Asking instances how they are: when, and what follows from the answers. One question per instance at a time; the
-//! store hears of it only when the state changes.
+//! Schedules the agent's health checks and applies their results. Each instance has at most one probe in flight, and
+//! the store is written only when the state changes.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +13,21 @@ use super::notes::note;
 use super::timers::Timer;
 use crate::rules::check::{Check, Finding, Findings, Streak};
 
-/// A check under way.
+/// An active health check.
 #[derive(Clone, Debug)]
 pub(super) struct Monitor {
     check: Check,
     streak: Streak,
     since: String,
     why: String,
-    /// The question that waits for its answer.
+    /// The probe in flight.
     asked: Option<Token>,
-    /// Whether any answer came.
+    /// Whether any probe has completed.
     answered: bool,
 }
 
 impl Agent {
-    /// What the checks of one container say.
+    /// Returns the check results of one container.
     pub(super) fn findings(&self, container: &str) -> Findings {
         let of = self
             .monitors
@@ -44,8 +44,8 @@ impl Agent {
         .collect()
     }
 
-    /// Starts what is asked for and not yet under way, and ends what nobody asks for any more. Whether a check began
-    /// with a result, so that the container has to be looked at anew.
+    /// Starts new checks and stops those no longer wanted. Returns true if a check took over a result from the store,
+    /// in which case the container must be evaluated again.
     pub(super) fn monitor(&mut self, now: Now, container: &str, wanted: &[Check]) -> bool {
         let mut by_instance: BTreeMap<&str, &Check> = BTreeMap::new();
         for check in wanted {
@@ -93,8 +93,8 @@ impl Agent {
         known
     }
 
-    /// Since when the store offers the instance, if it does: an earlier process of the agent found it healthy. Empty when
-    /// the layout does not say since when.
+    /// If an earlier agent process registered the instance as healthy, returns since when. The string is empty if the
+    /// layout stores no time.
     fn offered_since(&self, check: &Check) -> Option<String> {
         let mut since = None;
         for (key, held) in self.held.iter().filter(|(_, held)| held.leased) {
@@ -112,7 +112,7 @@ impl Agent {
         since
     }
 
-    /// The store's keys became known: checks without an answer yet start from what it holds.
+    /// Initializes checks that have no result yet from the keys just read from the store.
     pub(super) fn adopt_findings(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let unknown: Vec<(String, Check)> = self
             .monitors
@@ -133,7 +133,7 @@ impl Agent {
         }
     }
 
-    /// The time for a question has come.
+    /// Starts a probe that is due.
     pub(super) fn probe(&mut self, now: Now, instance: &str, effects: &mut Vec<Effect>) {
         let token = self.token();
         let Some(monitor) = self.monitors.get_mut(instance) else {
@@ -144,7 +144,7 @@ impl Agent {
             token,
             check: Box::new(monitor.check.clone()),
         });
-        // The answer sets the next time; this one is for an answer that never comes.
+        // Fallback for a result that never arrives. A result resets the timer.
         let terms = &monitor.check.terms;
         let at_ms = now
             .mono_ms
@@ -153,7 +153,7 @@ impl Agent {
         self.timers.set(Timer::Probe(instance.to_owned()), at_ms);
     }
 
-    /// An answer, or the reason why there is none.
+    /// Applies a probe result and schedules the next probe.
     pub(super) fn probed(
         &mut self,
         now: Now,
@@ -178,7 +178,7 @@ impl Agent {
         let in_grace = u64::try_from(ran_nanos / 1_000_000).unwrap_or(0) < terms.grace_ms;
         let changed = monitor.streak.take(answer.is_ok(), terms, in_grace);
         monitor.why = answer.err().unwrap_or_default();
-        // A tenth of the interval, spread by the token: checks that began together do not stay together.
+        // Jitter of a tenth of the interval, derived from the token, spreads checks that started together.
         let spread = terms.interval_ms / 10;
         let jitter = token.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33;
         let wait_ms = terms.interval_ms - spread / 2 + jitter % (spread + 1);

@@ -1,12 +1,13 @@
-//! What the agent says about its decisions, each thing once.
+//! Log lines about the agent's decisions.
+//! A warning or skip reason is logged only when it first appears.
 
 use super::decided::{Decided, Ruled};
 use super::effect::{Effect, Level, Note};
 use crate::rules::desired::LeftOut;
 
-/// Says once what is odd or left out about a running container.
+/// Logs the warnings and skip reasons that are in `after` but not in `before`.
 pub(super) fn tell_new(name: &str, before: &Decided, after: &Decided, effects: &mut Vec<Effect>) {
-    // What was registered is reported when it is deregistered, with the same reason.
+    // For a registered container, the deregistration logs the same reason.
     let known = |why: &&LeftOut| before.skipped.as_ref() == Some(*why) || !before.wanted.is_empty();
     if let Some(why) = after.skipped.as_ref().filter(|why| !known(why)) {
         note(

@@ -1,6 +1,5 @@
-//! The agent's side towards the store: which container answers for which key, one guarded
-//! transaction per container at a time, and what the answers mean. The lease's keys as last known
-//! (`held`) are corrected by every refused guard, so a wrong belief costs a round trip, never a key.
+//! The agent's writes: which container owns which key, and one guarded transaction per container at a time. Every
+//! failed guard corrects the cached keys (`held`), so a stale cache costs a round trip and never loses a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,20 +14,20 @@ use super::{Agent, COMMITS_MAX, millis, note};
 use crate::decide::plan::{Held, Txn, plan};
 use crate::rules::container::Run;
 
-/// The stand-in that answers for keys on our lease which no container wants: left over from an
-/// earlier process. No container has an empty id.
+/// Id of the placeholder container that owns keys left on our lease by an earlier process. No real container has an
+/// empty id.
 const LEFT_OVER: &str = "";
 
-/// 20 s: longer than a store lets a proposal wait (etcd: 5 s plus two election timeouts), so what
-/// such a transaction did can be seen by then.
+/// 20 s: longer than a store keeps a proposal pending (etcd: 5 s plus two election timeouts), so the outcome of a
+/// failed request is visible by then.
 const RECHECK_MS: u64 = 20_000;
 
-/// A transaction under way.
+/// A transaction in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Flight {
     container: String,
     txn: Txn,
-    /// Why keys are deleted, if some are.
+    /// The reason to log for deleted keys.
     why: String,
 }
 
@@ -84,19 +83,19 @@ impl Agent {
         }
     }
 
-    /// What was known of it stays as it was: "you may not read it" never means that there is nothing.
+    /// Handles a denied read. The last known data is kept: a denial does not mean that the data is gone.
     pub(super) fn is_hidden(&mut self, what: Secret, why: String, effects: &mut Vec<Effect>) {
         if what == Secret::Keys {
             self.checking = None;
             self.reloading = false;
         }
         if self.hidden.get(&what) != Some(&why) {
-            // A user that never had the right may be meant to have none.
+            // If the user never had access, that may be intended.
             let level = match what == Secret::Keys || self.knows_overrides {
                 true => Level::Warn,
                 false => Level::Info,
             };
-            let text = format!("{what} cannot be read, what was known stays: {why}");
+            let text = format!("{what} cannot be read, keeping the last known state: {why}");
             note(effects, level, "store", text);
             self.hidden.insert(what, why);
         }
@@ -191,12 +190,12 @@ impl Agent {
                     self.contenders.remove(key);
                 }
             }
-            // It may have been this container's turn, and it has stepped back.
+            // This container may have been first in the queue.
             self.wake(key);
         }
     }
 
-    /// Puts keys of the lease that nobody answers for under the stand-in, which wants none.
+    /// Assigns the lease's unowned keys to the placeholder container, which deletes them.
     pub(super) fn claim_left_over(&mut self) {
         let unclear: Vec<&Tracked> = self
             .containers
@@ -232,8 +231,8 @@ impl Agent {
         self.queue_write(LEFT_OVER);
     }
 
-    /// Asks which keys hang on the lease: a key that somebody deleted or overwrote is not among them.
-    /// One call to the lease's keeper, no read of the keyspace, once per list of all containers.
+    /// Requests the lease's key list, to detect keys that another client deleted or overwrote. Costs one lease call per
+    /// resync and no range read.
     pub(super) fn check_lease(&mut self, effects: &mut Vec<Effect>) {
         if self.lease.is_some() && self.flights.is_empty() && !self.reloading {
             self.checking = Some(self.ordered);
@@ -245,7 +244,7 @@ impl Agent {
         self.hidden.remove(&Secret::Keys);
         let asked = self.checking.take();
         if asked != Some(self.ordered) || !self.flights.is_empty() {
-            return; // Transactions came between; the next check will do.
+            return; // A transaction overlapped the request; wait for the next check.
         }
         let found: BTreeSet<&str> = keys.iter().map(String::as_str).collect();
         let known = self.held.iter().filter(|(_, held)| held.leased);
@@ -270,7 +269,7 @@ impl Agent {
         }
     }
 
-    /// Orders the next transaction of a container, or finds that there is none.
+    /// Starts the container's next transaction, if it needs one.
     fn write(&mut self, now: Now, id: &str, effects: &mut Vec<Effect>) {
         let Some(tracked) = self.containers.get_mut(id) else {
             return;
@@ -285,7 +284,7 @@ impl Agent {
         let Some(tracked) = self.containers.get(id) else {
             return;
         };
-        // While a setting cannot be read, nothing is deleted: what is not wanted may be wanted.
+        // Delete nothing while a setting is invalid: the keys may still be wanted.
         let stays =
             |key: &str| tracked.decided.is_unclear() && !tracked.decided.wanted.contains_key(key);
         let held: BTreeMap<String, Held> = tracked
@@ -313,8 +312,8 @@ impl Agent {
         effects.push(Effect::Commit { token, txn });
     }
 
-    /// The store holds what the container should have: lets go of keys it does not need any more,
-    /// and of a container that ended.
+    /// Called when the store is up to date for a container. Releases unused keys, and forgets the container if it has
+    /// stopped.
     fn settle(&mut self, now: Now, id: &str) {
         let Some(tracked) = self.containers.get_mut(id) else {
             return;
@@ -362,8 +361,8 @@ impl Agent {
         }
     }
 
-    /// A key became free, or its owner is not busy any more: the first who waits for it may try. The others need not:
-    /// the next one's turn comes when that one lets go of it.
+    /// Queues the first container that waits for `key`, after the key was released or its owner's transaction ended.
+    /// That container wakes the next one when it releases the key.
     fn wake(&mut self, key: &str) {
         let first = self.contenders.get(key).and_then(|waiting| waiting.first());
         if let Some(first) = first.cloned() {
@@ -442,10 +441,9 @@ impl Agent {
                 Some(held) if held.leased => {
                     self.held.insert(key.into(), held.into());
                 }
-                // Another writer's. It is replaced when a container of ours should have it, and
-                // left alone when not.
+                // The key belongs to another writer. Overwrite it only if one of our containers wants it.
                 Some(held) if wanted(&key) => {
-                    let text = format!("{key} was written by somebody else, taking it over");
+                    let text = format!("{key} was written by another client, taking it over");
                     note(effects, Level::Warn, &flight.container, text);
                     self.held.insert(key.into(), held.into());
                 }
@@ -468,7 +466,7 @@ impl Agent {
             return;
         };
         self.counts.failures += 1;
-        // The transaction may have happened all the same; look at the lease once it cannot any more.
+        // The transaction may still commit. Read the lease's keys again once that is no longer possible.
         self.timers
             .set(Timer::Recheck, now.mono_ms.saturating_add(RECHECK_MS));
         if let Some(tracked) = self.containers.get_mut(flight.container.as_str()) {
@@ -509,8 +507,7 @@ fn names(key: &str, value: &[u8], tracked: &Tracked) -> bool {
         .any(|text| text.contains(short_id) || text.contains(&of_registrator))
 }
 
-/// Lets what is wanted and what the store holds share their memory where they say the same, which is where a container
-/// stays for most of its life.
+/// Makes equal wanted and stored values share one allocation. They are equal for most of a container's life.
 fn share(decided: &mut Decided, held: &mut BTreeMap<Arc<str>, Stored>) {
     let keys: Vec<Arc<str>> = decided.wanted.keys().cloned().collect();
     for key in keys {

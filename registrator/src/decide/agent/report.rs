@@ -1,4 +1,5 @@
-//! The picture of the agent for people.
+//! Builds the agent's [`Status`], and the [`Explanation`] of one container,
+//! for the status API and the command line.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::rules::explain::Explanation;
 use crate::rules::routes::ownership::Claimant;
 
 impl Agent {
-    /// A picture of everything; takes time in the order of the number of containers.
+    /// Returns a snapshot of the agent. Linear in the number of containers.
     #[must_use]
     pub fn status(&self) -> Status {
         let mut status = Status {
@@ -58,13 +59,13 @@ impl Agent {
                     hint: Some(
                         match subject {
                             "engine" => {
-                                "check that Docker runs and --docker-host; what is registered stays"
+                                "check --docker-host and that Docker is running; existing registrations are kept"
                             }
                             _ if link.detail.starts_with("another agent") => {
-                                "give each agent a --node-id of its own, or start this one with --takeover; it stands by"
+                                "this agent is on standby; give each agent a unique --node-id, or start this one with --takeover"
                             }
                             _ => {
-                                "check that the store runs and --endpoints; the agent keeps trying"
+                                "check --endpoints and that the store is running; the agent keeps retrying"
                             }
                         }
                         .to_owned(),
@@ -79,7 +80,10 @@ impl Agent {
             status.faults.push(Fault {
                 subject: "store".to_owned(),
                 text: format!("{what} cannot be read: {why}"),
-                hint: Some("what was known stays; give the user the right to read it".to_owned()),
+                hint: Some(
+                    "grant the user read access; the last known state is kept until then"
+                        .to_owned(),
+                ),
             });
         }
         for (id, tracked) in &self.containers {
@@ -121,7 +125,7 @@ impl Agent {
         all.into_iter().map(claimant).collect()
     }
 
-    /// Everything decided about the container a person calls `name`, if there is one.
+    /// Explains the container with this name, id or id prefix.
     #[must_use]
     pub fn explain(&self, name: &str) -> Option<Explanation> {
         let called = |id: &str, tracked: &Tracked| {
@@ -156,7 +160,7 @@ impl Agent {
             status.faults.push(fault(text.clone(), None));
         }
         if tracked.damping.is_held() {
-            let hint = "docker logs shows why it ends";
+            let hint = "run `docker logs` to see why it exits";
             status.faults.push(fault(Damping::reason(), Some(hint)));
         }
         for key in &tracked.contested {
@@ -175,8 +179,10 @@ impl Agent {
         let fault_of = |why: &LeftOut, port: Option<Port>| {
             let port = port.map_or(String::new(), |port| format!("port {port} "));
             let hint = match why {
-                LeftOut::Unhealthy(_) => "docker inspect and docker logs show what the check says",
-                _ => "keys that are registered already stay until the setting is corrected",
+                LeftOut::Unhealthy(_) => {
+                    "run `docker inspect` or `docker logs` to see the output of the check"
+                }
+                _ => "correct the setting; existing keys are kept until then",
             };
             why.is_fault()
                 .then(|| fault(format!("{port}not registered: {why}"), Some(hint)))

@@ -1,9 +1,9 @@
-//! What was last seen of a container, in as little room as it can be kept in: what is asked for all the time as it is, the
-//! rest packed, until something has to be decided anew.
+//! The last inspection of a container in compact form. Frequently read fields are kept as they are; the rest is
+//! serialized until the next evaluation.
 
 use crate::rules::container::{Container, Health, Run};
 
-/// A [`Container`] that is kept.
+/// Compact form of [`Container`].
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     pub(super) run: Run,
@@ -11,12 +11,11 @@ pub(super) struct Seen {
     pub(super) started_nanos: Option<i64>,
     pub(super) stop_signal: i32,
     pub(super) stop_timeout_seconds: u64,
-    /// All of it, in postcard's form: one piece of memory instead of three for each label. Never leaves the process.
+    /// The whole container in postcard encoding: one allocation instead of three per label. Never leaves the process.
     packed: Box<[u8]>,
 }
 
 impl Seen {
-    /// Keeps a container.
     pub(super) fn new(container: &Container) -> Self {
         Self {
             run: container.run,
@@ -24,12 +23,12 @@ impl Seen {
             started_nanos: container.started_nanos,
             stop_signal: container.stop_signal,
             stop_timeout_seconds: container.stop_timeout_seconds,
-            // Texts, numbers and maps of them always have this form.
+            // Serializing strings, numbers and maps cannot fail.
             packed: postcard::to_allocvec(container).unwrap_or_default().into(),
         }
     }
 
-    /// The container. `None` is never, since it was packed by this process.
+    /// Unpacks the container. Never `None` in practice, because this process packed it.
     pub(super) fn container(&self) -> Option<Container> {
         let container: Container = postcard::from_bytes(&self.packed).ok()?;
         Some(Container {

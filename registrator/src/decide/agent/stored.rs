@@ -1,21 +1,21 @@
-//! A key's value as the store was last known to hold it, in memory that is shared with whoever wants it so.
+//! The last known value of a key in the store.
+//! It shares its allocation with the wanted value while the two are equal.
 
 use std::sync::Arc;
 
 use crate::decide::plan::Held;
 
-/// A [`Held`] that is kept.
+/// Compact form of [`Held`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Stored {
     pub(super) value: Arc<[u8]>,
-    /// Revision of its last change.
     mod_revision: i64,
-    /// Whether it hangs on our lease.
+    /// Whether the key is attached to our lease.
     pub(super) leased: bool,
 }
 
 impl Stored {
-    /// What this agent wrote with the change of that revision.
+    /// A value that this agent wrote at `mod_revision`.
     pub(super) fn written(value: Arc<[u8]>, mod_revision: i64) -> Self {
         Self {
             value,
@@ -24,7 +24,6 @@ impl Stored {
         }
     }
 
-    /// For a plan.
     pub(super) fn held(&self) -> Held {
         Held {
             value: self.value.to_vec(),

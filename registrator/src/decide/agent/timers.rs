@@ -1,27 +1,26 @@
-//! Deadlines by name: set, cleared and taken in order of time. A name has at most one deadline.
+//! The agent's named timers, ordered by deadline.
+//! Each timer has at most one deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is due.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
     /// List all containers again.
     List,
     /// Read the lease's keys again.
     Recheck,
-    /// Try again what failed for this container.
+    /// Retry this container's failed inspection or write.
     Retry(String),
-    /// Time alone may change what this container should have.
+    /// Evaluate this container again, because a waiting period has ended.
     Reconsider(String),
-    /// Ask an instance how it is.
+    /// Run this instance's health check.
     Probe(String),
-    /// Something may listen by now.
+    /// Inspect this container again to see whether it listens by now.
     Relook(String),
-    /// The container was told to stop and should be gone by now.
+    /// This container's stop timeout has expired.
     Drained(String),
 }
 
-/// All deadlines.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
     by_name: BTreeMap<Timer, u64>,

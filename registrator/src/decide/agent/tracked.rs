@@ -1,4 +1,5 @@
-//! Everything the agent knows and wants about one container.
+//! The agent's state for one container: the last inspection, recent events,
+//! the wanted keys and the write in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,59 +15,55 @@ use super::seen::Seen;
 use crate::rules::container::{self, Run};
 use crate::rules::signal;
 
-/// 200 ms, 30 s: what fails once mostly works at once; what fails for long is looked at twice a
-/// minute.
+/// 200 ms, 30 s: most failures succeed on the first retry; a lasting one is retried twice a minute.
 const RETRY_FLOOR: Duration = Duration::from_millis(200);
 const RETRY_CEILING: Duration = Duration::from_secs(30);
 
-/// One container.
 #[derive(Clone, Debug)]
 pub(super) struct Tracked {
-    /// Full id, shared with all who name it.
+    /// Full id; the agent's maps share this allocation.
     pub(super) id: Arc<str>,
     /// Last known name; the short id until one is known.
     pub(super) name: String,
-    /// Where its inspection stands.
     pub(super) look: Look,
-    /// The last answer that was believed.
+    /// The last accepted inspection.
     pub(super) seen: Option<Seen>,
-    /// When it was asked for, on the wall.
+    /// Wall time at which that inspection was requested.
     pub(super) seen_nanos: i64,
-    /// Shape of its last list entry.
+    /// Hash of its last list entry.
     pub(super) shape: u64,
     /// Time of the latest event that changed its process; older ones are replays.
     pub(super) mark_nanos: i64,
     /// Its latest deaths, and whether they hold it back.
     pub(super) damping: Damping,
-    /// Time of its last death by an event.
+    /// Time of the last `die` event.
     pub(super) died_nanos: Option<i64>,
-    /// Set by an event that ended or froze it, until an inspection says otherwise.
+    /// Set by an event that stopped or paused the container; cleared by the next accepted inspection.
     pub(super) halted: Option<Halted>,
-    /// Set by a signal that will end it, until it has or its time is over.
+    /// The signal that may stop the container; cleared when the stop timeout expires.
     pub(super) told: Option<ToldToStop>,
-    /// Until when it stays registered although it failed, on the agent's clock.
+    /// Monotonic time until which a failed container stays registered.
     pub(super) kept_until_ms: Option<u64>,
-    /// Answers in a row that contradicted an event.
+    /// Consecutive inspections that contradicted an event.
     pub(super) doubts: u8,
-    /// What it should have in the store, and why.
+    /// The keys it should have in the store, with the reasons.
     pub(super) decided: Decided,
-    /// Keys whose content this container answers for. Invariant: `Agent::owners` says the same.
+    /// Keys that this container owns. Invariant: matches `Agent::owners`.
     pub(super) claims: LiteMap<Arc<str>, ()>,
-    /// Wanted keys that another container answers for.
+    /// Wanted keys that another container owns.
     pub(super) contested: BTreeSet<Arc<str>>,
     /// The transaction under way.
     pub(super) commit: Option<Token>,
-    /// Whether it stands in the queue for writing.
+    /// Whether it is in the write queue.
     pub(super) queued: bool,
     /// The start event whose registration is not yet acknowledged.
     pub(super) started_nanos: Option<i64>,
-    /// What failed last, until it succeeds.
+    /// The last error; cleared on success.
     pub(super) fault: Option<String>,
-    /// Delays between tries.
     pub(super) backoff: Backoff,
 }
 
-/// Why a container takes no traffic, whatever its settings say.
+/// Why a container takes no traffic, regardless of its settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Halted {
     /// Its process ended.
@@ -77,7 +74,7 @@ pub(super) enum Halted {
     Paused,
     /// The engine has removed it.
     Removed,
-    /// It stands for keys of an earlier process of the agent that no container wants.
+    /// The placeholder for keys left by an earlier agent process.
     LeftOver,
 }
 
@@ -93,22 +90,18 @@ impl std::fmt::Display for Halted {
     }
 }
 
-/// Where an inspection stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Look {
-    /// Nothing to find out.
+    /// No inspection is needed.
     Rested,
-    /// In the queue.
     Queued,
-    /// Asked.
     Asked {
-        /// Which question.
         token: Token,
-        /// When, on the wall.
+        /// Wall time of the request.
         nanos: i64,
-        /// Its process changed since: the answer may be from before and is thrown away.
+        /// The process state changed after the request, so the result is dropped.
         stale: bool,
-        /// Something else changed since: the answer counts, and another look follows.
+        /// Something else changed after the request: the result is used, and another inspection follows.
         again: bool,
     },
     /// Failed; a timer will queue it again.
@@ -118,11 +111,10 @@ pub(super) enum Look {
 /// A signal that was sent to a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ToldToStop {
-    /// When, by the engine's clock.
+    /// Time of the event on the engine's clock.
     pub(super) time_nanos: i64,
-    /// Which.
     pub(super) signal: i32,
-    /// When the agent heard of it, on its own clock.
+    /// Monotonic time at which the agent received the event.
     pub(super) heard_ms: u64,
 }
 
@@ -153,12 +145,12 @@ impl Tracked {
         }
     }
 
-    /// Keys and values it should have, without those another container answers for.
+    /// Returns the wanted keys and values, except keys that another container owns.
     pub(super) fn wanted(&self) -> BTreeMap<String, String> {
         self.decided.texts(|key| !self.contested.contains(key))
     }
 
-    /// Whether the engine or a person calls it that, as far as it was seen.
+    /// Whether the container has been inspected and has this name, id or id prefix.
     pub(super) fn is_called(&self, name: &str) -> bool {
         self.seen.is_some() && container::is_called((&self.id, &self.name), name)
     }
@@ -172,14 +164,13 @@ impl Tracked {
                 .is_some_and(|seen| seen.run == Run::Running)
     }
 
-    /// Whether what was last seen of it was asked for after that moment of the engine's clock, so that it tells what
-    /// has become of whatever happened then. An engine whose clock is behind ours is misunderstood for as long as a
-    /// look takes, since every event asks for one.
+    /// Whether the last inspection was requested after `time_nanos` (engine clock), and so reflects an event at that
+    /// time. If the engine's clock lags ours, the error lasts only until the inspection that every event triggers.
     pub(super) fn seen_after(&self, time_nanos: i64) -> bool {
         self.seen.is_some() && time_nanos < self.seen_nanos
     }
 
-    /// Remembers a signal, unless an earlier one already ends this run and this one does not.
+    /// Records a signal. A signal that does not stop the container never replaces an earlier one.
     pub(super) fn hear(&mut self, told: ToldToStop) {
         let before = self.told.replace(told);
         let stop_signal = self
@@ -191,8 +182,7 @@ impl Tracked {
         }
     }
 
-    /// When a container that was told to stop must be gone, on the agent's clock; `None` when it was
-    /// not told, or only got a signal that means something else to it.
+    /// Returns the monotonic time by which the container must have exited; `None` if this run got no stop signal.
     pub(super) fn leaves_by_ms(&self) -> Option<u64> {
         let told = self.told?;
         let seen = self.seen.as_ref()?;

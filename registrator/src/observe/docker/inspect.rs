@@ -1,5 +1,5 @@
-//! From the engine's own words to ours: inspections, list entries and events. Pure functions; the
-//! engine's oddities of all versions are handled here and nowhere else.
+//! [pure] Converts the engine's inspections, list entries and events to our types. Differences between engines and
+//! their versions are handled here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -17,13 +17,13 @@ use crate::rules::container::{
 };
 use crate::rules::signal;
 
-/// An id that is one.
+/// Treats an empty id as missing.
 fn named(id: Option<String>) -> Option<String> {
     id.filter(|id| !id.is_empty())
 }
 
-/// The image of a container in a Podman pod. There Podman 4.3 tells of no port that container or image declares, only of
-/// those that the whole pod publishes.
+/// Returns the image of a container in a Podman pod. For those, Podman 4.3 omits the exposed ports and reports only the
+/// pod's published ones.
 pub(super) fn image_of_pod_member(answer: &ContainerInspectResponse) -> Option<String> {
     let config = answer.config.as_ref()?;
     let mode = answer.host_config.as_ref()?.network_mode.as_ref()?;
@@ -38,7 +38,7 @@ pub(super) fn image_of_pod_member(answer: &ContainerInspectResponse) -> Option<S
     answer.image.clone().filter(|_| is_member)
 }
 
-/// Our view of an inspected container; `None` when the engine left out its id.
+/// Converts an inspected container; `None` when the engine left out its id.
 pub(super) fn container(answer: ContainerInspectResponse) -> Option<Container> {
     let config = answer.config.unwrap_or_default();
     let host = answer.host_config.unwrap_or_default();
@@ -61,7 +61,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Option<Container> {
         }
     }
     let stop_signal = config.stop_signal.as_deref().and_then(signal::number);
-    // Podman 4.3 writes 0 where the client that made the container named no time.
+    // Podman 4.3 reports 0 if no stop timeout was set.
     let stop_timeout = config
         .stop_timeout
         .and_then(|seconds| u64::try_from(seconds).ok())
@@ -165,7 +165,7 @@ fn networks(all: impl IntoIterator<Item = (String, EndpointSettings)>) -> Vec<Ne
     ranked.into_iter().map(|(_, network)| network).collect()
 }
 
-/// Our view of a list entry; `None` when the engine left out its id.
+/// Converts a list entry; `None` when the engine left out its id.
 pub(super) fn summary(entry: ContainerSummary) -> Option<Summary> {
     let names = entry.names.unwrap_or_default();
     // Links add names with a second slash; the container's own has one.
@@ -201,7 +201,7 @@ pub(super) fn summary(entry: ContainerSummary) -> Option<Summary> {
             )
         })
         .collect();
-    // "Up 5 minutes (healthy)": the only place where lists of all engines tell of it.
+    // "Up 5 minutes (healthy)": the only health field that the listings of all engines have.
     let status = entry.status.unwrap_or_default();
     let health = status.split_once('(').map_or("", |(_, health)| health);
     Some(Summary {
@@ -214,7 +214,7 @@ pub(super) fn summary(entry: ContainerSummary) -> Option<Summary> {
     })
 }
 
-/// Our view of an event; `None` when it says nothing about a container's registration.
+/// Converts an event; `None` if it cannot affect a registration.
 pub(super) fn event(message: EventMessage) -> Option<Event> {
     let actor = message.actor.unwrap_or_default();
     let attributes = actor.attributes.unwrap_or_default();
@@ -246,7 +246,7 @@ pub(super) fn event(message: EventMessage) -> Option<Event> {
                 _ => Action::Die,
             },
             "stop" => Action::Stop,
-            // Podman's has no signal, so it may be any: only the end that follows counts.
+            // Podman's event does not name the signal, so it is ignored; the exit that follows is handled.
             "kill" => Action::Kill {
                 signal: attributes
                     .get("signal")
@@ -257,14 +257,14 @@ pub(super) fn event(message: EventMessage) -> Option<Event> {
             "rename" => Action::Rename,
             "update" => Action::Update,
             "destroy" | "remove" => Action::Destroy,
-            // Docker writes the result behind it, Podman among the attributes.
+            // Docker appends the result to the action; Podman puts it in the attributes.
             other if other.starts_with("health_status") => Action::Health,
             _ => return None,
         },
     })
 }
 
-/// Whether a status says that the process failed by itself: not zero, and not the 128 and more of one that a signal ended.
+/// Whether an exit status means failure: non-zero, and below the 128 that indicates a signal.
 fn failed(status: &str) -> bool {
     matches!(status.trim().parse::<u8>(), Ok(1..=127))
 }

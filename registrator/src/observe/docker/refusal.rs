@@ -1,4 +1,5 @@
-//! What to do when an engine's socket cannot be used, in words behind the system's own.
+//! Classifies the engine's errors,
+//! and adds a remedy to those about its socket.
 
 use std::os::unix::fs::MetadataExt as _;
 
@@ -7,9 +8,9 @@ use bollard::errors::Error;
 /// 1.41: Docker 20.10, the oldest engine that is tested.
 const API_MIN: (u32, u32) = (1, 41);
 
-/// The reason, with the way out where it is known.
+/// Returns the connection error with a remedy, if one is known.
 pub(super) fn explained(host: &str, why: String) -> String {
-    // What stands before says through which layers of a library it came.
+    // Drop the client library's wrapping.
     let reason = why
         .rsplit("client error (Connect): ")
         .next()
@@ -21,16 +22,16 @@ pub(super) fn explained(host: &str, why: String) -> String {
         let group = std::fs::metadata(path).map(|file| file.gid());
         let group = group.map_or_else(|_| "GROUP".to_owned(), |group| group.to_string());
         format!(
-            "{path}: {reason}; the socket is for its group {group}: add this user to it (usermod -aG, SupplementaryGroups=, \
+            "{path}: {reason}; the socket belongs to group {group}: add this user to it (usermod -aG, SupplementaryGroups=, \
              docker run --group-add {group})"
         )
     } else if why.contains("not found") || why.contains("No such file") {
         format!(
-            "{path}: there is no such socket; start the engine, mount its socket there, or say where it is with --docker-host"
+            "{path}: there is no such socket; start the engine, mount its socket there, or set --docker-host"
         )
     } else if why.contains("onnection refused") && was_replaced(path) {
         format!(
-            "{path}: the engine has made its socket again, and this container still has the old one: restart this container; \
+            "{path}: the engine has recreated its socket, and this container still has the old one: restart this container; \
              mount the socket's folder instead of the socket to avoid it (-v /run:/host/run, \
              --docker-host unix:///host/run/docker.sock)"
         )
@@ -39,8 +40,8 @@ pub(super) fn explained(host: &str, why: String) -> String {
     }
 }
 
-/// Whether the engine says that there is no such container. Podman 4.3 answers with 500 instead of 404 when the container
-/// is removed while it looks.
+/// Whether the error means that the container does not exist. Podman 4.3 returns 500 instead of 404 if the container is
+/// removed during the request.
 pub(super) fn is_not_there(error: &Error) -> bool {
     match error {
         Error::DockerResponseServerError {
@@ -51,15 +52,15 @@ pub(super) fn is_not_there(error: &Error) -> bool {
     }
 }
 
-/// Whether the socket is mounted as a file of its own that has been deleted where it came from.
+/// Whether the socket is a bind mount whose source file has been deleted.
 fn was_replaced(path: &str) -> bool {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.into());
     is_deleted_mount(&mounts, &real.to_string_lossy())
 }
 
-/// Looks for the mount in the text of `/proc/<pid>/mountinfo` (proc_pid_mountinfo(5)): field 4 is the mounted path within
-/// its file system, where the kernel writes `//deleted` behind a path that is gone, field 5 the place it is mounted at.
+/// Searches `/proc/<pid>/mountinfo` (proc_pid_mountinfo(5)). Field 4 is the source path, to which the kernel appends
+/// `//deleted`; field 5 is the mount point.
 fn is_deleted_mount(mounts: &str, path: &str) -> bool {
     mounts.lines().any(|line| {
         let mut fields = line.split(' ').skip(3);
@@ -68,7 +69,7 @@ fn is_deleted_mount(mounts: &str, path: &str) -> bool {
     })
 }
 
-/// What is to be said of the age of an engine with this API.
+/// Returns a warning if the API version is older than [`API_MIN`].
 pub(super) fn of_age(api: &str) -> Option<&'static str> {
     let number = |text: &str| text.parse::<u32>().ok();
     let version = api.split_once('.');

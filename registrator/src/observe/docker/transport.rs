@@ -1,8 +1,8 @@
-//! Ways to an engine that its client library does not go: TCP with TLS, and a shell on another host that runs
-//! `docker system dial-stdio`, as Docker's own command line does. Knows no call.
+//! Transports that the engine's client library lacks: TCP with TLS, and ssh running `docker system dial-stdio`, as
+//! Docker's command line does.
 //!
-//! Connections are used again: one through a shell costs both ends a tenth of a second of work, and a server of shells
-//! turns away whoever comes beside ten others that have not shown yet who they are (`MaxStartups` of sshd_config(5)).
+//! Connections are pooled: an ssh connection costs both ends 100 ms of work, and sshd rejects clients beyond ten
+//! unauthenticated ones (`MaxStartups` in sshd_config(5)).
 
 use std::path::Path;
 use std::process::Stdio;
@@ -27,17 +27,17 @@ use tokio::time::timeout;
 
 use crate::settings::config::EngineTls;
 
-/// 120 s: the client library's own limit for the head of an answer.
+/// 120 s: the client library's default timeout for response headers.
 const ANSWER: Duration = Duration::from_secs(120);
-/// 4 connections are made at a time, and as many wait for the next request; see the top of this file.
+/// At most 4 concurrent dials and 4 idle connections; see the module comment.
 const DIALS_MAX: usize = 4;
 const IDLE_MAX: usize = 4;
-/// 1 s: a shell that gave up has said why by then.
+/// 1 s: a failing ssh has written its error by then.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// 300 bytes of them are for people.
+/// 300 bytes of its stderr are enough for an error message.
 const LAST_WORDS_BYTES_MAX: usize = 300;
 
-/// A client for an engine at `host`, with certificates where it wants some, and settings for shells.
+/// Creates a client for the engine at `host`, choosing the transport by the URL's scheme.
 pub(super) fn client(
     host: &str,
     tls: Option<&EngineTls>,
@@ -61,10 +61,10 @@ pub(super) fn client(
     over(way)
 }
 
-/// A client whose requests all go this way.
+/// Creates a client that uses a custom transport.
 fn over(way: Way) -> Result<Docker, String> {
     let pool = Arc::new(Pool::new(way));
-    // The name is for the library alone; every request is given its way above.
+    // The URL is a placeholder; the transport determines the destination.
     let made = Docker::connect_with_custom_transport(
         move |request: BollardRequest| {
             let pool = Arc::clone(&pool);
@@ -79,7 +79,7 @@ fn over(way: Way) -> Result<Docker, String> {
 
 /// How a connection is made.
 enum Way {
-    /// By a program whose input and output it is.
+    /// The stdin and stdout of a child process.
     Shell {
         program: &'static str,
         words: Vec<String>,
@@ -90,11 +90,10 @@ enum Way {
     },
 }
 
-/// What a connection is carried by.
 trait Carrier: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Carrier for T {}
 
-/// A connection that was made, and where the program that carries it says what is wrong.
+/// A new connection, and the task that collects the stderr of its child process.
 struct Dialled {
     stream: Box<dyn Carrier>,
     complaint: Option<JoinHandle<String>>,
@@ -116,7 +115,7 @@ impl Way {
     }
 }
 
-/// Connections to one engine. A request takes one that waits, or makes one.
+/// Connections to one engine. A request reuses an idle one or dials.
 struct Pool<B> {
     way: Way,
     senders: Mutex<Vec<SendRequest<B>>>,
@@ -148,14 +147,14 @@ where
                     Err((error, None)) => return Err(error.into()),
                 },
                 None => {
-                    // Held until the other side has answered once. Never closed.
+                    // The permit is held until the first response. The semaphore is never closed.
                     let _permit = self.dials.acquire().await;
                     if self.lock().iter().any(SendRequest::is_ready) {
                         continue;
                     }
                     let dialled = self.way.dial().await?;
                     let (sender, connection) = handshake(TokioIo::new(dialled.stream)).await?;
-                    // Ends with its sender, or with the stream that an upgrade makes of it.
+                    // The task ends when the sender is dropped or the connection is upgraded.
                     tokio::spawn(connection.with_upgrades());
                     return match (self.sent(sender, request).await, dialled.complaint) {
                         (Ok(answer), _) => Ok(answer),
@@ -169,7 +168,7 @@ where
         }
     }
 
-    /// Sends over this connection and keeps it for the next request; gives back what was not sent.
+    /// Sends a request and returns the connection to the pool. An error includes the request if it was not sent.
     async fn sent(
         &self,
         mut sender: SendRequest<B>,
@@ -187,7 +186,7 @@ where
         }
     }
 
-    /// A connection that waits for a request; lets go of those that have ended, and of more than may wait.
+    /// Takes an idle connection. Drops closed ones, and idle ones beyond [`IDLE_MAX`].
     fn waiting(&self) -> Option<SendRequest<B>> {
         let mut senders = self.lock();
         let mut idle = 0;
@@ -204,7 +203,7 @@ where
     }
 }
 
-/// The error with the last words of the program that carried the connection.
+/// Replaces the error with the child process's stderr, if it wrote any.
 async fn explained(error: hyper::Error, complaint: JoinHandle<String>) -> Error {
     match timeout(LAST_WORDS, complaint).await {
         Ok(Ok(said)) if !said.is_empty() => std::io::Error::other(said).into(),
@@ -212,7 +211,7 @@ async fn explained(error: hyper::Error, complaint: JoinHandle<String>) -> Error 
     }
 }
 
-/// The request as it is sent over a connection to the engine itself.
+/// Rewrites the URI to origin form and sets `Host`.
 fn relative<B>(request: Request<B>) -> Result<Request<B>, Error> {
     let (mut parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
@@ -240,14 +239,14 @@ fn material(tls: Option<&EngineTls>) -> Result<Arc<ClientConfig>, String> {
         .ok_or_else(|| "TLS: no configuration for connecting".to_owned())
 }
 
-/// The words behind `ssh` for `[user@]host[:port]`.
+/// Returns the `ssh` arguments for `[user@]host[:port]`.
 fn ssh(destination: &str, config: Option<&Path>) -> Result<Vec<String>, String> {
     let destination = destination.trim_end_matches('/');
     let (host, port) = match destination.rsplit_once(':') {
         Some((host, port)) if port.parse::<u16>().is_ok() => (host, Some(port)),
         _ => (destination, None),
     };
-    // What begins with a dash would be an option to ssh, not a place.
+    // ssh would read a host with a leading dash as an option.
     if host.is_empty() || host.starts_with('-') || host.contains('/') {
         return Err(format!("ssh://{destination}: not [user@]host[:port]"));
     }
@@ -265,7 +264,7 @@ fn ssh(destination: &str, config: Option<&Path>) -> Result<Vec<String>, String> 
     Ok(words)
 }
 
-/// A stream to the engine at the other end of a shell. It ends when the stream is closed.
+/// Spawns the child process that carries a connection. It exits when the stream is closed.
 fn shell(program: &str, words: &[String]) -> Result<Dialled, std::io::Error> {
     let mut child = Command::new(program)
         .args(words)
@@ -278,7 +277,7 @@ fn shell(program: &str, words: &[String]) -> Result<Dialled, std::io::Error> {
     let input = child.stdin.take().ok_or_else(missing)?;
     let output = child.stdout.take().ok_or_else(missing)?;
     let errors = child.stderr.take().ok_or_else(missing)?;
-    // Read to its end, so that it is never held up.
+    // Read stderr to the end, so that the child never blocks on it.
     let complaint = tokio::spawn(async move {
         let mut said = String::new();
         let mut lines = BufReader::new(errors).lines();
@@ -291,7 +290,7 @@ fn shell(program: &str, words: &[String]) -> Result<Dialled, std::io::Error> {
         }
         said
     });
-    // Takes note of its end, so that it does not stay behind as a dead entry of the process table.
+    // Reap the child, so that it does not become a zombie.
     tokio::spawn(async move { child.wait().await });
     Ok(Dialled {
         stream: Box::new(tokio::io::join(output, input)),

@@ -14,11 +14,11 @@ use super::{Options, RateLimit};
 use crate::registry::CALL_TIMEOUT;
 use crate::system::clock::rand_seed;
 
-/// Header with the number of the last change to what was asked for.
+/// Header with the index of the last change to the requested data.
 const INDEX: &str = "x-consul-index";
-/// Header that says whether something was left out (Consul API, "Filtered results by ACLs").
+/// Header that marks a response as filtered (Consul API, "Filtered results by ACLs").
 const FILTERED: &str = "x-consul-results-filtered-by-acls";
-/// What may stand in a path as it is, slashes between its parts included.
+/// Characters to percent-encode in a path; slashes are kept.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -26,38 +26,36 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~');
 
-/// The way to one Consul agent.
+/// A client for one Consul agent.
 pub(super) struct Api {
     client: Client,
     rate_limit: RateLimit,
 }
 
-/// What came back.
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
     pub(super) status: StatusCode,
     pub(super) body: Bytes,
-    /// How far Consul was (`X-Consul-Index`); 0 where it does not say.
+    /// `X-Consul-Index`; 0 if absent.
     pub(super) index: u64,
-    /// Whether it left out what the token may not read; Consul says so from 1.11 on.
+    /// Whether ACLs filtered the results. Reported since Consul 1.11.
     pub(super) is_filtered: bool,
 }
 
 impl Answer {
-    /// The body as a value.
     pub(super) fn json<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         serde_json::from_slice(&self.body)
-            .map_err(|error| format!("{path}: not the answer Consul's API promises: {error}"))
+            .map_err(|error| format!("{path}: unexpected response from Consul: {error}"))
     }
 
-    /// What was refused, in one line.
+    /// Describes an error response in one line.
     pub(super) fn refusal(&self, path: &str) -> String {
         let text = String::from_utf8_lossy(&self.body);
         let text: String = text.trim().chars().take(300).collect();
         format!("{path}: {}: {text}", self.status)
     }
 
-    /// The answer if it is a good one, else what was refused.
+    /// Turns a status other than 2xx into an error.
     pub(super) fn good(self, path: &str) -> Result<Self, String> {
         if self.status.is_success() {
             Ok(self)
@@ -67,16 +65,13 @@ impl Answer {
     }
 }
 
-/// `text` as one or several parts of a path.
+/// Percent-encodes `text` for use in a path.
 pub(super) fn quoted(text: &str) -> String {
     utf8_percent_encode(text, PATH).to_string()
 }
 
 impl Api {
-    /// Reads the certificates there are.
-    ///
-    /// # Errors
-    /// When they cannot be used.
+    /// Fails if the certificates or the token are invalid.
     pub(super) fn new(options: &Options) -> Result<Self, String> {
         let files = TlsFiles {
             authorities: options.authorities.clone(),
@@ -94,27 +89,24 @@ impl Api {
         })
     }
 
-    /// Reads.
     pub(super) async fn get(&self, path: &str) -> Result<Answer, String> {
         self.call(Method::GET, path, Bytes::new()).await
     }
 
-    /// Reads what may not be there before `limit` is nearly over.
+    /// Sends a blocking query, which may take almost `limit`.
     pub(super) async fn wait(&self, path: &str, limit: Duration) -> Result<Answer, String> {
         self.within(limit, Method::GET, path, Bytes::new()).await
     }
 
-    /// Removes.
     pub(super) async fn delete(&self, path: &str) -> Result<Answer, String> {
         self.call(Method::DELETE, path, Bytes::new()).await
     }
 
-    /// Writes.
     pub(super) async fn put(&self, path: &str, body: impl Into<Bytes>) -> Result<Answer, String> {
         self.call(Method::PUT, path, body.into()).await
     }
 
-    /// One request. An error is one of the way; what Consul refuses is an answer.
+    /// Sends one request. Only transport failures are errors; any HTTP status is a response.
     async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Answer, String> {
         self.within(CALL_TIMEOUT, method, path, body).await
     }
@@ -130,7 +122,7 @@ impl Api {
         match timeout(limit, self.send(&method, path, body)).await {
             Ok(answer) => answer.map_err(|why| said(&why)),
             Err(_) => Err(said(&match self.rate_limit.left() {
-                Some(left) => format!("429, too many requests: asked again in {left:.0?}"),
+                Some(left) => format!("429, too many requests: retrying in {left:.0?}"),
                 None => format!("no answer within {limit:?}"),
             })),
         }

@@ -1,7 +1,7 @@
-//! Keys in Consul's key-value store, held by a session of the agent's: when its signs of life end, Consul deletes what it
-//! holds. One more key on the session says which process speaks for the node, and guards every write.
+//! The backend for Consul's key-value store. Keys are held by a Consul session and deleted when it expires. A presence
+//! key names the node's active agent and guards every write.
 //!
-//! A restarted agent finds the session of the one before by that key, or by the session's name, and goes on with it.
+//! A restarted agent finds its predecessor's session through that key or by name, and adopts it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,24 +26,23 @@ use crate::registry::identity::{Identity, PREFIX};
 use crate::registry::override_store::{self, Unread, hidden_keys, listening};
 use crate::registry::{OverrideStore, SessionExpiry, Upstreams};
 
-/// Consul takes at most 64 operations in a transaction: two for each write, one for the key that speaks for the node.
+/// Consul allows 64 operations per transaction: two for each write, and one for the presence key.
 const WRITES_MAX: usize = 31;
-/// Consul takes times to live from 10 s to 24 h, and ends a session up to twice as late.
+/// Consul accepts TTLs from 10 s to 24 h, and may take twice the TTL to expire a session.
 const TTL_MIN: Duration = Duration::from_secs(10);
-/// What sessions are called, before the node's id.
+/// Prefix of session names; the node id follows.
 const NAME: &str = "muster-registrator/";
 
-/// The way to Consul's keys.
 pub(crate) struct ConsulKv {
     options: Options,
     node_id: String,
     own: Identity,
-    /// Whether a living agent is replaced, once.
+    /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
     ttl: Duration,
-    /// What keys of ours begin with.
+    /// Prefixes of our keys.
     roots: Vec<String>,
-    /// What gliderlabs registrator left, where that is to go.
+    /// Set with `-cleanup`: matches the entries of gliderlabs registrator to adopt.
     upstreams: Option<Upstreams>,
 }
 
@@ -67,7 +66,7 @@ impl ConsulKv {
         }
     }
 
-    /// Takes these entries for its own.
+    /// Also adopts the matching entries of gliderlabs registrator.
     #[must_use]
     pub(crate) fn with_upstreams(mut self, upstreams: Option<Upstreams>) -> Self {
         self.upstreams = upstreams;
@@ -99,8 +98,8 @@ impl ConsulKv {
         let present = session.speak(&self.own, guard).await?;
         let session = KvSession { present, ..session };
         let overrides = override_store::begin(&session.words).await?;
-        // Without the right to read them nothing is known of its keys: what a container wants is written again, nothing is
-        // removed, and the session goes on.
+        // Continue as if there were no keys: wanted keys are rewritten, nothing is deleted, and the session stays
+        // alive.
         let mut held = match session.read().await {
             Err(Unread::Hidden(_)) => session.leased(Vec::new()),
             read => read.map_err(String::from)?,
@@ -128,12 +127,11 @@ impl ConsulKv {
         }
     }
 
-    /// What the sessions of this node's agents are called.
     fn name(&self) -> String {
         format!("{NAME}{}", self.node_id)
     }
 
-    /// The session that is called so.
+    /// Finds the id of this node's session by its name.
     async fn named(&self, api: &Api) -> Result<Option<String>, String> {
         const PATH: &str = "/v1/session/list";
         let answer = api.get(PATH).await?.good(PATH)?;
@@ -143,7 +141,7 @@ impl ConsulKv {
         Ok(found.map(|session| session.id))
     }
 
-    /// The session of an earlier agent if it still lives, else a new one; says which.
+    /// Adopts an earlier agent's session or creates one. Returns its id and whether it was adopted.
     async fn take(&self, api: &Api, earlier: Option<String>) -> Result<(String, bool), String> {
         let earlier = match earlier {
             Some(id) => Some(id),
@@ -162,7 +160,7 @@ impl ConsulKv {
             "Name": self.name(),
             "TTL": format!("{}s", self.ttl.as_secs()),
             "Behavior": "delete",
-            // What the session held may be written again at once.
+            // Allows the keys to be rewritten immediately after the session ends.
             "LockDelay": "0s",
         });
         let answer = api.put(PATH, wish.to_string()).await?.good(PATH)?;
@@ -218,7 +216,7 @@ struct Listed {
     name: String,
 }
 
-/// A key as Consul tells of it.
+/// A key in Consul's responses.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Found {
@@ -234,12 +232,11 @@ pub(super) struct Found {
 impl Found {
     pub(super) fn value(&self) -> Vec<u8> {
         let text = self.value.as_deref().unwrap_or_default();
-        // Consul writes it; what is no base64 is no value of ours.
+        // Consul always sends valid base64.
         STANDARD.decode(text).unwrap_or_default()
     }
 }
 
-/// What a transaction is answered with.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Answered {
@@ -261,7 +258,7 @@ struct Complaint {
     what: String,
 }
 
-/// A key of the agent's as Consul writes it: without the slash in front.
+/// Strips the leading slash, which Consul's keys do not have.
 pub(super) fn key_of(key: &str) -> &str {
     key.strip_prefix('/').unwrap_or(key)
 }
@@ -276,11 +273,11 @@ async fn read(api: &Api, key: &str) -> Result<Option<Found>, String> {
     Ok(found.into_iter().next())
 }
 
-/// All keys that begin so, and Consul's index.
+/// Returns all keys under `prefix`, and Consul's index.
 ///
-/// A listing leaves out what the token may not read, all of it with status 404, and says so from Consul 1.11 on only (Consul
-/// API, "Filtered results by ACLs"). So it counts when Consul says besides that the token may read there: a transaction that
-/// checks the index of a key is refused without that right, whether or not the key exists.
+/// A listing omits keys that the token may not read (404 if that is all of them), and only Consul 1.11 and later report
+/// that (Consul API, "Filtered results by ACLs"). So read access is verified separately: a `check-index` transaction is
+/// denied without it, whether or not the key exists.
 pub(super) async fn below(api: &Api, prefix: &str) -> Result<(Vec<Found>, u64), Unread> {
     let path = format!("/v1/kv/{}?recurse", quoted(key_of(prefix)));
     let answer = api.get(&path).await?;
@@ -323,25 +320,25 @@ struct KvSession {
     ttl: Duration,
     roots: Vec<String>,
     upstreams: Option<Upstreams>,
-    /// The key that names the process.
+    /// The presence key.
     presence: String,
     /// The index at which this process wrote it.
     present: i64,
 }
 
-/// How a transaction ended that had an answer.
+/// The outcome of a transaction that got a response.
 enum Ended {
     /// The index of what it wrote; 0 when it only deleted.
     Done(i64),
-    /// Something was not as it should be.
+    /// A guard failed.
     Guard,
     Refused(String),
 }
 
 impl KvSession {
-    /// Writes who speaks for the node if nobody has since `guard`; returns its index.
+    /// Writes the presence key if it is still at index `guard`. Returns the new index.
     async fn speak(&self, own: &Identity, guard: i64) -> Result<i64, String> {
-        // A struct of texts and numbers always has a JSON form.
+        // Serializing strings and numbers cannot fail.
         let value = serde_json::to_string(own).unwrap_or_default();
         let write = Write {
             key: self.presence.clone(),
@@ -359,7 +356,7 @@ impl KvSession {
         let key = key_of(&write.key);
         let mut operations = vec![match write.guard {
             0 => json!({"KV": {"Verb": "check-not-exists", "Key": key}}),
-            // A key that another session holds cannot be taken from it, only be made anew.
+            // A key held by another session cannot be locked; it must be deleted and recreated.
             guard => json!({"KV": {"Verb": "delete-cas", "Key": key, "Index": guard}}),
         }];
         if let Some(value) = &write.value {
@@ -371,7 +368,7 @@ impl KvSession {
         operations
     }
 
-    /// All operations or none; an error is one of the way or of the session.
+    /// Runs the operations atomically. Transport failures, server errors and an expired session are errors.
     async fn transact(&self, operations: Vec<Value>) -> Result<Ended, String> {
         const PATH: &str = "/v1/txn";
         let answer = self
@@ -391,7 +388,7 @@ impl KvSession {
         {
             return Err(format!("the session expired: {}", complaint.what));
         }
-        // Recorded from Consul 1.8.7: a right that is missing is a complaint as well.
+        // Observed with Consul 1.8.7: a denied permission is also reported as an operation error.
         if let Some(complaint) = complaints
             .iter()
             .find(|c| c.what.contains("Permission denied"))
@@ -408,7 +405,7 @@ impl KvSession {
         ))
     }
 
-    /// Everything below our roots that the session holds, the key of the process aside, and what counts as ours.
+    /// Reads the session's keys, except the presence key, and the leftovers to adopt.
     async fn ours(&self) -> Result<Vec<(String, Held)>, Unread> {
         let mut held = Vec::new();
         for root in &self.roots {
@@ -429,7 +426,7 @@ impl KvSession {
         Ok(held)
     }
 
-    /// Whether gliderlabs registrator left this, and it is to go.
+    /// Whether this is a key of gliderlabs registrator that `-cleanup` adopts.
     fn left(&self, key: &str, value: &[u8]) -> bool {
         let by = self.upstreams.as_ref();
         by.is_some_and(|by| by.wrote_key(&self.roots, key, value))
@@ -448,7 +445,7 @@ impl KvSession {
     }
 
     fn leased(&self, held: Vec<(String, Held)>) -> Input {
-        // For people: the first part of the session's id.
+        // The first 8 digits of the session id are displayed as the lease id.
         let lease = self.id.get(..8).map(|id| i64::from_str_radix(id, 16));
         Input::Leased {
             lease: lease.and_then(Result::ok).unwrap_or_default(),
@@ -479,7 +476,7 @@ impl KvSession {
         Outcome::Done(Input::Committed { token, revision })
     }
 
-    /// Reads what a refused transaction was about.
+    /// Reads the current state of a transaction's keys after a guard failed.
     async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
         match read(&self.api, &self.presence).await {
             Ok(Some(found)) if found.modify_index == self.present => {}
@@ -499,7 +496,7 @@ impl KvSession {
         Outcome::Done(Input::Conflicted { token, actual })
     }
 
-    /// One sign of life.
+    /// Renews the session.
     async fn sign(&self) -> Result<(), Refusal> {
         let path = format!("/v1/session/renew/{}", self.id);
         let answer = self.api.put(&path, "").await.map_err(Refusal::Unheard)?;

@@ -1,4 +1,5 @@
-//! What people say, in Consul's key-value store: keys of no session, with the time at which they end in their value.
+//! Overrides in Consul's key-value store.
+//! They belong to no session and carry their expiry time in the value.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,20 +15,18 @@ use super::kv::{Found, below, key_of};
 use super::{Options, services};
 use crate::registry::override_store::{OverrideStore, Unread, ending};
 
-/// 300 s, Consul's own default for how long a question may wait for a change.
+/// 300 s, Consul's default wait for a blocking query.
 const WAIT_SECONDS: u64 = 300;
 
-/// Over this way to Consul.
 pub(super) struct ConsulOverrides {
     api: Api,
     /// Whether registrations are services with Consul's agent rather than keys.
     services: bool,
-    /// How far the last read was: Consul's index (its API's "Blocking Queries").
+    /// Index of the last read (Consul API, "Blocking Queries").
     index: AtomicU64,
 }
 
 impl ConsulOverrides {
-    /// Those of the Consul that `options` name.
     pub(super) fn new(options: &Options, services: bool) -> Result<Self, String> {
         Ok(Self {
             api: Api::new(options)?,
@@ -95,7 +94,7 @@ impl OverrideStore for ConsulOverrides {
             let index = self.index.load(Ordering::Relaxed).max(1);
             let prefix = quoted(key_of(overrides::PREFIX));
             let path = format!("/v1/kv/{prefix}?recurse&index={index}&wait={WAIT_SECONDS}s");
-            // Consul adds up to a sixteenth, so that not all who wait come back at once.
+            // Consul adds up to a sixteenth of the wait as jitter.
             let limit = Duration::from_secs(WAIT_SECONDS + WAIT_SECONDS / 16 + 10);
             let answer = self.api.wait(&path, limit).await?;
             match answer.status {

@@ -1,6 +1,5 @@
-//! Until when Consul wants to be left alone: it answers 429 to clients that ask too often (Consul documentation, "Limit
-//! traffic rates"), as proxies in front of it do, with `Retry-After` or without (RFC 9110, 10.2.3). All ways to one Consul
-//! share this, so that none asks while another was told to wait.
+//! Backs off after HTTP 429 from Consul (Consul documentation, "Limit traffic rates") or a proxy, honouring
+//! `Retry-After` (RFC 9110, 10.2.3). All clients of one Consul share the deadline.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,16 +8,16 @@ use hyper::header::HeaderMap;
 use store_client::backoff::Backoff;
 use tokio::time::Instant;
 
-/// 1 s where the answer names no time, and as much again by chance: many agents were told the same.
+/// 1 s without `Retry-After`. Up to 1 s of jitter is added, because many agents get the same response.
 const PAUSE: Duration = Duration::from_secs(1);
-/// 10 min: no server means to be left alone for longer, and a date may be wrong.
+/// 10 min: a longer wait is probably a wrong date.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// Shared by its clones.
+/// The earliest time for the next request. Shared between clones.
 #[derive(Clone, Debug, Default)]
 pub struct RateLimit(Arc<Mutex<Option<Instant>>>);
 
-/// Two ways to Consul are the same whatever was answered on them.
+/// Always equal, so that runtime state does not affect the comparison of options.
 impl PartialEq for RateLimit {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -28,7 +27,7 @@ impl PartialEq for RateLimit {
 impl Eq for RateLimit {}
 
 impl RateLimit {
-    /// It was answered 429 with these headers; `seed` spreads the agents.
+    /// Records a 429 response. `seed` determines the jitter.
     pub(super) fn reached(&self, headers: &HeaderMap, seed: u64) {
         let asked = http_client::retry_after(headers);
         let spread = Backoff::new(PAUSE, PAUSE, seed).delay();

@@ -1,9 +1,8 @@
-//! Services with the Consul agent of this host. Each one of ours says so in its meta data, which is how the next process
-//! finds what an earlier one left, and has a check beside those that were asked for: a time to live that only signs of
-//! life keep from running out. When they end, Consul calls the instance critical, and removes it later.
+//! The backend for services of the local Consul agent. Metadata marks our services, so a restarted agent finds them.
+//! Each has an extra TTL check; when renewals stop, Consul marks the instance critical and later removes it.
 //!
-//! Consul's agent has no revisions and no transactions. A guard here says whose the service is, and several services
-//! are written one after the other; what was refused in between is found by the next look.
+//! The agent API has no revisions or transactions. A guard only compares ownership, and services are written one by
+//! one; the next resync detects a partial write.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -28,28 +27,27 @@ use crate::registry::{OverrideStore, SessionExpiry, Upstreams};
 
 /// Meta data that names the agent a service belongs to.
 const OWNER: &str = "muster-agent";
-/// Meta data with a hash of the registration, which Consul does not tell in full.
+/// Metadata with a hash of the registration, which Consul does not return in full.
 const HASH: &str = "muster-hash";
-/// What the check that needs signs of life is called, before the service's id.
+/// Prefix of the TTL check's id; the service id follows.
 const CHECK: &str = "muster:";
-/// 1 min: the least Consul takes before it removes a service that is critical.
+/// 1 min: Consul's minimum delay for removing a critical service.
 const REMOVE_AFTER: &str = "1m";
 
-/// A guard's number for a service that is ours, and for one that is not.
+/// Pseudo-revisions for guards: a service of this agent, and any other service.
 const OURS: i64 = 1;
 const FOREIGN: i64 = 2;
 
-/// The way to a Consul agent.
 pub(crate) struct ConsulServices {
     options: Options,
     owner: Arc<str>,
     ttl: Duration,
     known: Known,
-    /// What gliderlabs registrator left, where that is to go.
+    /// Set with `-cleanup`: matches the entries of gliderlabs registrator to adopt.
     upstreams: Option<Upstreams>,
 }
 
-/// Registrations as they were last written, by id: what Consul does not tell. Sessions of one process share them.
+/// The last written registration by id, because Consul does not return it. Shared by the sessions of one process.
 type Known = Arc<Mutex<BTreeMap<String, String>>>;
 
 impl ConsulServices {
@@ -65,7 +63,7 @@ impl ConsulServices {
         }
     }
 
-    /// Takes these entries for its own.
+    /// Also adopts the matching entries of gliderlabs registrator.
     #[must_use]
     pub(crate) fn with_upstreams(mut self, upstreams: Option<Upstreams>) -> Self {
         self.upstreams = upstreams;
@@ -139,7 +137,7 @@ struct ConsulSession {
     upstreams: Option<Upstreams>,
 }
 
-/// What of a service the agent's list tells.
+/// An entry of the Consul agent's service list.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Listed {
@@ -156,7 +154,7 @@ struct Listed {
 }
 
 impl Listed {
-    /// As it would be registered, but for its checks, which the list does not tell.
+    /// Rebuilds the registration, without the checks, which the list omits.
     fn registration(&self, id: &str) -> String {
         let value = json!({"ID": id, "Name": self.service, "Address": self.address, "Port": self.port,
             "Tags": self.tags, "Meta": self.meta, "Checks": []});
@@ -184,7 +182,7 @@ impl ConsulSession {
         listed(&self.api).await
     }
 
-    /// Everything of ours with this Consul agent, with its hash, and what counts as ours.
+    /// Returns our services with their hashes, and the ids of leftovers to adopt.
     async fn ours(&self) -> Result<(BTreeMap<String, String>, Vec<String>), String> {
         let listed = self.listed().await?;
         let (mut ours, mut left) = (BTreeMap::new(), Vec::new());
@@ -208,7 +206,8 @@ impl ConsulSession {
         let held = ours
             .iter()
             .map(|(id, hash)| {
-                // What this process has not written has a value nobody knows; the same written again is no change.
+                // The value is unknown if another process wrote it. Rewriting an unchanged value is skipped by its
+                // hash.
                 let value = known.get(id).filter(|value| hash_of(value) == *hash);
                 let held = Held {
                     value: value.cloned().unwrap_or_default().into_bytes(),
@@ -228,7 +227,7 @@ impl ConsulSession {
         })
     }
 
-    /// Whose a service is, as a guard's number.
+    /// Returns the service's pseudo-revision: 0 if absent, else [`OURS`] or [`FOREIGN`].
     async fn whose(&self, id: &str) -> Result<i64, Unwritten> {
         let path = format!("/v1/agent/service/{}", quoted(id));
         let answer = self.api.get(&path).await.map_err(Unwritten::Away)?;
@@ -261,8 +260,8 @@ impl ConsulSession {
         let hash = hash_of(value);
         let same = lock(&self.hashes).get(&write.key) == Some(&hash);
         if !same || found != OURS {
-            // Without it, checks that the service had before and does not have now would stay, critical for ever
-            // (Consul API, Register Service).
+            // Without this parameter, checks removed from the service would stay critical forever (Consul API, Register
+            // Service).
             let path = "/v1/agent/service/register?replace-existing-checks=true";
             let body = registration(value, &self.owner, &hash, self.ttl);
             let body = body.map_err(Unwritten::Refused)?;
@@ -291,7 +290,7 @@ impl ConsulSession {
         })
     }
 
-    /// Reads what a refused transaction was about.
+    /// Reads the current state of a transaction's keys after a guard failed.
     async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
         let mut actual = Vec::with_capacity(txn.writes.len());
         for write in &txn.writes {
@@ -314,13 +313,13 @@ impl ConsulSession {
         Outcome::Done(Input::Conflicted { token, actual })
     }
 
-    /// One sign of life of every service.
+    /// Renews the TTL check of every service.
     async fn sign(&self) -> Result<(), Refusal> {
         let ids: Vec<String> = lock(&self.hashes).keys().cloned().collect();
         for id in ids {
             let path = format!("/v1/agent/check/pass/{CHECK}{}", quoted(&id));
             let answer = self.api.put(&path, "").await.map_err(Refusal::Unheard)?;
-            // A service that went meanwhile needs none; any other is one that Consul has lost.
+            // Ignore a service that we have just deregistered. Any other failure means that Consul lost the service.
             if !answer.status.is_success() && lock(&self.hashes).contains_key(&id) {
                 return Err(Refusal::Over(answer.refusal(&path)));
             }
@@ -329,15 +328,15 @@ impl ConsulSession {
     }
 }
 
-/// Everything this Consul agent has and the token may read. Ours are among it for as long as they can be kept: who may write
-/// a service may read it (Consul documentation, "ACL Rules").
+/// Lists the services that the token may read. That includes ours, because write access implies read access (Consul
+/// documentation, "ACL Rules").
 async fn listed(api: &Api) -> Result<BTreeMap<String, Listed>, String> {
     const PATH: &str = "/v1/agent/services";
     let answer = api.get(PATH).await?.good(PATH)?;
     answer.json(PATH)
 }
 
-/// Everything this Consul agent has, as it would be registered.
+/// Returns the registrations of all services of this Consul agent.
 pub(super) async fn all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, String> {
     let listed = listed(api).await?.into_iter();
     let entry = |(id, service): (String, Listed)| {
@@ -347,7 +346,7 @@ pub(super) async fn all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, String> 
     Ok(listed.map(entry).collect())
 }
 
-/// Whether Consul took a write. What it refuses is about the service, unless it could not decide.
+/// Classifies the status of a write. A server error ends the session; any other error concerns only the service.
 fn accepted(status: StatusCode, refusal: String) -> Result<(), Unwritten> {
     if status.is_success() {
         Ok(())
@@ -358,7 +357,7 @@ fn accepted(status: StatusCode, refusal: String) -> Result<(), Unwritten> {
     }
 }
 
-/// What Consul is told: what the layout says, whose it is, and the check that needs signs of life.
+/// Builds the request body: the layout's value plus owner, hash and TTL check.
 fn registration(value: &str, owner: &str, hash: &str, ttl: Duration) -> Result<Vec<u8>, String> {
     let said = |error: serde_json::Error| format!("read a registration: {error}");
     let mut service: Value = serde_json::from_str(value).map_err(said)?;
@@ -377,8 +376,7 @@ fn registration(value: &str, owner: &str, hash: &str, ttl: Duration) -> Result<V
     serde_json::to_vec(&service).map_err(said)
 }
 
-/// Tells registrations apart. From one release to the next the numbers may change, which costs each service one more
-/// write of what it says already.
+/// Hashes a registration. The hash may change between releases, which costs one redundant write per service.
 fn hash_of(value: &str) -> String {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

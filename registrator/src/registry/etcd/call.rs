@@ -1,4 +1,5 @@
-//! One call to the store, with a deadline. A missing right is told apart from other failures.
+//! Runs one etcd request with a timeout.
+//! A denied permission is distinguished from other failures.
 
 use store_client::failure;
 use tokio::time::timeout;

@@ -1,5 +1,5 @@
-//! What gliderlabs registrator left in an etcd: keys below the agent's own prefixes with the ids it gave on this host, on
-//! no lease. One that hangs on a lease is a living writer's, or goes by itself, and is never touched.
+//! Finds keys that gliderlabs registrator left in etcd: under the agent's prefixes, with this host's ids, and without a
+//! lease. A key with a lease has a live writer or will expire, and is never touched.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,18 +11,16 @@ use super::CALL_TIMEOUT;
 use crate::decide::plan::Held;
 use crate::registry::Upstreams;
 
-/// Which keys those are.
 #[derive(Debug)]
 pub(super) struct Left {
     by: Upstreams,
-    /// What keys of the layout that upstream has begin with.
+    /// Prefixes of the `registrator` layouts.
     roots: Vec<String>,
-    /// Whether there were any with the last look: when there were none, nobody makes new ones.
+    /// Whether the last read found any. Once there are none, no new ones appear.
     found: AtomicBool,
 }
 
 impl Left {
-    /// Keys below `roots` that `by` gave.
     pub(super) fn new(by: Upstreams, roots: Vec<String>) -> Self {
         Self {
             by,
@@ -31,7 +29,7 @@ impl Left {
         }
     }
 
-    /// Those that are there, as if they were the agent's own.
+    /// Reads the leftover keys and presents them as the agent's own.
     pub(super) async fn held(&self, client: &Client) -> Result<Vec<(String, Held)>, String> {
         let mut held = Vec::new();
         for root in &self.roots {
@@ -39,7 +37,7 @@ impl Left {
             let mut kv = client.kv_client();
             let answer = match timeout(CALL_TIMEOUT, kv.get(root.as_str(), Some(options))).await {
                 Ok(Ok(answer)) => answer,
-                // What may not be read may not be taken away either.
+                // Keys that cannot be read cannot be cleaned up.
                 Ok(Err(error)) if failure::classify(&error) == Class::Forbidden => continue,
                 Ok(Err(error)) => return Err(failure::describe(&error)),
                 Err(_) => return Err(format!("no answer to a read within {CALL_TIMEOUT:?}")),
@@ -55,7 +53,7 @@ impl Left {
         Ok(held)
     }
 
-    /// Their keys, without a look where there were none.
+    /// Returns the leftover keys. Skips the read if the last one found none.
     pub(super) async fn keys(&self, client: &Client) -> Result<Vec<String>, String> {
         if !self.found.load(Ordering::Relaxed) {
             return Ok(Vec::new());

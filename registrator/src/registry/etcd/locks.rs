@@ -112,7 +112,7 @@ pub(crate) struct LockKeeper {
 }
 
 impl LockKeeper {
-    /// Reads the owners and tells the agent.
+    /// Reads the owners and sends them to the agent.
     pub(super) async fn load(&self, client: &Client) -> Result<LockTable, Unread> {
         let table = LockTable::read(client, &self.layout).await?;
         self.publish(&table);
@@ -135,7 +135,7 @@ impl LockKeeper {
                     sleep(RETRY).await;
                 }
                 Unread::Hidden(why) => {
-                    // A host without routes needs no such right.
+                    // A host without routes does not need this permission.
                     drop(
                         self.status
                             .wait_for(|status| !status.claimants.is_empty())
@@ -178,7 +178,7 @@ impl LockKeeper {
                 other.map(|now| now.claimants.clone())
             };
             tokio::select! {
-                // Safe to cancel: each hands out an item or nothing.
+                // Safe to cancel: each loses no item.
                 answer = changes.message() => {
                     let answer = answer.map_err(|error| unread(&error))?.filter(|answer| !answer.canceled());
                     let answer = answer.ok_or_else(|| Unread::Failed("the watch ended".to_owned()))?;
@@ -192,7 +192,7 @@ impl LockKeeper {
                     }
                 }
                 Ok(now) = other_claims => {
-                    // An owner that returns may find its lock near the end; one that leaves gets the whole hold.
+                    // A returning owner's lock may be about to expire; a leaving owner gets the full hold time.
                     let (old, new) = (BTreeSet::from_iter(&claimants), BTreeSet::from_iter(&now));
                     let changed = old.symmetric_difference(&new).copied().collect();
                     table.renew(client, changed).await?;
@@ -250,7 +250,7 @@ impl LockKeeper {
         };
         let key = format!("{}{}", table.prefix, claimant.lock);
         let guard = stored.map_or(0, |stored| stored.revision);
-        // Names always have a JSON form.
+        // Serializing strings cannot fail.
         let value = serde_json::to_vec(&lock).unwrap_or_default();
         let txn = Txn::new()
             .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, guard)])

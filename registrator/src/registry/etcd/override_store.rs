@@ -1,4 +1,5 @@
-//! What people say, in etcd and our own store: keys, which hang on a lease of their own where they end by themselves.
+//! Overrides in etcd and muster's store.
+//! An override with an expiry is attached to a separate lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use store_client::retry::Meaning;
 
 use crate::registry::override_store::{OverrideStore, Unread};
 
-/// Whether the store refused for want of a right. A login that has ended is another matter: the next session has a new one.
+/// Whether the store denied permission. An expired login does not count: the next session logs in again.
 pub(super) fn lacks_right(error: &Error) -> bool {
     match error {
         Error::GRpcStatus(status) => Meaning::of_status(status) == Meaning::Forbidden,
@@ -19,7 +20,6 @@ pub(super) fn lacks_right(error: &Error) -> bool {
     }
 }
 
-/// Over this connection.
 pub(super) struct EtcdOverrides(pub(super) Client);
 
 impl EtcdOverrides {
@@ -88,7 +88,7 @@ impl OverrideStore for EtcdOverrides {
         async move { Ok(self.prefix(root).await?) }.boxed()
     }
 
-    /// Never: the agent's session watches by itself.
+    /// Never returns: the etcd session watches the overrides itself.
     fn change(&self) -> BoxFuture<'_, Result<(), String>> {
         std::future::pending().boxed()
     }

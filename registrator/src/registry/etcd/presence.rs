@@ -1,9 +1,8 @@
-//! Which process speaks for a node: a key on the agent's lease that names it. A restarted agent replaces the key of the
-//! one before, a second agent finds the key of a living one and stands by, and every write is guarded by the key, so
-//! that an agent that was replaced cannot write any more.
+//! The presence key names the process that is a node's active agent. A restarted agent replaces its predecessor's key,
+//! and a second agent stands by. Every write is guarded by this key, so a replaced agent cannot write.
 //!
-//! Whether the other one lives is seen in the process table when both are of one machine and one process namespace, else
-//! by whether anybody still keeps its lease alive.
+//! Whether the other agent is alive is read from the process table if both share a machine and PID namespace, and
+//! otherwise from whether its lease is still renewed.
 
 use std::time::Duration;
 
@@ -16,17 +15,17 @@ use tokio::time::{sleep, timeout};
 use super::CALL_TIMEOUT;
 use crate::registry::identity::{Identity, PREFIX};
 
-/// 300 ms between two looks at a lease: its time to live is counted in whole seconds.
+/// 300 ms between polls of a lease, whose TTL has a resolution of one second.
 const LOOK_PERIOD: Duration = Duration::from_millis(300);
 
-/// The way to the key of one node.
+/// The presence key of one node.
 #[derive(Clone, Debug)]
 pub(crate) struct Presence {
     key: String,
-    /// Where the agent says how it is doing.
+    /// The key of the agent's published status.
     said: String,
     own: Identity,
-    /// Whether a living agent is replaced, once.
+    /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
 }
 
@@ -51,24 +50,22 @@ impl Presence {
         }
     }
 
-    /// The key.
     #[must_use]
     pub(crate) fn key(&self) -> &str {
         &self.key
     }
 
-    /// The key of what the agent says about itself.
     pub(crate) fn said(&self) -> &str {
         &self.said
     }
 
-    /// Whether a key on the lease is no registration.
+    /// Whether `key` is the presence key or the status key.
     pub(crate) fn is_own(&self, key: &[u8]) -> bool {
         key == self.key.as_bytes() || key == self.said.as_bytes()
     }
 
-    /// Puts the key on `lease`; returns the revision to guard writes with, or `None` when the store lets this user
-    /// write no such key, and there is no guard.
+    /// Writes the presence key on `lease`. Returns the revision that guards later writes, or `None` if this user may
+    /// not access the key.
     pub(crate) async fn claim(
         &mut self,
         client: &Client,
@@ -145,14 +142,14 @@ impl Presence {
         }
     }
 
-    /// Writes the key if nobody has since `guard`; returns its revision, or `None` when somebody has.
+    /// Writes the key if it is still at revision `guard`. Returns the new revision, or `None` on a conflict.
     async fn put(
         &self,
         client: &Client,
         lease: LeaseId,
         guard: i64,
     ) -> Result<Option<i64>, Refused> {
-        // A struct of texts and numbers always has a JSON form.
+        // Serializing strings and numbers cannot fail.
         let value = serde_json::to_string(&self.own).unwrap_or_default();
         let options = PutOptions::new().with_lease(lease);
         let request = Txn::new().when([self.guard(guard)]).and_then([TxnOp::put(
@@ -171,18 +168,18 @@ impl Presence {
         }
     }
 
-    /// What has to hold for a write of this process.
+    /// The compare that guards every write of this process.
     pub(crate) fn guard(&self, revision: i64) -> Compare {
         Compare::mod_revision(self.key.as_str(), CompareOp::Equal, revision)
     }
 
-    /// Takes the key away, so that the next agent need not find out whether this one lives, and what it said about itself.
+    /// Deletes the presence and status keys, so that the next agent need not check whether this one is alive.
     pub(crate) async fn leave(&self, client: &Client, revision: i64) {
         let request = Txn::new().when([self.guard(revision)]).and_then([
             TxnOp::delete(self.key.as_str(), None),
             TxnOp::delete(self.said.as_str(), None),
         ]);
-        // Without it the next agent looks for this process, which costs it some seconds at most.
+        // Best effort: a failure delays the next agent by a few seconds at most.
         let _ = timeout(CALL_TIMEOUT, client.kv_client().txn(request)).await;
     }
 }

@@ -1,4 +1,5 @@
-//! What people say, in ZooKeeper: nodes of no session, with the time at which they end in their value.
+//! Overrides in ZooKeeper.
+//! They are persistent nodes and carry their expiry time in the value.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +14,11 @@ use zookeeper::{Access, Client, Error, Kind, Watch};
 use super::{children, nodes, parent, told};
 use crate::registry::override_store::{AGAIN, OverrideStore, Unread, ending};
 
-/// Over this connection.
 pub(super) struct ZooKeeperOverrides {
     client: Client,
-    /// Who may do what with the nodes it makes.
+    /// The ACL of new nodes.
     access: Access,
-    /// Tells of changes; `None` before the first read, without a connection, and with servers before 3.6, which cannot.
+    /// `None` before the first read, while disconnected, and with servers before 3.6, which lack recursive watches.
     watcher: Mutex<Option<Watch>>,
 }
 
@@ -33,13 +33,13 @@ impl ZooKeeperOverrides {
 
     /// Every node below the root of overrides that has a value.
     ///
-    /// ZooKeeper refuses a node that may not be read (Programmer's Guide, "ACL Permissions"), so what comes without an error
-    /// is all there is.
+    /// A successful result is complete: ZooKeeper returns an error for an unreadable node (Programmer's Guide, "ACL
+    /// Permissions").
     async fn all(&self) -> Result<BTreeMap<String, Vec<u8>>, Error> {
         let root = overrides::PREFIX.trim_end_matches('/');
         let mut watcher = self.watcher.lock().await;
         if watcher.is_none() {
-            // Without it the nodes are read again and again.
+            // Without a watch, the nodes are polled.
             *watcher = self.client.watch(root).await.ok();
         }
         drop(watcher);
@@ -74,7 +74,7 @@ impl ZooKeeperOverrides {
     async fn remove(&self, key: &str) -> Result<(), Error> {
         match self.client.delete(key, None).await {
             Err(Error::NoNode) => Ok(()),
-            // A service's name may be the beginning of another one's.
+            // One service's name may be a path prefix of another's.
             Err(Error::NotEmpty) => self.client.set_data(key, b"", None).await,
             done => done,
         }
@@ -129,7 +129,7 @@ impl OverrideStore for ZooKeeperOverrides {
         async {
             let mut watcher = self.watcher.lock().await;
             match &mut *watcher {
-                // It ends with its connection; the next reading watches again.
+                // A watch ends with its connection; the next read sets a new one.
                 Some(watching) => {
                     if watching.changed().await.is_none() {
                         *watcher = None;

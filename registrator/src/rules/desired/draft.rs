@@ -1,4 +1,5 @@
-//! One record from one port and one place: its names, tags, weight and state. Knows nothing of layouts.
+//! Builds the record for one port and endpoint: names, tags, weight and state.
+//! Layouts are applied later.
 
 use registrator_catalog::instance::instance;
 use registrator_catalog::layout::registrator_id;
@@ -14,21 +15,20 @@ use crate::rules::labels::PortLabels;
 use crate::rules::routes::ownership;
 use crate::rules::template::Subject;
 
-/// What the records of one container have in common.
+/// Inputs shared by all records of one container.
 pub(super) struct Draft<'a> {
     pub(super) container: &'a Container,
     pub(super) rules: &'a Rules,
     pub(super) subject: &'a Subject,
     pub(super) several: bool,
     pub(super) moment: Moment<'a>,
-    /// What is done about checks.
     pub(super) policy: Policy,
     /// Routes of the port.
     pub(super) routes: Vec<Route>,
 }
 
 impl Draft<'_> {
-    /// The record of one place, and what changed its state or weight.
+    /// Returns the record of one endpoint, and a description of the override that applies to it.
     pub(super) fn record(
         &self,
         port: Port,
@@ -55,7 +55,7 @@ impl Draft<'_> {
         if self.several && !settings.name_is_of_port && settings.port_name.is_none() {
             name = format!("{name}-{}", port.number);
         }
-        // A service from a file has the name that its author gave it.
+        // Services from a file get no prefix.
         let prefix = rules.service_prefix.as_ref();
         if let Some(prefix) = prefix.filter(|_| !container.image.is_empty()) {
             name = format!("{prefix}-{name}");
@@ -66,7 +66,7 @@ impl Draft<'_> {
             match self.subject.render(text) {
                 Ok(tag) if tag.is_empty() || tags.contains(&tag) => {}
                 Ok(tag) => tags.push(tag),
-                // A service without one of its tags serves; a service that is not registered does not.
+                // A missing tag does less harm than a missing registration.
                 Err(why) => warnings.push(format!("registered without the tag {text:?}: {why}")),
             }
         }
@@ -136,7 +136,7 @@ impl Draft<'_> {
         (record, out)
     }
 
-    /// The check that the labels ask for.
+    /// Returns the check defined by the labels.
     pub(super) fn check(
         &self,
         record: &Record,
@@ -157,12 +157,12 @@ impl Draft<'_> {
         })
     }
 
-    /// Puts what the check says into the record; why there should be none, if so.
+    /// Applies the check's result to the record. Returns a reason if the record must not be registered.
     pub(super) fn judge(&self, record: &mut Record, check: &Check) -> Option<LeftOut> {
         let name = check.terms.question.name();
         let finding = self.moment.findings.get(&check.instance);
         let state = finding.map_or(State::Starting, |finding| finding.state);
-        // What takes it out further holds; of "not yet" and "up", "not yet".
+        // The more restrictive state wins; `Starting` wins over `Up`.
         record.state = if record.state > State::Up || state > State::Up {
             record.state.max(state)
         } else {

@@ -3,16 +3,15 @@
 
 use std::fmt;
 
-/// A reason for leaving something out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeftOut {
-    /// A rule, a label or the state of the container says so. Its keys are removed.
+    /// Excluded by a rule, a label or the container's state. Its keys are removed.
     Ruled(String),
     /// The port is declared in the host's network, and nothing listens on it yet.
     NotListening,
-    /// Its health check fails. Its keys are removed, and somebody should look.
+    /// Its health check fails. Its keys are removed, and a fault is reported.
     Unhealthy(String),
-    /// A setting cannot be read or applied, so it is not known what is wanted. Keys that are there stay.
+    /// A setting is invalid, so the wanted keys are unknown. Existing keys are kept.
     Unclear(String),
 }
 
@@ -23,7 +22,7 @@ impl LeftOut {
         matches!(self, Self::Unclear(_))
     }
 
-    /// Whether a person has to do something about it.
+    /// Whether the operator needs to act.
     #[must_use]
     pub fn is_fault(&self) -> bool {
         matches!(self, Self::Unclear(_) | Self::Unhealthy(_))
@@ -35,7 +34,7 @@ impl fmt::Display for LeftOut {
         match self {
             Self::Ruled(why) | Self::Unhealthy(why) | Self::Unclear(why) => f.write_str(why),
             Self::NotListening => f.write_str(
-                "nothing listens on it in the host's network yet (a SERVICE_<port>_NAME label registers it all the same)",
+                "nothing listens on it in the host's network yet (a SERVICE_<port>_NAME label registers it anyway)",
             ),
         }
     }

@@ -35,7 +35,7 @@ fn names_as_upstream_gives_them() {
             ("SERVICE_80_NAME", "x"),
         ],
     );
-    let want = "/s/x/h1:front:80 = 10.0.0.1:1080\n443/tcp: nobody gave it a name, which --explicit asks for";
+    let want = "/s/x/h1:front:80 = 10.0.0.1:1080\n443/tcp: it has no service name, which --explicit requires";
     assert_eq!(decide(&named, &upstream), want);
 }
 
@@ -116,19 +116,19 @@ fn who_is_admitted() {
         (
             Admission::default(),
             off,
-            "skipped: its label muster.enable says no".to_owned(),
+            "skipped: its label muster.enable is false".to_owned(),
         ),
         (
             opt_in.clone(),
             &[],
-            "skipped: it has no label muster.enable=true, which --opt-in asks for".to_owned(),
+            "skipped: it has no label muster.enable=true, which --opt-in requires".to_owned(),
         ),
         (opt_in, on, key.to_owned()),
         (filter("name == \"front\""), &[], key.to_owned()),
         (
             filter("labels.tier == \"x\""),
             &[],
-            "skipped: the filter labels.tier == \"x\" does not let it through".to_owned(),
+            "skipped: it does not match the filter labels.tier == \"x\"".to_owned(),
         ),
     ] {
         let mut rules = rules(&["10.0.0.1"], &[]);
@@ -227,7 +227,7 @@ fn an_address_from_a_label_the_agent_was_told_of() {
         ("fd00::3", "/s/nginx/h1:front:80 = [fd00::3]:1080"),
         (
             "me",
-            "80/tcp: its address label has \"me\", which is no IP address",
+            "80/tcp: its address label \"me\" is not an IP address",
         ),
     ] {
         assert_eq!(decide(&labelled(&container, &[("ip", text)]), &rules), want);

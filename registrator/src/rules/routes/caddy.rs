@@ -1,5 +1,5 @@
-//! Labels of caddy-docker-proxy: `caddy` with the addresses of a site, and `reverse_proxy` below it, alone or inside of
-//! `handle`, `handle_path` or `route`. A directive that is not known may keep people out, so it refuses the site.
+//! Labels of caddy-docker-proxy: `caddy` with a site's addresses, and `reverse_proxy` below it, alone or inside
+//! `handle`, `handle_path` or `route`. An unknown directive may restrict access, so its site is rejected.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,18 @@ use registrator_catalog::route::Route;
 
 use super::{Claims, Pick, host, number};
 
-/// Directives without which the same people get the same content.
+/// Directives that are safe to ignore: they affect neither access nor content.
 const HARMLESS: [&str; 5] = ["encode", "header", "log", "request_header", "tls"];
-/// Directives with a path and others inside.
+/// Directives that take a path and contain other directives.
 const GROUPS: [&str; 3] = ["handle", "handle_path", "route"];
 
-/// Reads them.
 pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
     let sites = labels.iter().filter(|(label, _)| {
         let rest = label.strip_prefix("caddy");
         rest.is_some_and(|rest| rest.is_empty() || rest.strip_prefix('_').is_some_and(is_number))
     });
     for (label, addresses) in sites {
-        // Without an address it is for Caddy as a whole, in parentheses a piece to be used elsewhere.
+        // An empty address marks global options; parentheses mark a snippet.
         let addresses = addresses.trim();
         if addresses.is_empty() || addresses.starts_with('(') {
             continue;
@@ -73,14 +72,14 @@ impl Way {
     fn route(&self, host: &str) -> Result<Route, String> {
         let route = Route::new(host, &self.path).map_err(|why| format!("it {why}"))?;
         match (self.exact, self.strip) {
-            (true, true) => Err(format!("handle_path needs a * behind {}", self.path)),
+            (true, true) => Err(format!("handle_path needs a * after {}", self.path)),
             (false, true) => Ok(route.stripped()),
             (exact, false) => Ok(Route { exact, ..route }),
         }
     }
 }
 
-/// A directive without the numbers that set several of its kind apart: `0_handle`, `handle_1`.
+/// Strips the ordering prefix or suffix from a directive: `0_handle`, `handle_1`.
 fn plain(name: &str) -> &str {
     let name = match name.split_once('_') {
         Some((order, rest)) if is_number(order) => rest,
@@ -106,7 +105,7 @@ fn ways<'a>(
             all => (None, all),
         };
         let Some(name) = rest.first().map(|name| plain(name)) else {
-            // The group itself, whose path is read with what is inside.
+            // The group's path is read together with its nested directives.
             continue;
         };
         if HARMLESS.contains(&name) {
@@ -158,9 +157,9 @@ fn ways<'a>(
     }
 }
 
-/// `[/path] {{upstreams [http] [port]}}` as the path and the port.
+/// Parses `[/path] {{upstreams [http] [port]}}` into path and port.
 fn upstream(text: &str) -> Result<(&str, Pick), String> {
-    let unknown = || format!("{text:?} is not supported; {{{{upstreams 80}}}} is");
+    let unknown = || format!("{text:?} is not supported; use the form {{{{upstreams 80}}}}");
     let (matcher, rest) = text.split_once("{{").ok_or_else(unknown)?;
     let inner = rest.strip_suffix("}}").ok_or_else(unknown)?;
     let mut words = inner.split_whitespace();

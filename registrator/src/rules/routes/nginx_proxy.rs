@@ -1,13 +1,13 @@
-//! Variables of nginx-proxy and its companion for certificates.
+//! Reads routes from the environment variables of nginx-proxy (`VIRTUAL_HOST` and others).
+//! The variables of its ACME companion are reported as ignored.
 
 use registrator_catalog::route::{Options, Route, Tls};
 
 use super::{Claims, Pick, host, is_https, number};
 
-/// Reads them from the environment.
 pub(super) fn read(env: &[String], found: &mut Claims) {
     if get(env, "VIRTUAL_HOST_MULTIPORTS").is_some() {
-        let why = "is not supported; labels muster.ports.<name>.route say the same";
+        let why = "is not supported; use the labels muster.ports.<name>.route instead";
         found.refuse("VIRTUAL_HOST_MULTIPORTS", why);
     }
     let Some(hosts) = get(env, "VIRTUAL_HOST") else {
@@ -44,7 +44,7 @@ fn get<'a>(env: &'a [String], name: &str) -> Option<&'a str> {
     Some(value.trim()).filter(|value| !value.is_empty())
 }
 
-/// What all hosts have in common.
+/// Settings shared by all hosts in `VIRTUAL_HOST`.
 struct Terms<'a> {
     path: &'a str,
     exact: bool,
@@ -56,7 +56,7 @@ struct Terms<'a> {
 fn terms(env: &[String]) -> Result<Terms<'_>, (&'static str, String)> {
     let get = |name| get(env, name);
     if let Some(text) = get("NETWORK_ACCESS").filter(|text| *text != "external") {
-        let why = format!("{text} is not supported, and without it everybody would have access");
+        let why = format!("{text} is not supported, and ignoring it would make the service public");
         return Err(("NETWORK_ACCESS", why));
     }
     let options = Options {
@@ -69,7 +69,7 @@ fn terms(env: &[String]) -> Result<Terms<'_>, (&'static str, String)> {
         ..Options::default()
     };
     let path = get("VIRTUAL_PATH").unwrap_or("/");
-    // nginx's modifiers of a location stand in front of the path.
+    // An nginx location modifier may precede the path.
     let (exact, path) = match path.strip_prefix('=') {
         Some(path) => (true, path.trim()),
         None => (false, path),

@@ -1,4 +1,5 @@
-//! `muster.route` and what stands below it, for the container or for one port.
+//! Reads `muster.route` and its options,
+//! for the whole container or for one named port.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use crate::rules::scheme::PREFIX;
 
 /// Labels of a route, below `route.`.
 pub(crate) const OF_ROUTE: [&str; 5] = ["strip", "timeout", "body-max", "tls", "scheme"];
-/// The same, each followed by the name of a header.
+/// Route labels that are followed by a header name.
 pub(crate) const OF_HEADERS: [&str; 2] = ["request-header.", "response-header."];
 
-/// Reads them; false when they say that the container has no routes at all.
+/// Returns false if the labels disable all routes of the container.
 pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> bool {
     for (label, value) in labels {
         let Some(key) = label.strip_prefix(PREFIX) else {
@@ -59,11 +60,11 @@ fn with_options(
         let seconds =
             store_duration::setting(text).and_then(|span| u32::try_from(span.as_secs()).ok());
         let seconds = seconds.filter(|seconds| (1..=TIMEOUT_SECONDS_MAX).contains(seconds));
-        let want = "a time from 1s to 24h";
+        let want = "a duration from 1s to 24h";
         route.timeout_seconds = Some(seconds.ok_or_else(|| wrong("timeout", text, want))?);
     }
     if let Some(text) = option("body-max") {
-        let want = "a size such as 64m, or 0 for any";
+        let want = "a size such as 64m, or 0 for no limit";
         route.body_bytes_max = Some(size(text).ok_or_else(|| wrong("body-max", text, want))?);
     }
     if option("auth").is_some() {
@@ -108,7 +109,7 @@ fn size(text: &str) -> Option<u64> {
         "g" | "gb" => 30,
         _ => return None,
     };
-    // 2^43 of any unit is more than any disk, and does not overflow.
+    // A count below 2^33 cannot overflow with the largest suffix.
     let count = digits
         .parse::<u64>()
         .ok()

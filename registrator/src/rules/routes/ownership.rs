@@ -1,4 +1,5 @@
-//! What an agent does about the locks of routes (`registrator_catalog::route::lock`). `registry/etcd/locks.rs` performs it.
+//! Decides how an agent changes route locks (`registrator_catalog::route::lock`).
+//! `registry/etcd/locks.rs` applies the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,21 +7,18 @@ use super::host;
 
 /// 64: routes of one rule. Products of alternatives grow quickly.
 const ROUTES_MAX: usize = 64;
-/// 16: more parentheses inside each other are a mistake.
+/// 16: deeper nesting of parentheses is a mistake.
 const DEPTH_MAX: usize = 16;
 
-/// Hosts and paths that must both match; nothing said matches all.
+/// A host and a path that must both match. `None` matches everything.
 #[derive(Clone, Debug, Default)]
 struct Both {
     host: Option<String>,
-    /// The path, and whether it counts alone.
+    /// The path, and whether it must match exactly.
     path: Option<(String, bool)>,
 }
 
-/// The routes of a rule.
-///
-/// # Errors
-/// What is not supported or not understood.
+/// Parses a rule into routes.
 pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
     let mut rest = Rest(rule.trim());
     if rest.0.is_empty() {
@@ -41,11 +38,11 @@ pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
     all.into_iter().map(route).collect()
 }
 
-/// What is still to be read.
+/// Holds the unparsed rest of a rule.
 struct Rest<'a>(&'a str);
 
 impl Rest<'_> {
-    /// Takes `sign` and the blanks behind it, if it comes next.
+    /// Consumes `sign` and the whitespace after it, if it comes next.
     fn takes(&mut self, sign: &str) -> bool {
         match self.0.strip_prefix(sign) {
             Some(rest) => {
@@ -121,7 +118,7 @@ impl Rest<'_> {
         values.into_iter().map(matcher).collect()
     }
 
-    /// Texts in backticks or double quotes up to the closing parenthesis, at least one.
+    /// Parses one or more strings in backticks or double quotes, up to the closing parenthesis.
     fn values(&mut self, name: &str) -> Result<Vec<&str>, String> {
         let mut values = Vec::new();
         loop {
@@ -130,7 +127,7 @@ impl Rest<'_> {
                 let inner = self.0.split(')').next().unwrap_or_default().trim();
                 return Err(match inner.trim_matches(['\'', '"', '`']) {
                     "" => format!(
-                        "{name}() names nothing; a shell takes backticks away unless single quotes are around the label"
+                        "{name}() is empty; put the label in single quotes so that the shell keeps the backticks"
                     ),
                     inner => format!("backticks are missing; write {name}(`{inner}`)"),
                 });
@@ -159,10 +156,10 @@ fn bounded(all: Vec<Both>) -> Result<Vec<Both>, String> {
 
 fn joined(one: &Both, other: &Both) -> Result<Both, String> {
     if one.host.is_some() && other.host.is_some() && one.host != other.host {
-        return Err("no request has two hosts; || joins alternatives".to_owned());
+        return Err("a request cannot match two hosts; use || for alternatives".to_owned());
     }
     if one.path.is_some() && other.path.is_some() && one.path != other.path {
-        return Err("two paths with && are not supported; || joins alternatives".to_owned());
+        return Err("two paths with && are not supported; use || for alternatives".to_owned());
     }
     Ok(Both {
         host: one.host.clone().or_else(|| other.host.clone()),

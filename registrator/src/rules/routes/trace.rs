@@ -8,7 +8,7 @@ use registrator_catalog::agent::FrontEnd;
 use registrator_catalog::record::{Record, State};
 use registrator_catalog::route::{Route, RouteError, Served, Table, lock};
 
-/// The host and the path of an address as people type it or copy it from a browser.
+/// Parses the host and path of an address, typed or copied from a browser.
 pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
     match Route::parse(&format!(
         "http://{}",
@@ -20,7 +20,7 @@ pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
     }
 }
 
-/// The steps so far. Methods return `None` when theirs has failed.
+/// The steps so far. A method returns `None` if its step failed.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     pub(crate) text: String,
@@ -55,7 +55,8 @@ impl Trace {
         None
     }
 
-    /// The route that takes a request. With `service`, the route must be that service's. `locks` is the prefix of the locks.
+    /// Finds the route that matches a request, restricted to `service` if given. `locks` is the key prefix of the route
+    /// locks.
     pub(crate) fn route<'a>(
         &mut self,
         table: &'a Table<'a>,
@@ -131,7 +132,7 @@ impl Trace {
             return self.fail(
                 "instances",
                 instances,
-                "`muster explain CONTAINER` on its host says why it takes no traffic",
+                "run `muster explain CONTAINER` on its host to see why it takes no traffic",
             );
         }
         self.pass("instances", instances);

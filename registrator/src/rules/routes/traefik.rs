@@ -1,5 +1,5 @@
-//! Labels of Traefik 2 and 3: routers with their rules, the port of the service, and middlewares. A middleware that keeps
-//! people out, or that is not known, refuses the route: without it the service would be open.
+//! Labels of Traefik 2 and 3: routers, rules, service ports and middlewares. A route with an access-control or unknown
+//! middleware is rejected, because ignoring the middleware could expose the service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ use super::{Claims, Pick, is_https, number, rule};
 use crate::rules::labels::boolean;
 
 const PREFIX: &str = "traefik.";
-/// Entry points for everybody, by the names that Traefik's documents give them. Others may be for few.
+/// The public entry points, as Traefik's documentation names them. Others may be private.
 const ENTRY_POINTS: [&str; 4] = ["web", "websecure", "http", "https"];
-/// Middlewares without which the same people get the same content.
+/// Middlewares that are safe to ignore: they affect neither access nor content.
 const HARMLESS: [&str; 11] = [
     "buffering",
     "circuitbreaker",
@@ -25,24 +25,23 @@ const HARMLESS: [&str; 11] = [
     "redirectscheme",
     "retry",
 ];
-/// 8: chains of middlewares inside each other; more is a circle.
+/// 8: deeper nesting of middleware chains is treated as a cycle.
 const CHAINS_MAX: usize = 8;
 
 type Named<'a> = BTreeMap<String, BTreeMap<String, &'a str>>;
 
-/// What the middlewares and the service of a router do to its routes.
+/// The effect of a router's middlewares and service on its routes.
 #[derive(Default)]
 struct Treatment {
-    /// Prefixes that are taken away.
+    /// Path prefixes to strip.
     prefixes: BTreeSet<String>,
     options: Options,
 }
 
-/// Reads them.
 pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
     let (mut routers, mut services, mut middlewares) = (Named::new(), Named::new(), Named::new());
     for (label, value) in labels {
-        // Traefik does not mind the case of letters.
+        // Traefik's labels are case-insensitive.
         let lower = label.to_ascii_lowercase();
         let Some(key) = lower.strip_prefix(PREFIX) else {
             continue;
@@ -56,7 +55,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
             ["http", "services", ..] => &mut services,
             ["http", "middlewares", ..] => &mut middlewares,
             ["tcp" | "udp", "routers", _, "rule"] => {
-                found.refuse(label, "routes are for HTTP");
+                found.refuse(label, "only HTTP routers are supported");
                 continue;
             }
             ["frontend", ..] => {
@@ -80,7 +79,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
         if router.contains_key("priority") {
             found.ignore(
                 &format!("traefik.http.routers.{name}.priority"),
-                "does not count: longer paths go first",
+                "is ignored: longer paths match first",
             );
         }
         let mut treatment = Treatment::default();
@@ -117,14 +116,14 @@ fn open_to_all(router: &BTreeMap<String, &str>) -> Result<(), String> {
     let mut points = points.split(',').map(str::trim);
     match points.find(|point| !ENTRY_POINTS.contains(&point.to_ascii_lowercase().as_str())) {
         Some(odd) => Err(format!(
-            "its entry point {odd} is not known; known are {}",
+            "its entry point {odd} is not known; expected one of {}",
             ENTRY_POINTS.join(", ")
         )),
         None => Ok(()),
     }
 }
 
-/// The port of the service that a router names, or of the only one there is.
+/// Returns the port of the router's service, which defaults to the container's only service.
 fn port(
     router: &BTreeMap<String, &str>,
     services: &Named<'_>,
@@ -136,7 +135,11 @@ fn port(
             let own = name.to_ascii_lowercase();
             let own = own.strip_suffix("@docker").unwrap_or(&own);
             let service = services.get(own);
-            Some(service.ok_or_else(|| format!("its service {name} is none of this container"))?)
+            Some(
+                service.ok_or_else(|| {
+                    format!("its service {name} is not defined on this container")
+                })?,
+            )
         }
         (None, 0) => None,
         (None, 1) => services.values().next(),
@@ -150,7 +153,7 @@ fn port(
     let scheme = service.get("loadbalancer.server.scheme").copied();
     options.https = is_https(scheme).map_err(|why| format!("the scheme of its service: {why}"))?;
     if service.contains_key("loadbalancer.server.url") {
-        return Err("its service is elsewhere".to_owned());
+        return Err("its service uses loadbalancer.server.url, which is not supported".to_owned());
     }
     match service.get("loadbalancer.server.port") {
         Some(text) => Ok(Pick::Number(number(text)?)),
@@ -158,7 +161,7 @@ fn port(
     }
 }
 
-/// Collects what middlewares do; refuses those without which the service would be open.
+/// Applies the named middlewares. Fails on one that may restrict access.
 fn apply(
     names: &str,
     known: &Named<'_>,
@@ -167,7 +170,7 @@ fn apply(
     depth: usize,
 ) -> Result<(), String> {
     if depth > CHAINS_MAX {
-        return Err("its middlewares are a circle".to_owned());
+        return Err("its middleware chains form a cycle".to_owned());
     }
     for name in names
         .split(',')
@@ -178,7 +181,7 @@ fn apply(
         let own = own.strip_suffix("@docker").unwrap_or(&own);
         let Some(options) = known.get(own) else {
             return Err(format!(
-                "its middleware {name} is none of this container, and may keep people out"
+                "its middleware {name} is not defined on this container and may restrict access"
             ));
         };
         for (option, value) in options {
@@ -267,7 +270,7 @@ fn header(
     add_header(&mut options.response_headers, name, value).map_err(|why| why.to_string())
 }
 
-/// Traefik takes away the first prefix that a request has. Only the path of the route itself can be done here.
+/// Traefik strips the first matching prefix. Only stripping the route's own path is supported here.
 fn stripped(route: Route, prefixes: &BTreeSet<String>) -> Result<Route, String> {
     let path = route.path.trim_end_matches('/');
     let meets = |prefix: &&String| {
@@ -278,7 +281,7 @@ fn stripped(route: Route, prefixes: &BTreeSet<String>) -> Result<Route, String> 
         [] => Ok(route),
         [prefix] if *prefix == path && !route.exact => Ok(route.stripped()),
         [prefix, ..] => Err(format!(
-            "stripprefix {prefix} is another path than {}, which is not supported",
+            "stripprefix {prefix} differs from the route's path {}, which is not supported",
             route.path
         )),
     }

@@ -1,4 +1,5 @@
-//! The login and the certificates towards the store.
+//! Validates the credentials and TLS options for the store.
+//! `store_client::connect` loads the files.
 
 use std::path::PathBuf;
 
@@ -12,10 +13,10 @@ pub(super) fn credentials(
 ) -> Result<Option<(String, String)>, ConfigError> {
     match (user, password) {
         (None, None) => Ok(None),
-        (None, Some(_)) => Err(wrong("password", "(hidden)", "--user beside it")),
+        (None, Some(_)) => Err(wrong("password", "(hidden)", "allowed without --user")),
         (Some(user), password) => login(&user, password.as_deref())
             .map(Some)
-            .ok_or_else(|| wrong("user", &user, "NAME:PASSWORD, or --password beside it")),
+            .ok_or_else(|| wrong("user", &user, "NAME:PASSWORD, and --password is missing")),
     }
 }
 
@@ -27,8 +28,8 @@ pub(super) fn tls(
     let identity = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
         (None, None) => None,
-        (Some(_), None) => return Err(wrong("cert", "a certificate", "--key beside it")),
-        (None, Some(_)) => return Err(wrong("key", "a key", "--cert beside it")),
+        (Some(_), None) => return Err(wrong("cert", "a certificate", "allowed without --key")),
+        (None, Some(_)) => return Err(wrong("key", "a key", "allowed without --cert")),
     };
     let ca = cacert.cloned();
     Files { ca, identity }.load(|path, source| ConfigError::Read { path, source })

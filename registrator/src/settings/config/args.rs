@@ -1,5 +1,5 @@
-//! Flags of `muster registrator`, as clap reads them. What upstream's command line says is spelled in these words first,
-//! see [`crate::settings::upstream`].
+//! Flags of `muster registrator`. [`crate::settings::upstream`] translates the flags of gliderlabs registrator to these
+//! before clap parses them.
 
 use std::path::PathBuf;
 
@@ -7,20 +7,20 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(after_help = super::verbs::verbs())]
 pub struct Args {
-    /// What to do instead of running the agent; see below
+    /// Command to run instead of the agent; see below
     #[arg(value_name = "VERB")]
     pub verb: Vec<String>,
     /// YAML file with the same names as the flags
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Registry as gliderlabs registrator takes it, as last word: etcd://host:port/prefix, etcdv3://…,
+    /// Registry URI as in gliderlabs registrator, given as the last argument: etcd://host:port/prefix, etcdv3://…,
     /// skydns2://host:port/domain, consul://host:port, consul-tls://…, consulkv://host:port/prefix,
     /// zookeeper://host:port/base; sets registry and layout
     #[arg(long, value_name = "URI", hide = true)]
     pub registry: Option<String>,
-    /// Container engine: unix:///path, tcp://host:port, http(s)://host:port or ssh://[user@]host[:port];
-    /// several with commas, as NODE=URL where the engine's own name should not be its node's; none for
-    /// --services alone [default: unix:///var/run/docker.sock]
+    /// Container engines, comma-separated: unix:///path, tcp://host:port, http(s)://host:port or
+    /// ssh://[user@]host[:port]. NODE=URL sets an engine's node name; "none" registers only --services [default:
+    /// unix:///var/run/docker.sock]
     #[arg(
         long,
         visible_alias = "docker",
@@ -28,23 +28,22 @@ pub struct Args {
         env = "DOCKER_HOST"
     )]
     pub docker_host: Option<String>,
-    /// TLS towards engines on tcp://, with the certificates in --docker-cert-path
+    /// Use TLS for tcp:// engines, with the certificates in --docker-cert-path
     #[arg(long, value_name = "1", env = "DOCKER_TLS_VERIFY")]
     pub docker_tls_verify: Option<String>,
     /// Folder with ca.pem, cert.pem and key.pem for engines [default: ~/.docker]
     #[arg(long, value_name = "FOLDER", env = "DOCKER_CERT_PATH")]
     pub docker_cert_path: Option<PathBuf>,
-    /// Settings for engines on ssh://, as ssh(1) reads them with -F: which key, which hosts are known
-    /// [default: the user's]
+    /// ssh(1) configuration file for ssh:// engines, passed with -F [default: the user's]
     #[arg(long, value_name = "FILE")]
     pub docker_ssh_config: Option<PathBuf>,
-    /// Store members, with commas [default: http://127.0.0.1:2379]
+    /// Store endpoints, comma-separated [default: http://127.0.0.1:2379]
     #[arg(long, value_name = "URLS")]
     pub endpoints: Option<String>,
     /// User of the store, as NAME or NAME:PASSWORD
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// Password of that user
+    /// Password for --user
     #[arg(
         long,
         value_name = "PASSWORD",
@@ -52,32 +51,30 @@ pub struct Args {
         hide_env_values = true
     )]
     pub password: Option<String>,
-    /// Certificates that may have signed the store's (PEM)
+    /// CA certificates to verify the store (PEM)
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
-    /// Our certificate towards the store (PEM)
+    /// Client certificate for the store (PEM)
     #[arg(long, value_name = "FILE", requires = "key")]
     pub cert: Option<PathBuf>,
-    /// Key of that certificate (PEM)
+    /// Private key for --cert (PEM)
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
     /// How long keys outlive an agent that died, such as 15s [default: 30s]
     #[arg(long, value_name = "TIME")]
     pub ttl: Option<String>,
-    /// Forms of keys and values, with commas or repeated: native (JSON records), registrator
-    /// (ip:port), skydns=<domain>, grpc, traefik; each with =<prefix> for keys elsewhere
-    /// [default: native]
+    /// Key layouts, comma-separated or repeated: native (JSON records), registrator (ip:port), skydns=<domain>, grpc,
+    /// traefik; append =<prefix> to change a layout's key prefix [default: native]
     #[arg(long, value_name = "LAYOUTS", value_delimiter = ',')]
     pub layout: Vec<String>,
-    /// A form of one's own, '<key> = <value>', both templates over the record (see docs/registrator.md);
-    /// may be repeated
+    /// Custom layout, '<key> = <value>', both templates over the record (see docs/registrator.md); may be repeated
     #[arg(long, value_name = "TEMPLATE")]
     pub layout_template: Vec<String>,
-    /// Where keys of native and registrator begin [default: /services]
+    /// Key prefix of the native and registrator layouts [default: /services]
     #[arg(long, value_name = "PATH")]
     pub prefix: Option<String>,
-    /// What a container's HEALTHCHECK decides: off (nothing), wait (registered while healthy) or
-    /// mark (registered with its state); label muster.gate for one container [default: wait]
+    /// How to use a container's HEALTHCHECK: off (ignore it), wait (register while healthy) or mark (register with its
+    /// state); the label muster.gate overrides this [default: wait]
     #[arg(long, value_name = "POLICY")]
     pub gate: Option<String>,
     /// Longest wait for a health check's first result before the container counts as healthy; label
@@ -87,21 +84,21 @@ pub struct Args {
     /// Name of this host in keys and records [default: the engine's host name]
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
-    /// What tells this agent's lease from others' [default: the node's name]
+    /// Unique id from which this agent's lease is derived [default: the node's name]
     #[arg(long, value_name = "ID")]
     pub node_id: Option<String>,
-    /// Address of this host for published ports, with commas for several
-    /// [default: a specific binding's, else that of the default route]
+    /// Addresses of this host for published ports, comma-separated [default: the port's bind address, else that of the
+    /// default route]
     #[arg(long, visible_alias = "host-ip", value_name = "ADDRESS")]
     pub ip: Option<String>,
     /// Register container addresses and ports instead of published ones
     #[arg(long)]
     pub internal: bool,
-    /// Time between two looks at everything, containers and keys, such as 60s [default: 60s]
+    /// Interval between full checks of all containers and keys [default: 60s]
     #[arg(long, value_name = "TIME")]
     pub resync: Option<String>,
-    /// What happens to the keys on SIGTERM: keep (for a fast restart; they go after the TTL) or
-    /// revoke (they go at once) [default: keep]
+    /// What to do with the keys on SIGTERM: keep (until the TTL expires, for a fast restart) or revoke (delete them
+    /// immediately) [default: keep]
     #[arg(long, value_name = "POLICY")]
     pub on_stop: Option<String>,
     /// Address to serve /livez, /readyz, /metrics and /status at [default: none]
@@ -113,26 +110,26 @@ pub struct Args {
     /// Register only containers with the label muster.enable=true
     #[arg(long)]
     pub opt_in: bool,
-    /// Register only containers this expression lets through, such as
+    /// Register only containers that match this expression, such as
     /// 'compose.project == "shop" and labels.tier == "front"'
     #[arg(long, value_name = "EXPRESSION")]
     pub filter: Option<String>,
-    /// Tags of every instance, with commas; may hold templates such as {{ node }}
+    /// Tags of every instance, comma-separated; may contain templates such as {{ node }}
     #[arg(long, value_name = "TAGS")]
     pub tags: Option<String>,
-    /// Begin the names and ids of containers' services with this and a dash or colon
+    /// Prefix for containers' service names (TEXT-name) and ids (TEXT:id)
     #[arg(long, value_name = "TEXT")]
     pub service_prefix: Option<String>,
     /// Label whose value is the address of a container's services
     #[arg(long, value_name = "LABEL")]
     pub use_ip_from_label: Option<String>,
-    /// Container networks in order of preference, with commas [default: the engine's order]
+    /// Container networks in order of preference, comma-separated [default: the engine's order]
     #[arg(long, value_name = "NAMES")]
     pub network: Option<String>,
-    /// Address ranges in order of preference, with commas, for hosts and containers: 10.0.0.0/8,fd00::/8
+    /// Host and container address ranges in order of preference, such as 10.0.0.0/8,fd00::/8
     #[arg(long, value_name = "RANGES")]
     pub prefer: Option<String>,
-    /// Interface whose addresses are this host's [default: that of the default route]
+    /// Interface to take this host's addresses from [default: that of the default route]
     #[arg(long, value_name = "NAME")]
     pub interface: Option<String>,
     /// Address families: ipv4,ipv6 or ipv6,ipv4 (both, the first one preferred), ipv4, ipv6
@@ -146,39 +143,38 @@ pub struct Args {
     /// Let label muster.check.script run commands on this host
     #[arg(long)]
     pub allow_scripts: bool,
-    /// Host names that containers may claim with route labels, with commas, such as shop.example.com,*.internal;
-    /// none for none [default: any]
+    /// Host names that containers may claim with route labels, such as shop.example.com,*.internal; "none" disables
+    /// routes [default: any]
     #[arg(long, value_name = "HOSTS", env = "MUSTER_ROUTES")]
     pub routes: Option<String>,
     /// How long a service keeps its routes against waiting claims after its last instance has left [default: 5m]
     #[arg(long, value_name = "TIME", env = "MUSTER_ROUTE_HOLD")]
     pub route_hold: Option<String>,
-    /// YAML file with services that no container offers, read again with every look (see --resync)
+    /// YAML file with static services, reloaded at every --resync
     #[arg(long, value_name = "FILE")]
     pub services: Option<PathBuf>,
-    /// File to keep for Prometheus' file_sd with this node's targets
+    /// Write this node's targets to this file, for Prometheus' file_sd
     #[arg(long, value_name = "FILE")]
     pub file_sd: Option<PathBuf>,
     /// Take the lease from a running agent with the same node id, which then stands by
     #[arg(long)]
     pub takeover: bool,
-    /// Say in the store how this agent is doing (key /muster/status/registrator/<node>, on its lease; `muster agents`
-    /// shows it) [default: true]
+    /// Publish this agent's status at /muster/status/registrator/<node>, for `muster agents` [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub publish_status: Option<bool>,
-    /// Answers of verbs as JSON
+    /// Print the output of a verb as JSON
     #[arg(long)]
     pub json: bool,
-    /// drain, maintenance: return when nobody is sent there any more
+    /// drain, maintenance: wait until the target is out of traffic
     #[arg(long)]
     pub wait: bool,
     /// drain: what to do with the container afterwards: stop
     #[arg(long, value_name = "VERB")]
     pub then: Option<String>,
-    /// drain, maintenance, weight: when it ends by itself, such as 10m
+    /// drain, maintenance, weight: expire the override after this time, such as 10m
     #[arg(long = "for", value_name = "TIME")]
     pub expires: Option<String>,
-    /// drain, maintenance, weight: why, for people
+    /// drain, maintenance, weight: reason to store with the override
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
     /// drain, maintenance: longest wait [default: 30s, and 90s for the requests in flight before --then stop]
@@ -193,38 +189,38 @@ pub struct Args {
         hide = true
     )]
     pub consul_token: Option<String>,
-    /// Certificates that may have signed Consul's (PEM); --cacert goes before
+    /// CA certificates to verify Consul (PEM); --cacert takes precedence
     #[arg(long, value_name = "FILE", env = "CONSUL_CACERT", hide = true)]
     pub consul_cacert: Option<PathBuf>,
-    /// Our certificate towards Consul (PEM); --cert goes before
+    /// Client certificate for Consul (PEM); --cert takes precedence
     #[arg(long, value_name = "FILE", env = "CONSUL_CLIENT_CERT", hide = true)]
     pub consul_cert: Option<PathBuf>,
-    /// Key of that certificate (PEM)
+    /// Private key for --consul-cert (PEM)
     #[arg(long, value_name = "FILE", env = "CONSUL_CLIENT_KEY", hide = true)]
     pub consul_key: Option<PathBuf>,
-    /// Members beside that of an etcd registry, as fayrus' fork reads them
+    /// Additional endpoints of an etcd:// registry, as in fayrus' fork
     #[arg(long, value_name = "HOSTS", env = "ETCD_ENDPOINTS", hide = true)]
     pub etcd_endpoints: Option<String>,
-    /// Certificates that may have signed that etcd's (PEM); --cacert goes before
+    /// CA certificates to verify an etcd:// registry (PEM); --cacert takes precedence
     #[arg(long, value_name = "FILE", env = "ETCD_CA_CERT_FILE", hide = true)]
     pub etcd_cacert: Option<String>,
-    /// Our certificate towards it (PEM); --cert goes before
+    /// Client certificate for an etcd:// registry (PEM); --cert takes precedence
     #[arg(long, value_name = "FILE", env = "ETCD_CERT_FILE", hide = true)]
     pub etcd_cert: Option<String>,
-    /// Key of that certificate (PEM)
+    /// Private key for --etcd-cert (PEM)
     #[arg(long, value_name = "FILE", env = "ETCD_KEY_FILE", hide = true)]
     pub etcd_key: Option<String>,
-    /// Upstream's: what it left in Consul of this node counts as this agent's, and goes where nothing runs for it
+    /// Adopt gliderlabs registrator's entries for this node, and delete those without a running container
     #[arg(long, hide = true)]
     pub cleanup: bool,
-    // What follows is upstream's and has nothing left to do here; docs/registrator.md says why.
-    /// Upstream's.
+    // The following flags have no effect; docs/registrator.md explains why.
+    /// Accepted for compatibility with gliderlabs registrator
     #[arg(long, hide = true)]
     pub ttl_refresh: Option<String>,
-    /// Upstream's.
+    /// Accepted for compatibility with gliderlabs registrator
     #[arg(long, hide = true)]
     pub retry_attempts: Option<i64>,
-    /// Upstream's.
+    /// Accepted for compatibility with gliderlabs registrator
     #[arg(long, hide = true)]
     pub retry_interval: Option<u64>,
 }

@@ -1,12 +1,12 @@
-//! The settings that decide what is registered and how, by the names of their flags. An agent tells them in the store, so
-//! that verbs beside it decide as it does. None of them is a secret.
+//! The settings that affect registration, by flag name. The agent publishes them in the store, so that verbs such as
+//! `explain` apply the same rules. None of them is a secret.
 
 use std::collections::BTreeMap;
 
 use super::Args;
 use super::file::{File, Text};
 
-/// Names of flags and what they were given.
+/// Values by flag name.
 pub(crate) type Deciding = BTreeMap<String, String>;
 
 type OfArgs<T> = fn(&mut Args) -> &mut T;
@@ -87,7 +87,7 @@ pub(super) fn of(args: &Args, file: &File) -> Deciding {
     all
 }
 
-/// Puts them where the flags say nothing; returns those that made a difference, as they would be typed.
+/// Fills unset flags from the published settings. Returns the ones it applied, as `--name=value`.
 pub(crate) fn apply(args: &mut Args, all: &Deciding) -> Vec<String> {
     let mut taken = Vec::new();
     let mut take = |name: &str, value: &str| taken.push(format!("--{name}={value}"));

@@ -1,5 +1,5 @@
-//! Which container engines are watched: one or several, each with the name its host has in the registry. Reads the
-//! certificates' folder as Docker's own tools do; never connects.
+//! Parses `--docker-host` into engines and their node names, finds the default socket, and locates certificates as
+//! Docker's tools do. Never connects.
 
 use std::path::{Path, PathBuf};
 
@@ -14,17 +14,17 @@ pub struct EngineAt {
     pub node: Option<String>,
 }
 
-/// Certificates towards engines, PEM files.
+/// PEM files for connecting to engines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EngineTls {
-    /// Certificates that may have signed the engine's; `None`: those the system trusts.
+    /// CA certificates; `None` uses the system's.
     pub authorities: Option<PathBuf>,
-    /// Our certificate and its key.
+    /// Client certificate and key.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
 impl EngineTls {
-    /// `ca.pem`, `cert.pem` and `key.pem` in a folder, as far as they are there.
+    /// Uses those of `ca.pem`, `cert.pem` and `key.pem` that exist in `folder`.
     #[must_use]
     pub fn in_folder(folder: &Path) -> Self {
         let file = |name| Some(folder.join(name)).filter(|path| path.is_file());
@@ -35,15 +35,14 @@ impl EngineTls {
     }
 }
 
-/// Where Docker listens unless told otherwise.
 pub const DOCKER_HOST_DEFAULT: &str = "unix:///var/run/docker.sock";
-/// Where containers of gliderlabs registrator have that socket.
+/// The path at which gliderlabs registrator's image expects the socket.
 const SOCKET_OF_UPSTREAM: &str = "/tmp/docker.sock";
-/// Where `podman system service` listens by itself (podman-system-service(1)): for root, and below `XDG_RUNTIME_DIR` for
-/// everybody else.
+/// Default socket of `podman system service` (podman-system-service(1)): under `/run` for root, and under
+/// `XDG_RUNTIME_DIR` for other users.
 const SOCKET_OF_PODMAN: &str = "podman/podman.sock";
 
-/// The engine of this machine when nobody names one: Docker's socket, else the first other one that is there.
+/// Returns the default engine: Docker's socket, or else the first other known socket that exists.
 pub(super) fn of_machine() -> String {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let of_user = runtime.map(|folder| folder.join(SOCKET_OF_PODMAN));
@@ -62,7 +61,7 @@ pub(super) fn of_machine() -> String {
     }
 }
 
-/// Whether it is there and nobody else's: anybody may offer something in a folder for all.
+/// Whether the path exists and is owned by root. Any user could create a socket in `/tmp`.
 fn is_of_root(path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt as _;
     std::fs::symlink_metadata(path).is_ok_and(|file| file.uid() == 0)
@@ -70,7 +69,7 @@ fn is_of_root(path: &Path) -> bool {
 
 const SCHEMES: [&str; 5] = ["unix://", "tcp://", "http://", "https://", "ssh://"];
 
-/// Reads `URL` or `NODE=URL`, several with commas.
+/// Parses a comma-separated list of `URL` or `NODE=URL`.
 pub(super) fn engines(text: &str) -> Result<Vec<EngineAt>, ConfigError> {
     let mut engines: Vec<EngineAt> = Vec::new();
     for part in text
@@ -84,13 +83,17 @@ pub(super) fn engines(text: &str) -> Result<Vec<EngineAt>, ConfigError> {
         };
         let known = host == "none" || SCHEMES.iter().any(|scheme| host.starts_with(scheme));
         if !known || node.is_some_and(str::is_empty) {
-            let want = "unix://, tcp://, http://, https:// or ssh:// URLs with commas, each with NODE= before it or not; or none";
+            let want = "a list of unix://, tcp://, http://, https:// or ssh:// URLs, each optionally preceded by NODE=, or the word none";
             return Err(wrong("docker-host", part, want));
         }
         let twice =
             |one: &EngineAt| one.host == host || (node.is_some() && one.node.as_deref() == node);
         if engines.iter().any(twice) {
-            return Err(wrong("docker-host", part, "named once"));
+            return Err(wrong(
+                "docker-host",
+                part,
+                "unique: each engine and node may be named once",
+            ));
         }
         engines.push(EngineAt {
             host: host.to_owned(),

@@ -1,4 +1,5 @@
-//! What can be wrong with the configuration, and what a person can do about it.
+//! Configuration errors,
+//! each with a hint on how to fix it.
 
 use std::path::PathBuf;
 
@@ -7,75 +8,43 @@ use store_client::endpoint::EndpointError;
 
 use super::file::NAMES;
 
-/// What is wrong with the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// An endpoint cannot be read.
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
-    /// A layout cannot be read.
     #[error("option layout: {0}")]
     Layout(#[from] LayoutError),
-    /// A value does not fit its option.
     #[error("option {name}: {text:?} is not {want}")]
     Value {
-        /// Name of the option.
         name: &'static str,
-        /// What was given.
         text: String,
-        /// What would fit.
+        /// Completes the sentence "… is not".
         want: &'static str,
     },
-    /// The filter is no expression.
     #[error("option filter: {text:?}: {why}")]
-    Filter {
-        /// What was given.
-        text: String,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// A tag is a template that cannot be parsed.
+    Filter { text: String, why: String },
     #[error("option tags: {text:?}: {why}")]
-    Tag {
-        /// What was given.
-        text: String,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// A layout of the user's own is none.
+    Tag { text: String, why: String },
     #[error("option layout-template: {text:?}: {why}")]
-    Template {
-        /// What was given.
-        text: String,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// A file cannot be read.
+    Template { text: String, why: String },
     #[error("read {path}: {source}", path = path.display())]
     Read {
-        /// The file.
         path: PathBuf,
-        /// Why.
         source: std::io::Error,
     },
-    /// The configuration file sets something that does not exist.
     #[error("{path}:{line}: unknown option {name:?}", path = path.display())]
     Unknown {
-        /// The file.
         path: PathBuf,
         /// Line, counted from 1.
         line: usize,
-        /// What it sets.
         name: String,
         /// The option that was probably meant.
         meant: Option<&'static str>,
     },
-    /// The configuration file is no YAML, or a value has another type.
+    /// The file is not valid YAML, or a value has the wrong type.
     #[error("read configuration {path}: {source}", path = path.display())]
     File {
-        /// The file.
         path: PathBuf,
-        /// What and where.
         source: Box<serde_yaml::Error>,
         /// A character that may be the cause.
         lookalike: Option<String>,
@@ -83,17 +52,16 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// What a person can do about it.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Endpoint(error) => error.hint(),
             Self::Layout(_) => Some(
-                "--layout native,registrator=/compat,skydns=cluster.local,grpc,traefik would be all of them"
+                "example with all layouts: --layout native,registrator=/compat,skydns=cluster.local,grpc,traefik"
                     .to_owned(),
             ),
             Self::Value { name, .. } => Some(format!(
-                "it is set by --{name} or in the file of --config; --help shows what fits"
+                "correct --{name} or its entry in the --config file; --help lists the valid values"
             )),
             Self::Filter { .. } => Some(
                 "names: labels, image, name, networks, compose, swarm, env, node; such as \
@@ -107,7 +75,7 @@ impl ConfigError {
             Self::Template { .. } => Some(
                 "write it as '/mine/{{ name }}/{{ instance }} = {{ address }}:{{ port }}'".to_owned(),
             ),
-            // What is wrong with the text says what to do.
+            // An encoding error already includes its remedy.
             Self::Read { source, .. } if source.kind() == std::io::ErrorKind::InvalidData => None,
             Self::Read { .. } => Some("check the path and that this user may read it".to_owned()),
             Self::Unknown {

@@ -1,4 +1,5 @@
-//! The configuration file: YAML with the names of the flags, and what is said about one that cannot be read.
+//! The configuration file: YAML whose keys are the names of the flags.
+//! An unknown key is reported with its line and the closest known name.
 
 use std::path::{Path, PathBuf};
 
@@ -93,7 +94,7 @@ pub(crate) const NAMES: [&str; 39] = [
     "publish-status",
 ];
 
-/// A text, a number, or a list of them joined with commas: what a flag would have been given.
+/// A flag's value in the file: a string, a number, or a list, which is joined with commas.
 #[derive(Debug)]
 pub(super) struct Text(pub(super) String);
 
@@ -109,7 +110,7 @@ impl<'de> serde::de::Visitor<'de> for TextVisitor {
     type Value = Text;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a text, a number or a list of them")
+        f.write_str("a string, a number or a list of them")
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Text, E> {
@@ -187,7 +188,7 @@ fn meant(unknown: &str) -> Option<&'static str> {
     NAMES
         .into_iter()
         .map(|name| (strsim::damerau_levenshtein(name, unknown), name))
-        // A third of the letters wrong is a typing error, more is another word.
+        // Up to a third of the letters may differ in a typo.
         .filter(|(distance, name)| *distance <= name.len() / 3)
         .min()
         .map(|(_, name)| name)

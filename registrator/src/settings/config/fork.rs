@@ -1,5 +1,5 @@
-//! What fayrus' fork of registrator reads from the environment about the etcd of its registry. It counts only beside a registry
-//! such as `etcd://host`, since etcd itself has variables of these names.
+//! The `ETCD_*` variables of fayrus' fork of registrator. They apply only with a registry URI such as `etcd://host`,
+//! because etcd itself uses variables with these names.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use store_client::endpoint::Endpoint;
 
 use super::{Args, ConfigError, uri};
 
-/// Certificates: those that may have signed etcd's, ours, and its key.
+/// Paths of the CA certificates, the client certificate and its key.
 pub(super) struct Certificates {
     pub(super) authorities: Option<PathBuf>,
     pub(super) own: Option<PathBuf>,
@@ -28,7 +28,7 @@ impl Certificates {
     }
 }
 
-/// The members of a registry with those of the environment, over TLS where the environment names certificates.
+/// Adds `ETCD_ENDPOINTS` to the URI's endpoints, and switches to TLS if the variables name certificates.
 pub(super) fn members(registry: &[Endpoint], args: &Args) -> Result<Vec<Endpoint>, ConfigError> {
     let certificates = Certificates::of(args);
     let is_secure = certificates.authorities.is_some() || certificates.own.is_some();

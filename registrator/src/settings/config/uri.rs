@@ -1,5 +1,5 @@
-//! The registry as gliderlabs registrator names it: one URI for where, how and below what. Knows which keys each scheme
-//! means; never connects.
+//! Parses gliderlabs registrator's registry URI.
+//! The scheme selects the backend and the layout, and the path the key prefix.
 
 use std::path::PathBuf;
 
@@ -9,12 +9,10 @@ use store_transport::dial::{Place, Target};
 
 use super::ConfigError;
 
-/// What a URI says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Registry {
-    /// Where, and what is spoken there.
     pub(super) at: At,
-    /// The one layout upstream would have written.
+    /// The layout that gliderlabs registrator writes for this scheme.
     pub(super) layout: Layout,
 }
 
@@ -25,13 +23,13 @@ pub(super) enum At {
     Etcd(Vec<Endpoint>),
     /// A Consul agent that keeps services.
     Consul(Target),
-    /// A Consul agent whose key-value store is meant.
+    /// The key-value store of a Consul agent.
     ConsulKv(Target),
-    /// Servers of ZooKeeper, as its own clients take them: `host:port`, with commas.
+    /// Comma-separated `host:port` list.
     ZooKeeper(String),
 }
 
-/// Reads `scheme://host:port/path`; several hosts with commas where the registry has members.
+/// Parses `scheme://host:port/path`. etcd and ZooKeeper accept several hosts, comma-separated.
 pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
     let wrong = |want| ConfigError::Value {
         name: "registry",
@@ -43,10 +41,10 @@ pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
     let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
     let consul = |secure| {
         let target = consul(hosts, secure);
-        target.ok_or_else(|| wrong("with a host and a port, such as consul://127.0.0.1:8500"))
+        target.ok_or_else(|| wrong("a URI with a host and a port, such as consul://127.0.0.1:8500"))
     };
     let (at, layout) = match scheme {
-        // Those with a version are of fayrus' fork. What its clients of version 2 write stands here under the same keys.
+        // The versioned schemes come from fayrus' fork. In muster's store, the v2 API shares its keys with v3.
         "etcd" | "etcdv3" | "etcd2" | "etcd-legacy" => {
             let layout = Layout::new(Kind::Registrator, path);
             (At::Etcd(endpoints(hosts, "http://")?), layout)
@@ -61,7 +59,7 @@ pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
         }
         "coredns" => {
             let zone = coredns_zone(path).ok_or_else(|| {
-                wrong("with CoreDNS' own path, such as coredns://127.0.0.1:2379/skydns?zone=service.local")
+                wrong("a URI with CoreDNS' own path, such as coredns://127.0.0.1:2379/skydns?zone=service.local")
             })?;
             let layout = Layout::parse(&format!("skydns={zone}"), "")?;
             (At::Etcd(endpoints(hosts, "http://")?), layout)
@@ -78,7 +76,7 @@ pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
             (At::ConsulKv(consul(true)?), layout)
         }
         "consulkv-unix" => {
-            // Upstream's: the path of the socket, a colon, the prefix.
+            // gliderlabs registrator's syntax: `<socket path>:<prefix>`.
             let (file, prefix) = rest.split_once(':').unwrap_or((rest, ""));
             let layout = Layout::new(Kind::Registrator, prefix);
             (At::ConsulKv(socket(file)), layout)
@@ -94,7 +92,7 @@ pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
         }
         "zookeeper-tls" | "zookeepers" => {
             return Err(wrong(
-                "zookeeper://: ZooKeeper is spoken to without TLS, so put a tunnel in front of it",
+                "supported: the ZooKeeper client has no TLS, so use zookeeper:// and put a tunnel in front of it",
             ));
         }
         _ => {
@@ -106,7 +104,7 @@ pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
     Ok(Registry { at, layout })
 }
 
-/// The domain of `skydns?zone=service.local`, as fayrus' fork names it; `local` where it names none.
+/// Returns the zone of `skydns?zone=service.local` (the syntax of fayrus' fork); defaults to `local`.
 fn coredns_zone(path: &str) -> Option<&str> {
     let (root, query) = path.split_once('?').unwrap_or((path, ""));
     let zone = query.split('&').find_map(|pair| pair.strip_prefix("zone="));
@@ -126,7 +124,7 @@ pub(super) fn endpoints(hosts: &str, scheme: &str) -> Result<Vec<Endpoint>, Conf
         .collect::<Result<_, _>>()?)
 }
 
-/// Consul's own port where none is named.
+/// Parses Consul's address, adding the default host and port.
 fn consul(host: &str, secure: bool) -> Option<Target> {
     let host = if host.is_empty() { "127.0.0.1" } else { host };
     let port = if secure { 8501 } else { 8500 };

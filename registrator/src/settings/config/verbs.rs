@@ -1,37 +1,38 @@
-//! The verbs of the command line, as its help lists them.
+//! The table of verbs,
+//! used for the help text and to validate the command line.
 
 /// Every verb, with its operands and what it does.
 pub(crate) const VERBS: [(&str, &str, &str); 13] = [
     (
         "explain",
         "<container>",
-        "why a container is registered as it is, or is not",
+        "explain why a container is or is not registered",
     ),
     (
         "plan",
         "",
-        "what an agent would change in the store now; exit status 2 when something",
+        "show what an agent would change in the store; exit status 2 if there are changes",
     ),
     (
         "check-migration",
         "",
-        "what another registrator has registered here, and what this one would write, change and remove; exit status 2 when something",
+        "compare another registrator's keys with those this one would write; exit status 2 if there are changes",
     ),
-    ("list", "", "what the store holds of this node"),
+    ("list", "", "list this node's registrations"),
     (
         "lint",
         "<compose file or container>",
-        "what is wrong with labels; exit status 1 when something",
+        "check labels; exit status 1 if there are problems",
     ),
     (
         "events",
         "",
-        "what happens on the engine, as the agent understands it",
+        "follow the engine's events as the agent sees them",
     ),
     (
         "doctor",
         "",
-        "whether engine, store and addresses are as they should be",
+        "check the engine, the store and this host's addresses",
     ),
     (
         "drain",
@@ -41,12 +42,12 @@ pub(crate) const VERBS: [(&str, &str, &str); 13] = [
     (
         "undrain",
         "<target>",
-        "take a drain, maintenance and weight back",
+        "remove a drain, maintenance or weight override",
     ),
     (
         "maintenance",
         "<target>",
-        "mark as being worked on; --for, --reason",
+        "put into maintenance; --for, --reason",
     ),
     (
         "weight",
@@ -56,9 +57,9 @@ pub(crate) const VERBS: [(&str, &str, &str); 13] = [
     (
         "overrides",
         "",
-        "every drain, maintenance and weight there is",
+        "list all drain, maintenance and weight overrides",
     ),
-    ("run", "", "the agent itself, as without a verb"),
+    ("run", "", "run the agent (the default)"),
 ];
 
 /// All verbs, for `--help`.

@@ -1,27 +1,26 @@
-//! The flags of metabrainz' serviceregistrator that gliderlabs registrator does not have, in our words. It knows no registry
-//! URI: a flag for Consul's host or port says that Consul is the registry.
+//! Translates the additional flags of metabrainz' serviceregistrator. It has no registry URI: a flag for Consul's host
+//! or port selects Consul.
 
 use std::ffi::OsString;
 
-/// A flag of theirs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flag {
-    /// Takes a value, which is that of our flag.
+    /// Maps to this flag of ours, with the same value.
     Ours(&'static str),
     ConsulHost,
     ConsulPort,
     Socket,
     Level,
-    /// Takes no value: more is logged.
+    /// Enables debug logging; takes no value.
     Debug,
-    /// Has nothing to do here: engine and registry are tried again by themselves.
+    /// Ignored: the agent has its own retry backoff.
     Delay,
 }
 
 const FLAGS: [(&str, &str, Flag); 12] = [
     ("i", "ip", Flag::Ours("ip")),
     ("t", "tags", Flag::Ours("tags")),
-    // Its short form is -h, which asks gliderlabs registrator for help.
+    // Its short form -h is omitted, because that means help in gliderlabs registrator.
     ("", "consul-host", Flag::ConsulHost),
     ("p", "consul-port", Flag::ConsulPort),
     ("k", "dockersock", Flag::Socket),
@@ -34,7 +33,7 @@ const FLAGS: [(&str, &str, Flag); 12] = [
     ("P", "service-prefix", Flag::Ours("service-prefix")),
 ];
 
-/// The flag with this name; `is_long` when it stood behind two dashes.
+/// Looks up a flag. `is_long` means that it was given with two dashes.
 pub(super) fn flag(name: &str, is_long: bool) -> Option<Flag> {
     let is_named =
         |(short, long, _): &&(&str, &str, Flag)| *long == name || (!is_long && *short == name);
@@ -47,7 +46,7 @@ impl Flag {
         self != Self::Debug
     }
 
-    /// The word that says the same, if one does; what is about Consul is noted in `consul`.
+    /// Returns the equivalent argument, if any. Consul's host and port are collected in `consul`.
     pub(super) fn in_our_words(
         self,
         value: Option<String>,
@@ -66,7 +65,7 @@ impl Flag {
                 return None;
             }
             Self::Socket => format!("--docker-host=unix://{text}"),
-            // The highest of Python's levels has no name here.
+            // Python's `critical` level has no equivalent.
             Self::Level if text.eq_ignore_ascii_case("critical") => "--log-level=error".to_owned(),
             Self::Level => format!("--log-level={}", text.to_lowercase()),
             Self::Debug => "--log-level=debug".to_owned(),
@@ -76,7 +75,7 @@ impl Flag {
     }
 }
 
-/// Where Consul is, as far as flags say so.
+/// Consul's address from the flags.
 #[derive(Debug, Default)]
 pub(super) struct Consul {
     host: Option<String>,
@@ -84,7 +83,8 @@ pub(super) struct Consul {
 }
 
 impl Consul {
-    /// The registry that they name, where only what has a name is registered.
+    /// Returns the arguments that select this Consul. Adds `--explicit`, because the fork registers only named
+    /// services.
     pub(super) fn registry(self) -> Vec<OsString> {
         if self.host.is_none() && self.port.is_none() {
             return Vec::new();
