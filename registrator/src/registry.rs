@@ -19,8 +19,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::decide::agent::{Input, Token};
-use crate::decide::plan::Txn;
+use crate::decide::agent::{Input, RegistryRequest};
 use crate::system::clock::rand_seed;
 pub(crate) use announce::Announce;
 pub(crate) use backend::Backend;
@@ -35,26 +34,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_FLOOR: Duration = Duration::from_millis(100);
 const RETRY_CEILING: Duration = Duration::from_secs(2);
 
-/// Something to do in the session it was ordered in.
-#[derive(Debug)]
-pub(crate) struct Order {
-    /// How many [`Input::Leased`] the agent had seen: an order from before the session's first was
-    /// made for another session, and its outcome is nobody's any more.
-    pub(crate) seen: u64,
-    /// What to do.
-    pub(crate) task: Task,
-}
-
-/// What to do.
-#[derive(Debug)]
-pub(crate) enum Task {
-    /// Commit a transaction.
-    Commit(Token, Txn),
-    /// List the session's keys.
-    Check,
-    /// Read the session's keys with their values again.
-    Reload,
-}
+/// Counts [`Input::Leased`]. A request carries the count that the agent had seen, so that a session can drop the
+/// requests made for an earlier one.
+pub(crate) type Epoch = u64;
 
 /// Keeps sessions with a registry, one after the other.
 pub(crate) struct Registry {
@@ -62,9 +44,9 @@ pub(crate) struct Registry {
     announce: Announce,
     expiry: SessionExpiry,
     facts: UnboundedSender<Input>,
-    orders: UnboundedReceiver<Order>,
+    requests: UnboundedReceiver<(Epoch, RegistryRequest)>,
     /// How many [`Input::Leased`] were sent.
-    told: u64,
+    epoch: Epoch,
     /// The current session, kept for [`Registry::leave`].
     last: Option<Arc<dyn Session>>,
 }
@@ -97,15 +79,15 @@ impl Registry {
         announce: Announce,
         expiry: SessionExpiry,
         facts: UnboundedSender<Input>,
-        orders: UnboundedReceiver<Order>,
+        requests: UnboundedReceiver<(Epoch, RegistryRequest)>,
     ) -> Self {
         Self {
             backend,
             announce,
             expiry,
             facts,
-            orders,
-            told: 0,
+            requests,
+            epoch: 0,
             last: None,
         }
     }
@@ -152,19 +134,19 @@ impl Registry {
         loop {
             tokio::select! {
                 // Safe to cancel: `recv` and `join_next` lose no item.
-                Some(order) = self.orders.recv() => {
-                    if order.seen < began {
+                Some((epoch, request)) = self.requests.recv() => {
+                    if epoch < began {
                         continue;
                     }
                     let session = Arc::clone(&session);
-                    match order.task {
-                        Task::Commit(token, txn) => {
+                    match request {
+                        RegistryRequest::Commit { token, txn } => {
                             tasks.spawn(session.commit(token, txn));
                         }
-                        Task::Check => {
-                            tasks.spawn(session.check());
+                        RegistryRequest::ListKeys => {
+                            tasks.spawn(session.list_keys());
                         }
-                        Task::Reload => match session.reload().await {
+                        RegistryRequest::Reload => match session.reload().await {
                             Ok(fact @ Input::Leased { .. }) => {
                                 self.tell_leased(fact);
                             }
@@ -193,10 +175,10 @@ impl Registry {
         }
     }
 
-    fn tell_leased(&mut self, fact: Input) -> u64 {
-        self.told += 1;
+    fn tell_leased(&mut self, fact: Input) -> Epoch {
+        self.epoch += 1;
         self.tell(fact);
-        self.told
+        self.epoch
     }
 
     fn tell(&self, fact: Input) {

@@ -17,7 +17,9 @@ use crate::daemon::api::{self, Ask};
 use crate::daemon::file_sd;
 use crate::daemon::journal::Journal;
 use crate::daemon::systemd;
-use crate::decide::agent::{Agent as Machine, Effect, Input, Level, Now, Settings};
+use crate::decide::agent::{
+    Agent as Machine, Effect, Input, Level, Now, RegistryRequest, Settings,
+};
 use crate::decide::status::{Fault, Status};
 use crate::decide::work::Work;
 use crate::observe::docker::Engine;
@@ -25,7 +27,7 @@ use crate::observe::probe;
 use crate::registry::consul::{ConsulKv, ConsulServices};
 use crate::registry::zookeeper::ZooKeeper;
 use crate::registry::{
-    Announce, Backend, Etcd, LockKeeper, Order, Presence, Registry, SessionExpiry, Task, Upstreams,
+    Announce, Backend, Epoch, Etcd, LockKeeper, Presence, Registry, SessionExpiry, Upstreams,
 };
 use crate::rules::desired::{HostAddresses, Preference, Rules};
 use crate::settings::config::{self, Args, Config, StopPolicy};
@@ -217,7 +219,7 @@ async fn run(
     outside: Outside,
 ) {
     let (facts, inbox) = mpsc::unbounded_channel();
-    let (orders, todo) = mpsc::unbounded_channel();
+    let (requests, queued) = mpsc::unbounded_channel();
     let engine = Engine::new(&config, facts.clone());
     let node = match &config.node {
         Some(node) => node.clone(),
@@ -242,7 +244,7 @@ async fn run(
         config.publish_status,
         config.deciding.clone(),
     );
-    let mut registry = Registry::new(backend, announce, outside.expiry, facts.clone(), todo);
+    let mut registry = Registry::new(backend, announce, outside.expiry, facts.clone(), queued);
     let rules = rules(&config, &node);
     let settings = Settings {
         resync_ms: u64::try_from(config.resync.as_millis()).unwrap_or(u64::MAX),
@@ -252,8 +254,8 @@ async fn run(
     let mut agent_loop = Loop {
         machine,
         engine: engine.clone(),
-        orders,
-        seen: 0,
+        requests,
+        epoch: 0,
         began: Instant::now(),
         facts: facts.clone(),
         journal: outside.journal,
@@ -366,9 +368,9 @@ fn tell_nameless(publish: &watch::Sender<Status>, why: String) {
 struct Loop {
     machine: Machine,
     engine: Engine,
-    orders: mpsc::UnboundedSender<Order>,
+    requests: mpsc::UnboundedSender<(Epoch, RegistryRequest)>,
     /// Number of [`Input::Leased`] handled so far.
-    seen: u64,
+    epoch: Epoch,
     /// Zero of the machine's clock.
     began: Instant,
     /// Receives probe results.
@@ -428,7 +430,7 @@ impl Loop {
     }
 
     fn take(&mut self, fact: Input, effects: &mut Vec<Effect>) {
-        self.seen += u64::from(matches!(fact, Input::Leased { .. }));
+        self.epoch += u64::from(matches!(fact, Input::Leased { .. }));
         if matches!(fact, Input::EngineUp | Input::Listed { .. }) {
             // Addresses can change, and detecting them takes microseconds.
             let addresses = host::addresses(self.interface.as_deref(), &self.preference);
@@ -455,9 +457,8 @@ impl Loop {
         match effect {
             Effect::List { token } => self.engine.list(token),
             Effect::Inspect { token, id } => self.engine.inspect(token, id),
-            Effect::Commit { token, txn } => self.order(Task::Commit(token, txn)),
-            Effect::Check => self.order(Task::Check),
-            Effect::Reload => self.order(Task::Reload),
+            // Fails only during shutdown.
+            Effect::Registry(request) => drop(self.requests.send((self.epoch, request))),
             Effect::Probe { token, check } => {
                 let (engine, facts) = (self.engine.clone(), self.facts.clone());
                 tokio::spawn(async move {
@@ -478,14 +479,6 @@ impl Loop {
                 }
             }
         }
-    }
-
-    fn order(&self, task: Task) {
-        // The registry is gone only when everything stops.
-        let _ = self.orders.send(Order {
-            seen: self.seen,
-            task,
-        });
     }
 }
 

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use store_client::backoff::Backoff;
 
-pub use effect::{Effect, Level, Note};
+pub use effect::{Effect, Level, Note, RegistryRequest};
 pub use input::{Action, Event, Input, Inspected, Now, Secret, Summary, Token};
 
 use crate::decide::latency::Latency;

@@ -75,7 +75,7 @@ fn run(
                         answer: found,
                     });
                 }
-                Effect::Commit { token, .. } => {
+                Effect::Registry(RegistryRequest::Commit { token, .. }) => {
                     transactions += 1;
                     facts.push_back(Input::Committed {
                         token,

@@ -127,14 +127,18 @@ impl Story {
                 Effect::Inspect { token, id } => {
                     drop(self.open.insert(*token, format!("inspect {id}")));
                 }
-                Effect::Commit { token, .. } => drop(self.open.insert(*token, "commit".into())),
+                Effect::Registry(RegistryRequest::Commit { token, .. }) => {
+                    drop(self.open.insert(*token, "commit".into()));
+                }
                 Effect::Probe { token, check } => {
                     drop(
                         self.open
                             .insert(*token, format!("probe {}", check.instance)),
                     );
                 }
-                Effect::Check | Effect::Reload | Effect::Note(_) => {}
+                Effect::Registry(RegistryRequest::ListKeys)
+                | Effect::Registry(RegistryRequest::Reload)
+                | Effect::Note(_) => {}
             }
             writeln!(out, "{effect}").unwrap();
         }
@@ -430,7 +434,7 @@ fn an_adopted_record_that_differs_only_in_its_time_is_not_written_again() {
     let commits = |effects: &[Effect]| {
         effects
             .iter()
-            .filter(|effect| matches!(effect, Effect::Commit { .. }))
+            .filter(|effect| matches!(effect, Effect::Registry(RegistryRequest::Commit { .. })))
             .count()
     };
     assert_eq!(commits(&effects), 0, "{effects:?}");

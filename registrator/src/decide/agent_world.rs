@@ -166,15 +166,17 @@ impl World {
                 };
                 self.tell(Input::Inspected { token, id, answer });
             }
-            Effect::Commit { token, txn } => self.commit(token, &txn, fail),
-            Effect::Check => {
+            Effect::Registry(RegistryRequest::Commit { token, txn }) => {
+                self.commit(token, &txn, fail);
+            }
+            Effect::Registry(RegistryRequest::ListKeys) => {
                 if self.store_up {
                     let leased = self.keys.iter().filter(|(_, held)| held.leased);
                     let keys = leased.map(|(key, _)| key.clone()).collect();
                     self.tell(Input::OnLease(keys));
                 }
             }
-            Effect::Reload => self.lease(),
+            Effect::Registry(RegistryRequest::Reload) => self.lease(),
             Effect::Note(_) | Effect::Probe { .. } => {}
         }
     }
@@ -269,7 +271,9 @@ impl World {
             self.open.retain(|effect| {
                 !matches!(
                     effect,
-                    Effect::Commit { .. } | Effect::Check | Effect::Reload
+                    Effect::Registry(RegistryRequest::Commit { .. })
+                        | Effect::Registry(RegistryRequest::ListKeys)
+                        | Effect::Registry(RegistryRequest::Reload)
                 )
             });
             self.tell(Input::StoreAway { why: "gone".into() });

@@ -48,7 +48,7 @@ pub(crate) trait Session: Send + Sync {
     fn commit(self: Arc<Self>, token: Token, txn: Txn) -> BoxFuture<'static, Outcome>;
 
     /// Lists the session's keys. Returns [`Input::OnLease`] or [`Input::Hidden`].
-    fn check(self: Arc<Self>) -> BoxFuture<'static, Outcome>;
+    fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome>;
 
     /// Publishes the agent's status, if the registry supports that.
     fn say(self: Arc<Self>, value: String) -> BoxFuture<'static, Outcome> {

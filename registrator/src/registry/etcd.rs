@@ -238,8 +238,8 @@ impl Session for EtcdSession {
         commit(self, token, txn).boxed()
     }
 
-    fn check(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
-        check(self).boxed()
+    fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
+        list_keys(self).boxed()
     }
 
     fn say(self: Arc<Self>, value: String) -> BoxFuture<'static, Outcome> {
@@ -477,7 +477,7 @@ async fn say(session: Arc<EtcdSession>, value: String) -> Outcome {
     }
 }
 
-async fn check(session: Arc<EtcdSession>) -> Outcome {
+async fn list_keys(session: Arc<EtcdSession>) -> Outcome {
     let own = |key: &String| session.presence.is_own(key.as_bytes());
     let text = |key: Vec<u8>| String::from_utf8(key).ok().filter(|key| !own(key));
     let left = match &session.terms.left {

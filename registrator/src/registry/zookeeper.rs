@@ -466,7 +466,7 @@ impl Session for ZooKeeperSession {
         async move { Self::commit(&self, token, txn).await }.boxed()
     }
 
-    fn check(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
+    fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
         async move {
             match self.ours().await {
                 Ok(held) => Outcome::Done(Input::OnLease(

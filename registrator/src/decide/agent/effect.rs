@@ -19,21 +19,24 @@ pub enum Effect {
         /// Full id of the container.
         id: String,
     },
-    /// Commit one transaction, every put on the agent's lease.
-    Commit {
-        token: Token,
-        txn: Txn,
-    },
-    /// List the keys on the lease; answered by [`super::Input::OnLease`].
-    Check,
-    /// Read everything on the lease again; answered by [`super::Input::Leased`].
-    Reload,
+    Registry(RegistryRequest),
     /// Run a health check; answered by [`super::Input::Probed`].
     Probe {
         token: Token,
         check: Box<Check>,
     },
     Note(Note),
+}
+
+/// A request that the current registry session executes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RegistryRequest {
+    /// Commit one transaction, every put on the agent's lease.
+    Commit { token: Token, txn: Txn },
+    /// List the keys on the lease; answered by [`super::Input::OnLease`].
+    ListKeys,
+    /// Read everything on the lease again; answered by [`super::Input::Leased`].
+    Reload,
 }
 
 /// A log line.
@@ -58,7 +61,7 @@ impl fmt::Display for Effect {
         match self {
             Self::List { token } => write!(f, "list #{token}"),
             Self::Inspect { token, id } => write!(f, "inspect #{token} {id}"),
-            Self::Check => write!(f, "check"),
+            Self::Registry(RegistryRequest::ListKeys) => write!(f, "check"),
             Self::Probe { token, check } => {
                 let name = check.terms.question.name();
                 write!(
@@ -67,7 +70,7 @@ impl fmt::Display for Effect {
                     check.instance, check.at
                 )
             }
-            Self::Reload => write!(f, "reload"),
+            Self::Registry(RegistryRequest::Reload) => write!(f, "reload"),
             Self::Note(note) => {
                 let level = if note.level == Level::Warn {
                     "warn"
@@ -76,7 +79,7 @@ impl fmt::Display for Effect {
                 };
                 write!(f, "{level}: {}: {}", note.subject, note.text)
             }
-            Self::Commit { token, txn } => {
+            Self::Registry(RegistryRequest::Commit { token, txn }) => {
                 write!(f, "commit #{token}")?;
                 for write in &txn.writes {
                     let guard = write.guard;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::decided::Decided;
-use super::effect::{Effect, Level};
+use super::effect::{Effect, Level, RegistryRequest};
 use super::input::{Now, Secret, Token};
 use super::stored::Stored;
 use super::timers::Timer;
@@ -236,7 +236,7 @@ impl Agent {
     pub(super) fn check_lease(&mut self, effects: &mut Vec<Effect>) {
         if self.lease.is_some() && self.flights.is_empty() && !self.reloading {
             self.checking = Some(self.ordered);
-            effects.push(Effect::Check);
+            effects.push(Effect::Registry(RegistryRequest::ListKeys));
         }
     }
 
@@ -259,7 +259,7 @@ impl Agent {
         if self.reload_due && self.flights.is_empty() && !self.reloading {
             self.reload_due = false;
             self.reloading = true;
-            effects.push(Effect::Reload);
+            effects.push(Effect::Registry(RegistryRequest::Reload));
         }
         while !self.reloading && !self.reload_due && self.flights.len() < COMMITS_MAX {
             let Some(id) = self.to_write.pop_front() else {
@@ -309,7 +309,7 @@ impl Agent {
             why,
         };
         self.flights.insert(token, flight);
-        effects.push(Effect::Commit { token, txn });
+        effects.push(Effect::Registry(RegistryRequest::Commit { token, txn }));
     }
 
     /// Called when the store is up to date for a container. Releases unused keys, and forgets the container if it has

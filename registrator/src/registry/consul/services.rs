@@ -392,7 +392,7 @@ impl Session for ConsulSession {
         async move { Self::commit(&self, token, txn).await }.boxed()
     }
 
-    fn check(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
+    fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
         async move {
             match self.ours().await {
                 Ok((ours, left)) => {

@@ -5,7 +5,7 @@ mod session;
 
 use std::time::Duration;
 
-use registrator::decide::agent::{Agent, Effect, Input, Now, Settings};
+use registrator::decide::agent::{Agent, Effect, Input, Now, RegistryRequest, Settings};
 use registrator::rules::desired::Rules;
 use registrator_catalog::layout::{Kind, Layout};
 use store_client::backoff::Backoff;
@@ -251,9 +251,11 @@ impl Registrar {
         match effect {
             Effect::List { token } => self.ask_engine(desk, Question::List(token)),
             Effect::Inspect { token, id } => self.ask_engine(desk, Question::Inspect(token, id)),
-            Effect::Commit { token, txn } => self.commit(desk, token, &txn),
-            Effect::Check => self.check_lease(desk),
-            Effect::Reload => self.reload(desk),
+            Effect::Registry(RegistryRequest::Commit { token, txn }) => {
+                self.commit(desk, token, &txn);
+            }
+            Effect::Registry(RegistryRequest::ListKeys) => self.check_lease(desk),
+            Effect::Registry(RegistryRequest::Reload) => self.reload(desk),
             Effect::Note(note) => {
                 desk.world
                     .say(|| format!("registrator {}: {}: {}", self.site, note.subject, note.text));
