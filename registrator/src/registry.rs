@@ -5,6 +5,7 @@
 mod announce;
 mod backend;
 pub mod consul;
+mod error;
 mod etcd;
 mod identity;
 pub(crate) mod override_store;
@@ -23,7 +24,8 @@ use crate::decide::agent::{Input, RegistryRequest};
 use crate::system::clock::rand_seed;
 pub(crate) use announce::Announce;
 pub(crate) use backend::Backend;
-use backend::{Opened, Outcome, Over, Session};
+use backend::{Opened, Session};
+pub(crate) use error::RegistryError;
 pub(crate) use etcd::{Etcd, LockKeeper, LockTable, Presence};
 pub(crate) use override_store::OverrideStore;
 pub(crate) use upstreams::Upstreams;
@@ -96,23 +98,26 @@ impl Registry {
     pub(crate) async fn run(&mut self) {
         let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, rand_seed());
         loop {
-            let over = match self.backend.open().await {
+            let error = match self.backend.open().await {
                 Ok(opened) => {
                     backoff.reset();
-                    Over::from(self.session(opened).await)
+                    self.session(opened).await
                 }
-                Err(over) => over,
+                Err(error) => error,
             };
             self.last = None;
             self.expiry.set(None);
-            self.tell(Input::StoreAway { why: over.why });
-            tokio::time::sleep(backoff.delay().max(over.wait)).await;
+            self.tell(Input::StoreAway {
+                why: error.to_string(),
+                standby: error.is_standby(),
+            });
+            tokio::time::sleep(backoff.delay().max(error.retry_after())).await;
         }
     }
 
     /// Ends the current session, if any. With `revoke`, all keys are deleted immediately. Otherwise they stay until
     /// their TTL expires, and the next agent can adopt them without waiting.
-    pub(crate) async fn leave(&self, revoke: bool) -> Result<(), String> {
+    pub(crate) async fn leave(&self, revoke: bool) -> Result<(), RegistryError> {
         match &self.last {
             Some(session) => session.leave(revoke).await,
             None => Ok(()),
@@ -120,17 +125,16 @@ impl Registry {
     }
 
     /// Runs one session and returns why it ended.
-    async fn session(&mut self, opened: Opened) -> String {
+    async fn session(&mut self, opened: Opened) -> RegistryError {
         let session = opened.session;
         self.last = Some(Arc::clone(&session));
-        if let Some(overrides) = opened.overrides {
-            self.tell(overrides);
-        }
+        self.tell(opened.overrides);
         self.announce.begin(&opened.held);
         let began = self.tell_leased(opened.held);
         let (expiry, facts) = (self.expiry.clone(), self.facts.clone());
         let mut hold = session.hold(&expiry, &facts);
-        let mut tasks: JoinSet<Outcome> = JoinSet::new();
+        let mut tasks = JoinSet::new();
+        let mut announcements = JoinSet::new();
         loop {
             tokio::select! {
                 // Safe to cancel: `recv` and `join_next` lose no item.
@@ -156,18 +160,22 @@ impl Registry {
                     }
                 }
                 Some(done) = tasks.join_next() => match done {
-                    Ok(Outcome::Done(fact)) => {
+                    Ok(Ok(fact)) => {
                         self.announce.heard(&fact);
                         self.tell(fact);
                     }
-                    Ok(Outcome::Said) => {}
-                    Ok(Outcome::Unsaid(why)) => self.announce.refused(&why),
-                    Ok(Outcome::Over(why)) => return why,
-                    Err(error) => return error.to_string(),
+                    Ok(Err(error)) => return error,
+                    Err(error) => return RegistryError::Failed(error.to_string()),
+                },
+                Some(done) = announcements.join_next() => match done {
+                    Ok(Ok(())) => {}
+                    Ok(Err(RegistryError::Rejected(why))) => self.announce.refused(&why),
+                    Ok(Err(error)) => return error,
+                    Err(error) => return RegistryError::Failed(error.to_string()),
                 },
                 // Safe to cancel: it only waits.
                 value = self.announce.due() => {
-                    tasks.spawn(Arc::clone(&session).say(value));
+                    announcements.spawn(Arc::clone(&session).say(value));
                 }
                 // Safe to cancel: it is polled to its end, or dropped with the session.
                 why = &mut hold => return why,

@@ -81,6 +81,8 @@ pub struct Agent {
     lease: Option<i64>,
     /// Why the store is unavailable; meaningful while `lease` is `None`.
     store_down: String,
+    /// Whether the last session failed because another agent has this node.
+    standby: bool,
     /// The data that this user may not read from the registry, with the error.
     hidden: BTreeMap<Secret, String>,
     /// Whether overrides were read once.
@@ -139,6 +141,7 @@ impl Agent {
             asked: 0,
             lease: None,
             store_down: "not connected yet".to_owned(),
+            standby: false,
             hidden: BTreeMap::new(),
             knows_overrides: false,
             held: BTreeMap::new(),
@@ -202,7 +205,7 @@ impl Agent {
             } => self.leased(now, lease, adopted, held, effects),
             Input::Hidden { what, why } => self.is_hidden(what, why, effects),
             Input::OnLease(keys) => self.on_lease(&keys),
-            Input::StoreAway { why } => self.store_away(why, effects),
+            Input::StoreAway { why, standby } => self.store_away(why, standby, effects),
             Input::Committed { token, revision } => self.committed(now, token, revision, effects),
             Input::Conflicted { token, actual } => self.conflicted(token, actual, effects),
             Input::CommitFailed { token, why } => self.commit_failed(now, token, why, effects),

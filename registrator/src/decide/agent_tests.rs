@@ -280,7 +280,10 @@ impl Story {
             "on-lease" => Input::OnLease(rest.iter().map(|key| (*key).to_owned()).collect()),
             "store-away" => {
                 self.open.retain(|_, asked| asked != "commit");
-                Input::StoreAway { why: text() }
+                Input::StoreAway {
+                    why: text(),
+                    standby: false,
+                }
             }
             "committed" => {
                 self.revision += 1;
@@ -533,5 +536,24 @@ impl Agent {
                 assert!(self.flights.contains_key(&token), "{id} waits for #{token}");
             }
         }
+    }
+}
+
+#[test]
+fn the_standby_hint_does_not_depend_on_the_error_text() {
+    for (why, standby) in [("taken", true), ("another agent", false)] {
+        let settings = Settings {
+            resync_ms: 1,
+            seed: 1,
+        };
+        let mut agent = Agent::new(Rules::new("n", Vec::new()), settings);
+        let now = Now {
+            mono_ms: 0,
+            wall_nanos: 0,
+        };
+        let why = why.to_owned();
+        agent.step(now, Input::StoreAway { why, standby }, &mut Vec::new());
+        let hint = agent.status().faults.pop().unwrap().hint.unwrap();
+        assert_eq!(hint.contains("--takeover"), standby, "{hint}");
     }
 }

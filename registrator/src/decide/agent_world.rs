@@ -276,7 +276,10 @@ impl World {
                         | Effect::Registry(RegistryRequest::Reload)
                 )
             });
-            self.tell(Input::StoreAway { why: "gone".into() });
+            self.tell(Input::StoreAway {
+                why: "gone".into(),
+                standby: false,
+            });
             if self.roll(2) == 0 {
                 self.lease_lives = false;
                 self.keys.retain(|_, held| !held.leased);
@@ -482,7 +485,10 @@ fn any_input() -> impl Strategy<Value = Input> {
             }
         }),
         prop::collection::vec("/s/web/n:[ab]:80", 0..3).prop_map(Input::OnLease),
-        why.clone().prop_map(|why| Input::StoreAway { why }),
+        why.clone().prop_map(|why| Input::StoreAway {
+            why,
+            standby: false
+        }),
         (token.clone(), any::<i64>())
             .prop_map(|(token, revision)| Input::Committed { token, revision }),
         (token.clone(), prop::collection::vec(entry, 0..4)).prop_map(|(token, actual)| {

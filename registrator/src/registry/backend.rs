@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::{OverrideStore, SessionExpiry};
+use super::{OverrideStore, RegistryError, SessionExpiry};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::Txn;
 
@@ -20,7 +19,7 @@ use crate::decide::plan::Txn;
 /// otherwise the backend reports [`Input::Hidden`]. Each backend documents its proof.
 pub(crate) trait Backend: Send + Sync {
     /// Opens a session: claims this node and reads its keys. Does not retry.
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, Over>>;
+    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>>;
 
     /// Reads this node's keys under the prefixes `roots`, without opening a session. A registry that cannot return full
     /// values returns the value from `wanted` if it matches.
@@ -28,16 +27,16 @@ pub(crate) trait Backend: Send + Sync {
         &'a mut self,
         roots: &'a [String],
         wanted: &'a BTreeMap<String, String>,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>>;
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>>;
 
-    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>>;
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, RegistryError>>;
 }
 
 /// A new session and the initial inputs for the agent.
 pub(crate) struct Opened {
     pub(crate) session: Arc<dyn Session>,
     /// [`Input::Overrides`], or [`Input::Hidden`] when this user may not read them.
-    pub(crate) overrides: Option<Input>,
+    pub(crate) overrides: Input,
     /// [`Input::Leased`].
     pub(crate) held: Input,
 }
@@ -50,50 +49,25 @@ pub(crate) trait Session: Send + Sync {
     /// Lists the session's keys. Returns [`Input::OnLease`] or [`Input::Hidden`].
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome>;
 
-    /// Publishes the agent's status, if the registry supports that.
-    fn say(self: Arc<Self>, value: String) -> BoxFuture<'static, Outcome> {
+    /// Publishes the agent's status, if the registry supports that. [`RegistryError::Rejected`] ends only the publishing.
+    fn say(self: Arc<Self>, value: String) -> BoxFuture<'static, Result<(), RegistryError>> {
         drop(value);
-        std::future::ready(Outcome::Said).boxed()
+        std::future::ready(Ok(())).boxed()
     }
 
     /// Reads the session's keys with their values. Returns [`Input::Leased`] or [`Input::Hidden`].
-    fn reload(&self) -> BoxFuture<'_, Result<Input, String>>;
+    fn reload(&self) -> BoxFuture<'_, Outcome>;
 
     /// Keeps the session alive, updates `expiry`, and sends changed overrides. Returns why the session ended.
     fn hold<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
-    ) -> BoxFuture<'a, String>;
+    ) -> BoxFuture<'a, RegistryError>;
 
     /// Releases the node. With `revoke`, also deletes the session's keys.
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), String>>;
+    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>>;
 }
 
-/// How a task ended.
-pub(crate) enum Outcome {
-    /// The agent is told.
-    Done(Input),
-    /// So badly that the session is over.
-    Over(String),
-    /// What the agent says about itself stands in the registry, or another agent speaks for the node.
-    Said,
-    /// It must not stand there.
-    Unsaid(String),
-}
-
-/// Why a session ended, or did not begin.
-pub(crate) struct Over {
-    pub(crate) why: String,
-    /// Time before the next try makes sense.
-    pub(crate) wait: Duration,
-}
-
-impl From<String> for Over {
-    fn from(why: String) -> Self {
-        Self {
-            why,
-            wait: Duration::ZERO,
-        }
-    }
-}
+/// The input that answers the agent's request, or the error that ends the session.
+pub(crate) type Outcome = Result<Input, RegistryError>;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use store_transport::dial::Target;
 
+use crate::registry::RegistryError;
 pub(crate) use kv::ConsulKv;
 pub use rate_limit::RateLimit;
 pub(crate) use services::ConsulServices;
@@ -53,7 +54,7 @@ async fn stay_alive<'a>(
     ttl: Duration,
     mut heard: impl FnMut(Duration) + Send,
     mut sign: impl FnMut() -> BoxFuture<'a, Result<(), Refusal>> + Send,
-) -> String {
+) -> RegistryError {
     let mut last = tokio::time::Instant::now();
     loop {
         let begun = tokio::time::Instant::now();
@@ -73,7 +74,7 @@ async fn stay_alive<'a>(
 /// Why a renewal failed.
 enum Refusal {
     /// The session or check no longer exists.
-    Over(String),
+    Over(RegistryError),
     /// The request failed and can be retried.
-    Unheard(String),
+    Unheard(RegistryError),
 }

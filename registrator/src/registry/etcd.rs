@@ -24,9 +24,9 @@ use store_client::lease::{Ended, Lease, LeaseError, LeaseId, Taken};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
 
-use super::backend::{Backend, Opened, Outcome, Over, Session};
-use super::override_store::{Unread, hidden, hidden_keys};
-use super::{CALL_TIMEOUT, OverrideStore, SessionExpiry, Upstreams};
+use super::backend::{Backend, Opened, Outcome, Session};
+use super::override_store::{hidden, hidden_keys};
+use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry, Upstreams};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, OPS_MAX, Txn};
 use call::call;
@@ -34,7 +34,6 @@ use left::Left;
 pub(crate) use locks::{LockKeeper, LockTable};
 use override_store::{EtcdOverrides, lacks_right};
 pub(crate) use presence::Presence;
-use presence::Refused;
 
 pub(crate) struct Etcd {
     connector: Connector,
@@ -78,7 +77,7 @@ impl Etcd {
         self
     }
 
-    async fn begin(&mut self) -> Result<Opened, Over> {
+    async fn begin(&mut self) -> Result<Opened, RegistryError> {
         if std::mem::take(&mut self.used) {
             self.connector.failed();
         }
@@ -86,7 +85,7 @@ impl Etcd {
             .connector
             .connect()
             .await
-            .map_err(|error| error.whole())?;
+            .map_err(|error| RegistryError::Failed(error.whole()))?;
         self.used = true;
         let client = connection.client;
         let terms = Terms {
@@ -96,29 +95,23 @@ impl Etcd {
         };
         // Take the lease first, because the presence key is attached to it. Renewals start only once that key is ours.
         let lease = terms.take(&client).await?.lease;
-        let present = match self.presence.claim(&client, lease.id).await {
-            Ok(present) => present,
-            Err(Refused::Failed(why)) => return Err(why.into()),
-            Err(Refused::Taken(why)) => {
-                let wait = lease.ttl / 3;
-                return Err(Over { why, wait });
-            }
-        };
+        let present = self.presence.claim(&client, &lease).await?;
         // Read again: during the wait, the lease may have expired or the other agent may have written.
         let (taken, held) = terms.read(&client, &self.presence).await?;
         let held = match held {
             // Continue as if there were no keys: wanted keys are rewritten, nothing is deleted, and the lease stays
             // alive.
-            Err(Unread::Hidden(_)) => Vec::new(),
-            held => held.map_err(String::from)?,
+            Err(RegistryError::Denied(_)) => Vec::new(),
+            held => held?,
         };
         let held = leased(&taken, held);
         let (overrides, seen) = overrides_of(&client).await?;
         // Load the locks before the first write, or a route that another service owns would be served briefly.
-        if let Some(locks) = &self.locks
-            && let Err(Unread::Failed(why)) = locks.load(&client).await
-        {
-            return Err(why.into());
+        if let Some(locks) = &self.locks {
+            match locks.load(&client).await {
+                Ok(_) | Err(RegistryError::Denied(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
         let session = EtcdSession {
             locks: self.locks.clone(),
@@ -131,14 +124,14 @@ impl Etcd {
         };
         Ok(Opened {
             session: Arc::new(session),
-            overrides: Some(overrides),
+            overrides,
             held,
         })
     }
 }
 
 impl Backend for Etcd {
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, Over>> {
+    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>> {
         self.begin().boxed()
     }
 
@@ -146,18 +139,17 @@ impl Backend for Etcd {
         &'a mut self,
         roots: &'a [String],
         wanted: &'a BTreeMap<String, String>,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>> {
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
             let connection = self.connector.connect().await;
-            let client = connection.map_err(|error| error.to_string())?.client;
+            let client = connection
+                .map_err(|error| RegistryError::Failed(error.to_string()))?
+                .client;
             let lease = Lease {
                 id: self.lease,
                 ttl: Duration::ZERO,
             };
-            let on_lease = lease
-                .keys(&client)
-                .await
-                .map_err(|error| error.to_string())?;
+            let on_lease = lease.keys(&client).await?;
             let mut keys = on_lease.unwrap_or_default();
             keys.retain(|key| roots.iter().any(|root| key.starts_with(root.as_bytes())));
             keys.extend(wanted.keys().map(|key| key.clone().into_bytes()));
@@ -172,10 +164,12 @@ impl Backend for Etcd {
         .boxed()
     }
 
-    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>> {
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, RegistryError>> {
         async {
             let connection = self.connector.connect().await;
-            let client = connection.map_err(|error| error.to_string())?.client;
+            let client = connection
+                .map_err(|error| RegistryError::Failed(error.to_string()))?
+                .client;
             let words: Box<dyn OverrideStore> = Box::new(EtcdOverrides(client));
             Ok(words)
         }
@@ -184,7 +178,7 @@ impl Backend for Etcd {
 }
 
 /// The keys attached to a lease, with their values.
-type Hanging = Result<Vec<(String, Held)>, Unread>;
+type Hanging = Result<Vec<(String, Held)>, RegistryError>;
 
 /// The lease to take, and further keys to adopt.
 #[derive(Clone, Debug)]
@@ -195,16 +189,19 @@ struct Terms {
 }
 
 impl Terms {
-    async fn take(&self, client: &Client) -> Result<Taken, String> {
-        let taken = Lease::take(client, self.lease, self.ttl_seconds).await;
-        taken.map_err(|error| error.to_string())
+    async fn take(&self, client: &Client) -> Result<Taken, RegistryError> {
+        Ok(Lease::take(client, self.lease, self.ttl_seconds).await?)
     }
 
     /// Takes the lease and reads its keys.
-    async fn read(&self, client: &Client, presence: &Presence) -> Result<(Taken, Hanging), String> {
+    async fn read(
+        &self,
+        client: &Client,
+        presence: &Presence,
+    ) -> Result<(Taken, Hanging), RegistryError> {
         let taken = self.take(client).await?;
         let held = match &taken.hidden {
-            Some(why) => Err(Unread::Hidden(why.clone())),
+            Some(why) => Err(RegistryError::Denied(why.clone())),
             None => {
                 let keys = taken.keys.iter().filter(|key| !presence.is_own(key));
                 read_keys(client, self.lease, keys).await
@@ -242,15 +239,15 @@ impl Session for EtcdSession {
         list_keys(self).boxed()
     }
 
-    fn say(self: Arc<Self>, value: String) -> BoxFuture<'static, Outcome> {
+    fn say(self: Arc<Self>, value: String) -> BoxFuture<'static, Result<(), RegistryError>> {
         say(self, value).boxed()
     }
 
-    fn reload(&self) -> BoxFuture<'_, Result<Input, String>> {
+    fn reload(&self) -> BoxFuture<'_, Outcome> {
         async {
             let (taken, held) = self.terms.read(&self.client, &self.presence).await?;
             match held {
-                Err(Unread::Hidden(why)) => Ok(hidden_keys(why)),
+                Err(RegistryError::Denied(why)) => Ok(hidden_keys(why)),
                 held => Ok(leased(&taken, held?)),
             }
         }
@@ -261,7 +258,7 @@ impl Session for EtcdSession {
         &'a self,
         expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
-    ) -> BoxFuture<'a, String> {
+    ) -> BoxFuture<'a, RegistryError> {
         async {
             let mut watching = match self.overrides {
                 None => None,
@@ -281,7 +278,7 @@ impl Session for EtcdSession {
                     // Safe to cancel: `message` loses no item.
                     Some(said) = next(&mut watching) => {
                         if said.is_err() {
-                            return "the watch on overrides broke".to_owned();
+                            return RegistryError::Failed("the watch on overrides failed".to_owned());
                         }
                         match overrides_of(&self.client).await {
                             // Fails only during shutdown.
@@ -301,8 +298,8 @@ impl Session for EtcdSession {
                     }
                     // Safe to cancel: it is polled to its end, or dropped with the session.
                     ended = &mut hold => return match ended {
-                        Ended::Lost => "the lease expired".to_owned(),
-                        Ended::Broken(why) => why,
+                        Ended::Lost => RegistryError::LeaseExpired,
+                        Ended::Broken(why) => RegistryError::Failed(why),
                     },
                 }
             }
@@ -310,11 +307,10 @@ impl Session for EtcdSession {
         .boxed()
     }
 
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if revoke {
-                let revoked = self.lease.revoke(&self.client).await;
-                return revoked.map_err(|error| error.to_string());
+                return Ok(self.lease.revoke(&self.client).await?);
             }
             if let Some(revision) = self.present {
                 self.presence.leave(&self.client, revision).await;
@@ -338,11 +334,11 @@ fn leased(taken: &Taken, held: Vec<(String, Held)>) -> Input {
 
 /// Reads the overrides and their revision; [`Input::Hidden`] if access is denied. A successful response is complete:
 /// the store rejects a range unless the user may read all of it (etcd documentation, "Role-based access control").
-async fn overrides_of(client: &Client) -> Result<(Input, Option<i64>), String> {
+async fn overrides_of(client: &Client) -> Result<(Input, Option<i64>), RegistryError> {
     let options = GetOptions::new().with_prefix();
     let mut kv = client.kv_client();
     let found = match call(kv.get(overrides::PREFIX, Some(options))).await {
-        Err(Unread::Hidden(why)) => return Ok((hidden(why), None)),
+        Err(RegistryError::Denied(why)) => return Ok((hidden(why), None)),
         found => found?,
     };
     let entries = found
@@ -357,12 +353,12 @@ async fn overrides_of(client: &Client) -> Result<(Input, Option<i64>), String> {
 }
 
 /// Changes of the overrides after `revision`.
-async fn watch(client: &Client, revision: i64) -> Result<WatchStream, String> {
+async fn watch(client: &Client, revision: i64) -> Result<WatchStream, RegistryError> {
     let options = WatchOptions::new()
         .with_prefix()
         .with_start_revision(revision + 1);
     let mut watcher = client.watch_client();
-    Ok(call(watcher.watch(overrides::PREFIX, Some(options))).await?)
+    call(watcher.watch(overrides::PREFIX, Some(options))).await
 }
 
 impl EtcdSession {
@@ -419,14 +415,14 @@ async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
         .or_else(reads);
     let mut kv = session.client.kv_client();
     match timeout(CALL_TIMEOUT, kv.txn(request)).await {
-        Ok(Ok(answer)) if answer.succeeded() => Outcome::Done(Input::Committed {
+        Ok(Ok(answer)) if answer.succeeded() => Ok(Input::Committed {
             token,
             revision: answer
                 .header()
                 .map_or(0, etcd_client::ResponseHeader::revision),
         }),
         Ok(Ok(answer)) if session.is_replaced(&answer.op_responses()) => {
-            Outcome::Over("another agent has taken over this node".to_owned())
+            Err(RegistryError::TakenOver)
         }
         Ok(Ok(answer)) => {
             let keys = txn.writes.into_iter().map(|write| write.key);
@@ -434,25 +430,23 @@ async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
                 .zip(answer.op_responses())
                 .map(|(key, response)| (key, held(&response, lease)))
                 .collect();
-            Outcome::Done(Input::Conflicted { token, actual })
+            Ok(Input::Conflicted { token, actual })
         }
         Ok(Err(error)) => {
             let why = failure::describe(&error);
             match failure::classify(&error) {
-                Class::Unreachable | Class::LeaseGone => Outcome::Over(why),
+                Class::Unreachable | Class::LeaseGone => Err(RegistryError::Failed(why)),
                 Class::Busy | Class::Forbidden | Class::Refused => {
-                    Outcome::Done(Input::CommitFailed { token, why })
+                    Ok(Input::CommitFailed { token, why })
                 }
             }
         }
-        Err(_) => Outcome::Over(format!(
-            "no answer to a transaction within {CALL_TIMEOUT:?}"
-        )),
+        Err(_) => Err(RegistryError::Timeout("transaction")),
     }
 }
 
 /// Publishes the agent's status, guarded by the presence key.
-async fn say(session: Arc<EtcdSession>, value: String) -> Outcome {
+async fn say(session: Arc<EtcdSession>, value: String) -> Result<(), RegistryError> {
     let guard = session
         .present
         .map(|revision| session.presence.guard(revision));
@@ -463,17 +457,17 @@ async fn say(session: Arc<EtcdSession>, value: String) -> Outcome {
     let mut kv = session.client.kv_client();
     match timeout(CALL_TIMEOUT, kv.txn(request)).await {
         // A failed guard is detected and reported by the next commit.
-        Ok(Ok(_)) => Outcome::Said,
+        Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => {
             let why = failure::describe(&error);
             match failure::classify(&error) {
-                Class::Unreachable | Class::LeaseGone => Outcome::Over(why),
+                Class::Unreachable | Class::LeaseGone => Err(RegistryError::Failed(why)),
                 // Published again with the next change.
-                Class::Busy => Outcome::Said,
-                Class::Forbidden | Class::Refused => Outcome::Unsaid(why),
+                Class::Busy => Ok(()),
+                Class::Forbidden | Class::Refused => Err(RegistryError::Rejected(why)),
             }
         }
-        Err(_) => Outcome::Over(format!("no answer to a put within {CALL_TIMEOUT:?}")),
+        Err(_) => Err(RegistryError::Timeout("put")),
     }
 }
 
@@ -481,25 +475,21 @@ async fn list_keys(session: Arc<EtcdSession>) -> Outcome {
     let own = |key: &String| session.presence.is_own(key.as_bytes());
     let text = |key: Vec<u8>| String::from_utf8(key).ok().filter(|key| !own(key));
     let left = match &session.terms.left {
-        Some(left) => left.keys(&session.client).await,
-        None => Ok(Vec::new()),
-    };
-    let left = match left {
-        Ok(left) => left,
-        Err(why) => return Outcome::Over(why),
+        Some(left) => left.keys(&session.client).await?,
+        None => Vec::new(),
     };
     match session.lease.keys(&session.client).await {
         Ok(Some(keys)) => {
             let keys = keys.into_iter().filter_map(text);
-            Outcome::Done(Input::OnLease(keys.chain(left).collect()))
+            Ok(Input::OnLease(keys.chain(left).collect()))
         }
-        Ok(None) => Outcome::Over("the lease expired".to_owned()),
+        Ok(None) => Err(RegistryError::LeaseExpired),
         // Since 3.4.26 and 3.5.9, etcd lists a lease's keys only for a user who may read them all. The lease and its
         // registrations are still alive.
         Err(LeaseError::Failed { source, reason, .. }) if lacks_right(&source) => {
-            Outcome::Done(hidden_keys(reason))
+            Ok(hidden_keys(reason))
         }
-        Err(error) => Outcome::Over(error.to_string()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -508,7 +498,7 @@ async fn read_keys(
     client: &Client,
     lease: LeaseId,
     keys: impl Iterator<Item = &Vec<u8>>,
-) -> Result<Vec<(String, Held)>, Unread> {
+) -> Result<Vec<(String, Held)>, RegistryError> {
     let mut names: Vec<&str> = keys
         .filter_map(|key| std::str::from_utf8(key).ok())
         .collect();

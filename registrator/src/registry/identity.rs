@@ -1,7 +1,11 @@
 //! The identity of an agent process, stored in the presence key
 //! so that another agent can look it up in the process table.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
+
+use crate::registry::RegistryError;
 
 /// Prefix of the presence keys.
 pub(super) const PREFIX: &str = "/muster/agents/";
@@ -46,9 +50,7 @@ impl Identity {
         // A process has one agent for one node, so an earlier one of this process is gone.
         visible.then(|| self.pid == own.pid || started_at(self.pid) != Some(self.ticks))
     }
-}
 
-impl Identity {
     /// Succeeds if this process may replace `other` as the agent of `node`: `other` has exited, or `takeover` is set
     /// (which is then cleared). If `other` is not visible from here, the caller must wait for its session to expire.
     pub(super) fn follow(
@@ -56,7 +58,8 @@ impl Identity {
         other: &Self,
         node: &str,
         takeover: &mut bool,
-    ) -> Result<(), String> {
+        ttl: Duration,
+    ) -> Result<(), RegistryError> {
         if std::mem::take(takeover) {
             tracing::warn!("taking over from process {} on {}", other.pid, other.host);
             return Ok(());
@@ -64,10 +67,17 @@ impl Identity {
         if other.has_ended(self) == Some(true) {
             return Ok(());
         }
-        Err(format!(
-            "another agent speaks for node {node}: process {} on {}",
-            other.pid, other.host
-        ))
+        Err(other.node_taken(node, ttl))
+    }
+
+    /// The error for an agent that finds this process active for `node`. It retries after a third of the TTL.
+    pub(super) fn node_taken(&self, node: &str, ttl: Duration) -> RegistryError {
+        RegistryError::NodeTaken {
+            node: node.to_owned(),
+            pid: self.pid,
+            host: self.host.clone(),
+            retry_after: ttl / 3,
+        }
     }
 }
 

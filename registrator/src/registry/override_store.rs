@@ -11,38 +11,16 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::sleep;
 
 use crate::decide::agent::{Input, Secret};
+use crate::registry::RegistryError;
 use crate::system::clock::wall_nanos;
 
 /// 10 s: the retry interval after a failure, and the polling interval without a watch.
 pub(super) const AGAIN: Duration = Duration::from_secs(10);
 
-/// Why something was not read. "You may not" and "not now" never mean that there is nothing.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Unread {
-    /// The registry does not let this user read it, or not all of it, or does not say whether it does.
-    Hidden(String),
-    /// It did not answer.
-    Failed(String),
-}
-
-impl From<String> for Unread {
-    fn from(why: String) -> Self {
-        Self::Failed(why)
-    }
-}
-
-impl From<Unread> for String {
-    fn from(unread: Unread) -> Self {
-        match unread {
-            Unread::Hidden(why) | Unread::Failed(why) => why,
-        }
-    }
-}
-
 /// Access to the overrides in one registry.
 pub(crate) trait OverrideStore: Send + Sync {
     /// Reads all overrides by key. Fails if the result could be incomplete.
-    fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, Unread>>;
+    fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, RegistryError>>;
 
     /// Writes an override that expires after `lasts`, or never.
     fn write<'a>(
@@ -50,19 +28,19 @@ pub(crate) trait OverrideStore: Send + Sync {
         key: &'a str,
         over: &'a Override,
         lasts: Option<Duration>,
-    ) -> BoxFuture<'a, Result<(), String>>;
+    ) -> BoxFuture<'a, Result<(), RegistryError>>;
 
     /// Deletes the override at `key`, if there is one.
-    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), String>>;
+    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>>;
 
     /// Reads all entries under a prefix, including those of other nodes if the registry exposes them.
     fn below<'a>(
         &'a self,
         root: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>>;
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>>;
 
     /// Waits until something may have changed since the last read.
-    fn change(&self) -> BoxFuture<'_, Result<(), String>>;
+    fn change(&self) -> BoxFuture<'_, Result<(), RegistryError>>;
 }
 
 /// Returns the overrides in force, and the milliseconds until the next one expires.
@@ -73,11 +51,11 @@ pub(crate) fn now(said: &BTreeMap<String, Vec<u8>>) -> (Overrides, Option<u64>) 
 }
 
 /// Reads the overrides at the start of a session.
-pub(super) async fn begin(words: &dyn OverrideStore) -> Result<Input, String> {
+pub(super) async fn begin(words: &dyn OverrideStore) -> Result<Input, RegistryError> {
     match words.read().await {
         Ok(said) => Ok(Input::Overrides(now(&said).0)),
-        Err(Unread::Hidden(why)) => Ok(hidden(why)),
-        Err(Unread::Failed(why)) => Err(why),
+        Err(RegistryError::Denied(why)) => Ok(hidden(why)),
+        Err(error) => Err(error),
     }
 }
 
@@ -97,8 +75,8 @@ pub(super) async fn follow(words: &dyn OverrideStore, facts: &UnboundedSender<In
         let said = match words.read().await {
             Ok(said) => said,
             // The last known overrides stay in force.
-            Err(unread) => {
-                if let Unread::Hidden(why) = unread
+            Err(error) => {
+                if let RegistryError::Denied(why) = error
                     && facts.send(hidden(why)).is_err()
                 {
                     return;
@@ -145,10 +123,10 @@ fn wall_ms() -> u64 {
 
 /// Runs the keep-alive future `alive` while following the overrides. Returns why the session ended.
 pub(super) async fn listening(
-    alive: impl Future<Output = String>,
+    alive: impl Future<Output = RegistryError>,
     words: &dyn OverrideStore,
     facts: &UnboundedSender<Input>,
-) -> String {
+) -> RegistryError {
     let follow = async {
         follow(words, facts).await;
         std::future::pending().await

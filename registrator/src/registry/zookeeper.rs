@@ -16,9 +16,9 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::timeout;
 use zookeeper::{Access, Client, Error, Kind, Stat, State};
 
-use super::backend::{Backend, Opened, Outcome, Over, Session};
+use super::backend::{Backend, Opened, Outcome, Session};
 use super::identity::{Identity, PREFIX};
-use super::{CALL_TIMEOUT, OverrideStore, SessionExpiry};
+use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, Txn, Write};
 use crate::registry::override_store::{begin, listening};
@@ -74,7 +74,7 @@ impl ZooKeeper {
     }
 
     /// Connects. With `detached`, the session's nodes outlive the client.
-    async fn connect(&self, detached: bool) -> Result<Client, String> {
+    async fn connect(&self, detached: bool) -> Result<Client, RegistryError> {
         let options = zookeeper::Options {
             ttl: self.ttl,
             user: self.options.user.clone(),
@@ -83,12 +83,14 @@ impl ZooKeeper {
         let connecting = Client::connect(&self.options.servers, &options);
         match timeout(CALL_TIMEOUT, connecting).await {
             Ok(Ok(client)) => Ok(client),
-            Ok(Err(error)) => Err(told(&error)),
-            Err(_) => Err(format!("ZooKeeper: no session within {CALL_TIMEOUT:?}")),
+            Ok(Err(error)) => Err(error.into()),
+            Err(_) => Err(RegistryError::Failed(format!(
+                "ZooKeeper: no session within {CALL_TIMEOUT:?}"
+            ))),
         }
     }
 
-    async fn begin(&mut self) -> Result<Opened, Over> {
+    async fn begin(&mut self) -> Result<Opened, RegistryError> {
         // The nodes are to stay when the last client is dropped.
         let client = self.connect(true).await?;
         let presence = format!("{PREFIX}{}", self.node_id);
@@ -106,7 +108,7 @@ impl ZooKeeper {
         let held = session.leased(false, Vec::new());
         Ok(Opened {
             session: Arc::new(session),
-            overrides: Some(overrides),
+            overrides,
             held,
         })
     }
@@ -120,23 +122,24 @@ impl ZooKeeper {
     }
 
     /// Creates the presence node and returns its version.
-    async fn speak(&mut self, session: &ZooKeeperSession) -> Result<i32, Over> {
+    async fn speak(&mut self, session: &ZooKeeperSession) -> Result<i32, RegistryError> {
         let key = session.presence.clone();
         let found = match session.client.get_data(&key).await {
             Ok((value, stat)) => {
                 let other: Option<Identity> = serde_json::from_slice(&value).ok();
                 if let Some(other) = other.filter(|other| *other != self.own) {
                     let own = &self.own;
-                    own.follow(&other, &self.node_id, &mut self.takeover)
-                        .map_err(|why| Over {
-                            why,
-                            wait: session.client.ttl() / 3,
-                        })?;
+                    own.follow(
+                        &other,
+                        &self.node_id,
+                        &mut self.takeover,
+                        session.client.ttl(),
+                    )?;
                 }
                 Some(stat)
             }
             Err(Error::NoNode) => None,
-            Err(error) => return Err(told(&error).into()),
+            Err(error) => return Err(error.into()),
         };
         let write = Write {
             key,
@@ -144,23 +147,18 @@ impl ZooKeeper {
             value: Some(serde_json::to_string(&self.own).unwrap_or_default()),
             guard: found.map_or(0, |stat| stat.mzxid),
         };
-        match session.transact(std::slice::from_ref(&write), None).await {
-            Ok(Ended::Done(_)) => {}
-            Ok(Ended::Guard) => {
-                return Err("another agent came at the same time".to_owned().into());
-            }
-            Err(error) => return Err(told(&error).into()),
+        if let Ended::Guard = session.transact(std::slice::from_ref(&write), None).await? {
+            return Err(RegistryError::ConcurrentClaim);
         }
-        match session.client.check_stat(&write.key).await {
-            Ok(Some(stat)) if session.owns(&stat) => Ok(stat.version),
-            Ok(_) => Err("another agent came at the same time".to_owned().into()),
-            Err(error) => Err(told(&error).into()),
+        match session.client.check_stat(&write.key).await? {
+            Some(stat) if session.owns(&stat) => Ok(stat.version),
+            _ => Err(RegistryError::ConcurrentClaim),
         }
     }
 }
 
 impl Backend for ZooKeeper {
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, Over>> {
+    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>> {
         self.begin().boxed()
     }
 
@@ -168,17 +166,16 @@ impl Backend for ZooKeeper {
         &'a mut self,
         roots: &'a [String],
         _: &'a BTreeMap<String, String>,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>> {
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
             let client = self.connect(false).await?;
             let presence = format!("{PREFIX}{}", self.node_id);
-            let found = nodes_of_owner(&client, &presence, roots).await;
-            found.map_err(|error| told(&error))
+            Ok(nodes_of_owner(&client, &presence, roots).await?)
         }
         .boxed()
     }
 
-    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>> {
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, RegistryError>> {
         async {
             let client = self.connect(false).await?;
             let words: Box<dyn OverrideStore> =
@@ -256,10 +253,6 @@ enum Ended {
     Done(i64),
     /// A guard failed.
     Guard,
-}
-
-fn told(error: &Error) -> String {
-    format!("ZooKeeper: {error}")
 }
 
 fn parent(key: &str) -> Option<&str> {
@@ -366,15 +359,10 @@ impl ZooKeeperSession {
                     };
                 }
                 self.remove_parents(&txn.writes).await;
-                Outcome::Done(Input::Committed { token, revision })
+                Ok(Input::Committed { token, revision })
             }
             Ok(Ended::Guard) => self.conflict(token, &txn).await,
-            Err(error) if error.ends_session() => Outcome::Over(told(&error)),
-            // The session and its nodes may survive a lost connection.
-            Err(error) => Outcome::Done(Input::CommitFailed {
-                token,
-                why: told(&error),
-            }),
+            Err(error) => self.failed(token, error),
         }
     }
 
@@ -382,26 +370,26 @@ impl ZooKeeperSession {
     async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
         match self.client.check_stat(&self.presence).await {
             Ok(Some(stat)) if self.owns(&stat) && stat.version == self.present => {}
-            Ok(_) => return Outcome::Over("another agent has taken over this node".to_owned()),
-            Err(error) => return self.failed(token, &error),
+            Ok(_) => return Err(RegistryError::TakenOver),
+            Err(error) => return self.failed(token, error),
         }
         let mut actual = Vec::with_capacity(txn.writes.len());
         for write in &txn.writes {
             match self.held(&write.key).await {
                 Ok(held) => actual.push((write.key.clone(), held)),
-                Err(error) => return self.failed(token, &error),
+                Err(error) => return self.failed(token, error),
             }
         }
-        Outcome::Done(Input::Conflicted { token, actual })
+        Ok(Input::Conflicted { token, actual })
     }
 
-    fn failed(&self, token: Token, error: &Error) -> Outcome {
-        let why = told(error);
+    fn failed(&self, token: Token, error: Error) -> Outcome {
         if error.ends_session() {
-            Outcome::Over(why)
-        } else {
-            Outcome::Done(Input::CommitFailed { token, why })
+            return Err(error.into());
         }
+        // The session and its nodes may survive a lost connection.
+        let why = RegistryError::from(error).to_string();
+        Ok(Input::CommitFailed { token, why })
     }
 
     async fn held(&self, key: &str) -> Result<Option<Held>, Error> {
@@ -428,7 +416,7 @@ impl ZooKeeperSession {
         Ok(found)
     }
 
-    async fn keep(&self, expiry: &SessionExpiry) -> String {
+    async fn keep(&self, expiry: &SessionExpiry) -> RegistryError {
         let ttl = self.client.ttl();
         let mut states = self.client.states();
         loop {
@@ -437,7 +425,7 @@ impl ZooKeeperSession {
                 // The client talks to its server more often than this.
                 State::Connected => expiry.hear(ttl),
                 State::Disconnected => {}
-                State::Over(why) => return told(&why),
+                State::Over(why) => return why.into(),
             }
             // Safe to cancel: it waits for a change and takes nothing.
             let _ = timeout(ttl / 3, states.changed()).await;
@@ -468,19 +456,17 @@ impl Session for ZooKeeperSession {
 
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
         async move {
-            match self.ours().await {
-                Ok(held) => Outcome::Done(Input::OnLease(
-                    held.into_iter().map(|(key, _)| key).collect(),
-                )),
-                Err(error) => Outcome::Over(told(&error)),
-            }
+            let held = self.ours().await?;
+            Ok(Input::OnLease(
+                held.into_iter().map(|(key, _)| key).collect(),
+            ))
         }
         .boxed()
     }
 
-    fn reload(&self) -> BoxFuture<'_, Result<Input, String>> {
+    fn reload(&self) -> BoxFuture<'_, Outcome> {
         async {
-            let held = self.ours().await.map_err(|error| told(&error))?;
+            let held = self.ours().await?;
             Ok(self.leased(true, held))
         }
         .boxed()
@@ -490,18 +476,18 @@ impl Session for ZooKeeperSession {
         &'a self,
         expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
-    ) -> BoxFuture<'a, String> {
+    ) -> BoxFuture<'a, RegistryError> {
         listening(self.keep(expiry), &self.words, facts).boxed()
     }
 
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if revoke {
-                self.remove_all().await.map_err(|error| told(&error))?;
+                self.remove_all().await?;
             }
             match self.client.delete(&self.presence, Some(self.present)).await {
                 Ok(()) | Err(Error::NoNode | Error::BadVersion) => Ok(()),
-                Err(error) => Err(told(&error)),
+                Err(error) => Err(error.into()),
             }
         }
         .boxed()

@@ -340,7 +340,7 @@ fn one_agent_speaks_for_a_node() {
     let agent = Running::start(config.clone());
     wait::until("the agent to stand by", wait::LONG, || {
         let detail = agent.status().store.detail;
-        if detail.contains("another agent speaks for node") {
+        if detail.contains("another agent is active for node") {
             Ok(())
         } else {
             Err(detail)

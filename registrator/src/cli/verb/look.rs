@@ -215,13 +215,13 @@ pub(super) async fn held(
     let roots: Vec<String> = config.layouts.iter().map(Layout::root).chain(own).collect();
     let id = config.node_id.as_deref().unwrap_or(node);
     let mut registry: Box<dyn Backend> = backend(config, id, node, None);
-    registry.look(&roots, wanted).await
+    Ok(registry.look(&roots, wanted).await?)
 }
 
 pub(super) async fn override_store(config: &Config) -> Result<Box<dyn OverrideStore>, String> {
     // Overrides do not depend on the node.
     let mut registry: Box<dyn Backend> = backend(config, "", "", None);
-    registry.override_store().await
+    Ok(registry.override_store().await?)
 }
 
 /// A connection to the store.

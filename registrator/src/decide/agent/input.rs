@@ -70,6 +70,8 @@ pub enum Input {
     /// The store is unreachable or the lease is lost. [`Input::Leased`] follows after recovery.
     StoreAway {
         why: String,
+        /// Whether the cause is that another agent has this node.
+        standby: bool,
     },
     /// The transaction was committed.
     Committed {

@@ -101,7 +101,7 @@ impl Agent {
         }
     }
 
-    pub(super) fn store_away(&mut self, why: String, effects: &mut Vec<Effect>) {
+    pub(super) fn store_away(&mut self, why: String, standby: bool, effects: &mut Vec<Effect>) {
         if self.lease.take().is_some() || self.store_down != why {
             note(
                 effects,
@@ -111,6 +111,7 @@ impl Agent {
             );
         }
         self.store_down = why;
+        self.standby = standby;
         self.checking = None;
         self.reloading = false;
         self.unsure |= !self.flights.is_empty();

@@ -51,25 +51,22 @@ impl Agent {
                 .collect(),
             ..Status::default()
         };
-        for (subject, link) in [("engine", &status.engine), ("store", &status.store)] {
+        let engine_hint =
+            "check --docker-host and that Docker is running; existing registrations are kept";
+        let store_hint = if self.standby {
+            "this agent stands by; give each agent a unique --node-id, or start this one with --takeover"
+        } else {
+            "check --endpoints and that the store is running; the agent keeps retrying"
+        };
+        for (subject, link, hint) in [
+            ("engine", &status.engine, engine_hint),
+            ("store", &status.store, store_hint),
+        ] {
             if !link.up {
                 status.faults.push(Fault {
                     subject: subject.to_owned(),
                     text: link.detail.clone(),
-                    hint: Some(
-                        match subject {
-                            "engine" => {
-                                "check --docker-host and that Docker is running; existing registrations are kept"
-                            }
-                            _ if link.detail.starts_with("another agent") => {
-                                "this agent is on standby; give each agent a unique --node-id, or start this one with --takeover"
-                            }
-                            _ => {
-                                "check --endpoints and that the store is running; the agent keeps retrying"
-                            }
-                        }
-                        .to_owned(),
-                    ),
+                    hint: Some(hint.to_owned()),
                 });
             }
         }

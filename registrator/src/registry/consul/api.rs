@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::{sleep, timeout};
 
 use super::{Options, RateLimit};
-use crate::registry::CALL_TIMEOUT;
+use crate::registry::{CALL_TIMEOUT, RegistryError};
 use crate::system::clock::rand_seed;
 
 /// Header with the index of the last change to the requested data.
@@ -43,9 +43,13 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    pub(super) fn json<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        serde_json::from_slice(&self.body)
-            .map_err(|error| format!("{path}: unexpected response from Consul: {error}"))
+    pub(super) fn json<T: serde::de::DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<T, RegistryError> {
+        serde_json::from_slice(&self.body).map_err(|error| {
+            RegistryError::Failed(format!("{path}: unexpected response from Consul: {error}"))
+        })
     }
 
     /// Describes an error response in one line.
@@ -56,11 +60,11 @@ impl Answer {
     }
 
     /// Turns a status other than 2xx into an error.
-    pub(super) fn good(self, path: &str) -> Result<Self, String> {
+    pub(super) fn good(self, path: &str) -> Result<Self, RegistryError> {
         if self.status.is_success() {
             Ok(self)
         } else {
-            Err(self.refusal(path))
+            Err(RegistryError::Failed(self.refusal(path)))
         }
     }
 }
@@ -72,42 +76,50 @@ pub(super) fn quoted(text: &str) -> String {
 
 impl Api {
     /// Fails if the certificates or the token are invalid.
-    pub(super) fn new(options: &Options) -> Result<Self, String> {
+    pub(super) fn new(options: &Options) -> Result<Self, RegistryError> {
         let files = TlsFiles {
             authorities: options.authorities.clone(),
             identity: options.identity.clone(),
         };
         let mut headers = HeaderMap::new();
         if let Some(token) = &options.token {
-            let token = HeaderValue::from_str(token)
-                .map_err(|_| "Consul: the token is not a valid HTTP header value")?;
+            let token = HeaderValue::from_str(token).map_err(|_| {
+                RegistryError::Failed(
+                    "Consul: the token is not a valid HTTP header value".to_owned(),
+                )
+            })?;
             headers.insert("x-consul-token", token);
         }
         Ok(Self {
-            client: Client::new(options.target.clone(), &files, headers)?,
+            client: Client::new(options.target.clone(), &files, headers)
+                .map_err(RegistryError::Failed)?,
             rate_limit: options.rate_limit.clone(),
         })
     }
 
-    pub(super) async fn get(&self, path: &str) -> Result<Answer, String> {
+    pub(super) async fn get(&self, path: &str) -> Result<Answer, RegistryError> {
         self.call(Method::GET, path, Bytes::new()).await
     }
 
     /// Sends a blocking query, which may take almost `limit`.
-    pub(super) async fn wait(&self, path: &str, limit: Duration) -> Result<Answer, String> {
+    pub(super) async fn wait(&self, path: &str, limit: Duration) -> Result<Answer, RegistryError> {
         self.within(limit, Method::GET, path, Bytes::new()).await
     }
 
-    pub(super) async fn delete(&self, path: &str) -> Result<Answer, String> {
+    pub(super) async fn delete(&self, path: &str) -> Result<Answer, RegistryError> {
         self.call(Method::DELETE, path, Bytes::new()).await
     }
 
-    pub(super) async fn put(&self, path: &str, body: impl Into<Bytes>) -> Result<Answer, String> {
+    pub(super) async fn put(
+        &self,
+        path: &str,
+        body: impl Into<Bytes>,
+    ) -> Result<Answer, RegistryError> {
         self.call(Method::PUT, path, body.into()).await
     }
 
     /// Sends one request. Only transport failures are errors; any HTTP status is a response.
-    async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Answer, String> {
+    async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Answer, RegistryError> {
         self.within(CALL_TIMEOUT, method, path, body).await
     }
 
@@ -117,8 +129,10 @@ impl Api {
         method: Method,
         path: &str,
         body: Bytes,
-    ) -> Result<Answer, String> {
-        let said = |why: &dyn std::fmt::Display| format!("Consul: {method} {path}: {why}");
+    ) -> Result<Answer, RegistryError> {
+        let said = |why: &dyn std::fmt::Display| {
+            RegistryError::Failed(format!("Consul: {method} {path}: {why}"))
+        };
         match timeout(limit, self.send(&method, path, body)).await {
             Ok(answer) => answer.map_err(|why| said(&why)),
             Err(_) => Err(said(&match self.rate_limit.left() {

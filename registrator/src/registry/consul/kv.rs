@@ -21,10 +21,10 @@ use super::override_store::ConsulOverrides;
 use super::{Options, Refusal, stay_alive};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, Txn, Write};
-use crate::registry::backend::{Backend, Opened, Outcome, Over, Session};
+use crate::registry::backend::{Backend, Opened, Outcome, Session};
 use crate::registry::identity::{Identity, PREFIX};
-use crate::registry::override_store::{self, Unread, hidden_keys, listening};
-use crate::registry::{OverrideStore, SessionExpiry, Upstreams};
+use crate::registry::override_store::{self, hidden_keys, listening};
+use crate::registry::{OverrideStore, RegistryError, SessionExpiry, Upstreams};
 
 /// Consul allows 64 operations per transaction: two for each write, and one for the presence key.
 const WRITES_MAX: usize = 31;
@@ -73,7 +73,7 @@ impl ConsulKv {
         self
     }
 
-    async fn begin(&mut self) -> Result<Opened, Over> {
+    async fn begin(&mut self) -> Result<Opened, RegistryError> {
         let api = Api::new(&self.options)?;
         let words = ConsulOverrides::new(&self.options, false)?;
         let presence = key_of(&format!("{PREFIX}{}", self.node_id)).to_owned();
@@ -84,11 +84,7 @@ impl ConsulKv {
                 let other: Option<Identity> = serde_json::from_slice(&found.value()).ok();
                 if let Some(other) = other.filter(|other| *other != self.own) {
                     let own = &self.own;
-                    own.follow(&other, &self.node_id, &mut self.takeover)
-                        .map_err(|why| Over {
-                            why,
-                            wait: self.ttl / 3,
-                        })?;
+                    own.follow(&other, &self.node_id, &mut self.takeover, self.ttl)?;
                 }
                 (found.session.clone(), found.modify_index)
             }
@@ -101,15 +97,15 @@ impl ConsulKv {
         // Continue as if there were no keys: wanted keys are rewritten, nothing is deleted, and the session stays
         // alive.
         let mut held = match session.read().await {
-            Err(Unread::Hidden(_)) => session.leased(Vec::new()),
-            read => read.map_err(String::from)?,
+            Err(RegistryError::Denied(_)) => session.leased(Vec::new()),
+            read => read?,
         };
         if let Input::Leased { adopted: found, .. } = &mut held {
             *found = adopted;
         }
         Ok(Opened {
             session: Arc::new(session),
-            overrides: Some(overrides),
+            overrides,
             held,
         })
     }
@@ -132,7 +128,7 @@ impl ConsulKv {
     }
 
     /// Finds the id of this node's session by its name.
-    async fn named(&self, api: &Api) -> Result<Option<String>, String> {
+    async fn named(&self, api: &Api) -> Result<Option<String>, RegistryError> {
         const PATH: &str = "/v1/session/list";
         let answer = api.get(PATH).await?.good(PATH)?;
         let all: Vec<Listed> = answer.json(PATH)?;
@@ -142,7 +138,11 @@ impl ConsulKv {
     }
 
     /// Adopts an earlier agent's session or creates one. Returns its id and whether it was adopted.
-    async fn take(&self, api: &Api, earlier: Option<String>) -> Result<(String, bool), String> {
+    async fn take(
+        &self,
+        api: &Api,
+        earlier: Option<String>,
+    ) -> Result<(String, bool), RegistryError> {
         let earlier = match earlier {
             Some(id) => Some(id),
             None => self.named(api).await?,
@@ -170,7 +170,7 @@ impl ConsulKv {
 }
 
 impl Backend for ConsulKv {
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, Over>> {
+    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>> {
         self.begin().boxed()
     }
 
@@ -178,7 +178,7 @@ impl Backend for ConsulKv {
         &'a mut self,
         _: &'a [String],
         _: &'a BTreeMap<String, String>,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>> {
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
             let api = Api::new(&self.options)?;
             let Some(id) = self.named(&api).await? else {
@@ -195,7 +195,7 @@ impl Backend for ConsulKv {
         .boxed()
     }
 
-    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>> {
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, RegistryError>> {
         let words = ConsulOverrides::new(&self.options, false);
         let words = words.map(|words| Box::new(words) as Box<dyn OverrideStore>);
         std::future::ready(words).boxed()
@@ -263,7 +263,7 @@ pub(super) fn key_of(key: &str) -> &str {
     key.strip_prefix('/').unwrap_or(key)
 }
 
-async fn read(api: &Api, key: &str) -> Result<Option<Found>, String> {
+async fn read(api: &Api, key: &str) -> Result<Option<Found>, RegistryError> {
     let path = format!("/v1/kv/{}", quoted(key));
     let answer = api.get(&path).await?;
     if answer.status == StatusCode::NOT_FOUND {
@@ -278,24 +278,24 @@ async fn read(api: &Api, key: &str) -> Result<Option<Found>, String> {
 /// A listing omits keys that the token may not read (404 if that is all of them), and only Consul 1.11 and later report
 /// that (Consul API, "Filtered results by ACLs"). So read access is verified separately: a `check-index` transaction is
 /// denied without it, whether or not the key exists.
-pub(super) async fn below(api: &Api, prefix: &str) -> Result<(Vec<Found>, u64), Unread> {
+pub(super) async fn below(api: &Api, prefix: &str) -> Result<(Vec<Found>, u64), RegistryError> {
     let path = format!("/v1/kv/{}?recurse", quoted(key_of(prefix)));
     let answer = api.get(&path).await?;
     let (index, is_filtered) = (answer.index, answer.is_filtered);
     let found = match answer.status {
         StatusCode::NOT_FOUND => Vec::new(),
-        StatusCode::FORBIDDEN => return Err(Unread::Hidden(answer.refusal(&path))),
+        StatusCode::FORBIDDEN => return Err(RegistryError::Denied(answer.refusal(&path))),
         _ => answer.good(&path)?.json(&path)?,
     };
     let folder = format!("{}/", key_of(prefix).trim_end_matches('/'));
     if is_filtered || !may_read(api, &folder).await? {
         let why = format!("{path}: Consul does not let this token read all keys below {prefix}");
-        return Err(Unread::Hidden(why));
+        return Err(RegistryError::Denied(why));
     }
     Ok((found, index))
 }
 
-async fn may_read(api: &Api, key: &str) -> Result<bool, String> {
+async fn may_read(api: &Api, key: &str) -> Result<bool, RegistryError> {
     const PATH: &str = "/v1/txn";
     let wish = json!([{"KV": {"Verb": "check-index", "Key": key, "Index": 1}}]);
     let answer = api.put(PATH, wish.to_string()).await?;
@@ -309,7 +309,7 @@ async fn may_read(api: &Api, key: &str) -> Result<bool, String> {
                 .any(|complaint| complaint.what.contains("index")))
         }
         StatusCode::FORBIDDEN => Ok(false),
-        _ => Err(answer.refusal(PATH)),
+        _ => Err(RegistryError::Failed(answer.refusal(PATH))),
     }
 }
 
@@ -337,7 +337,7 @@ enum Ended {
 
 impl KvSession {
     /// Writes the presence key if it is still at index `guard`. Returns the new index.
-    async fn speak(&self, own: &Identity, guard: i64) -> Result<i64, String> {
+    async fn speak(&self, own: &Identity, guard: i64) -> Result<i64, RegistryError> {
         // Serializing strings and numbers cannot fail.
         let value = serde_json::to_string(own).unwrap_or_default();
         let write = Write {
@@ -347,8 +347,8 @@ impl KvSession {
         };
         match self.transact(self.operations(&write)).await? {
             Ended::Done(index) => Ok(index),
-            Ended::Guard => Err("another agent came at the same time".to_owned()),
-            Ended::Refused(why) => Err(why),
+            Ended::Guard => Err(RegistryError::ConcurrentClaim),
+            Ended::Refused(why) => Err(RegistryError::Rejected(why)),
         }
     }
 
@@ -369,7 +369,7 @@ impl KvSession {
     }
 
     /// Runs the operations atomically. Transport failures, server errors and an expired session are errors.
-    async fn transact(&self, operations: Vec<Value>) -> Result<Ended, String> {
+    async fn transact(&self, operations: Vec<Value>) -> Result<Ended, RegistryError> {
         const PATH: &str = "/v1/txn";
         let answer = self
             .api
@@ -377,7 +377,9 @@ impl KvSession {
             .await?;
         match answer.status {
             StatusCode::OK | StatusCode::CONFLICT => {}
-            status if status.is_server_error() => return Err(answer.refusal(PATH)),
+            status if status.is_server_error() => {
+                return Err(RegistryError::Failed(answer.refusal(PATH)));
+            }
             _ => return Ok(Ended::Refused(answer.refusal(PATH))),
         }
         let answered: Answered = answer.json(PATH)?;
@@ -386,7 +388,10 @@ impl KvSession {
             .iter()
             .find(|c| c.what.contains("invalid session"))
         {
-            return Err(format!("the session expired: {}", complaint.what));
+            return Err(RegistryError::Failed(format!(
+                "the session expired: {}",
+                complaint.what
+            )));
         }
         // Observed with Consul 1.8.7: a denied permission is also reported as an operation error.
         if let Some(complaint) = complaints
@@ -406,7 +411,7 @@ impl KvSession {
     }
 
     /// Reads the session's keys, except the presence key, and the leftovers to adopt.
-    async fn ours(&self) -> Result<Vec<(String, Held)>, Unread> {
+    async fn ours(&self) -> Result<Vec<(String, Held)>, RegistryError> {
         let mut held = Vec::new();
         for root in &self.roots {
             let (found, _) = below(&self.api, root).await?;
@@ -440,7 +445,7 @@ impl KvSession {
         }
     }
 
-    async fn read(&self) -> Result<Input, Unread> {
+    async fn read(&self) -> Result<Input, RegistryError> {
         Ok(self.leased(self.ours().await?))
     }
 
@@ -464,36 +469,27 @@ impl KvSession {
                 .flat_map(|write| self.operations(write))
                 .collect();
             operations.push(guard.clone());
-            match self.transact(operations).await {
-                Ok(Ended::Done(index)) => revision = index.max(revision),
-                Ok(Ended::Guard) => return self.conflict(token, &txn).await,
-                Ok(Ended::Refused(why)) => {
-                    return Outcome::Done(Input::CommitFailed { token, why });
-                }
-                Err(why) => return Outcome::Over(why),
+            match self.transact(operations).await? {
+                Ended::Done(index) => revision = index.max(revision),
+                Ended::Guard => return self.conflict(token, &txn).await,
+                Ended::Refused(why) => return Ok(Input::CommitFailed { token, why }),
             }
         }
-        Outcome::Done(Input::Committed { token, revision })
+        Ok(Input::Committed { token, revision })
     }
 
     /// Reads the current state of a transaction's keys after a guard failed.
     async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
-        match read(&self.api, &self.presence).await {
-            Ok(Some(found)) if found.modify_index == self.present => {}
-            Ok(_) => return Outcome::Over("another agent has taken over this node".to_owned()),
-            Err(why) => return Outcome::Over(why),
+        let presence = read(&self.api, &self.presence).await?;
+        if presence.is_none_or(|found| found.modify_index != self.present) {
+            return Err(RegistryError::TakenOver);
         }
         let mut actual = Vec::with_capacity(txn.writes.len());
         for write in &txn.writes {
-            match read(&self.api, key_of(&write.key)).await {
-                Ok(found) => {
-                    let held = found.map(|found| self.held(&found));
-                    actual.push((write.key.clone(), held));
-                }
-                Err(why) => return Outcome::Over(why),
-            }
+            let found = read(&self.api, key_of(&write.key)).await?;
+            actual.push((write.key.clone(), found.map(|found| self.held(&found))));
         }
-        Outcome::Done(Input::Conflicted { token, actual })
+        Ok(Input::Conflicted { token, actual })
     }
 
     /// Renews the session.
@@ -501,9 +497,13 @@ impl KvSession {
         let path = format!("/v1/session/renew/{}", self.id);
         let answer = self.api.put(&path, "").await.map_err(Refusal::Unheard)?;
         match answer.status {
-            StatusCode::NOT_FOUND => Err(Refusal::Over("the session expired".to_owned())),
+            StatusCode::NOT_FOUND => Err(Refusal::Over(RegistryError::Failed(
+                "the session expired".to_owned(),
+            ))),
             status if status.is_success() => Ok(()),
-            _ => Err(Refusal::Unheard(answer.refusal(&path))),
+            _ => Err(Refusal::Unheard(RegistryError::Failed(
+                answer.refusal(&path),
+            ))),
         }
     }
 }
@@ -516,21 +516,21 @@ impl Session for KvSession {
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
         async move {
             match self.ours().await {
-                Ok(held) => Outcome::Done(Input::OnLease(
+                Ok(held) => Ok(Input::OnLease(
                     held.into_iter().map(|(key, _)| key).collect(),
                 )),
-                Err(Unread::Hidden(why)) => Outcome::Done(hidden_keys(why)),
-                Err(Unread::Failed(why)) => Outcome::Over(why),
+                Err(RegistryError::Denied(why)) => Ok(hidden_keys(why)),
+                Err(error) => Err(error),
             }
         }
         .boxed()
     }
 
-    fn reload(&self) -> BoxFuture<'_, Result<Input, String>> {
+    fn reload(&self) -> BoxFuture<'_, Outcome> {
         async {
             match self.read().await {
-                Err(Unread::Hidden(why)) => Ok(hidden_keys(why)),
-                read => Ok(read?),
+                Err(RegistryError::Denied(why)) => Ok(hidden_keys(why)),
+                read => read,
             }
         }
         .boxed()
@@ -540,12 +540,12 @@ impl Session for KvSession {
         &'a self,
         expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
-    ) -> BoxFuture<'a, String> {
+    ) -> BoxFuture<'a, RegistryError> {
         let alive = stay_alive(self.ttl, |left| expiry.hear(left), || self.sign().boxed());
         listening(alive, &self.words, facts).boxed()
     }
 
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if revoke {
                 let path = format!("/v1/session/destroy/{}", self.id);

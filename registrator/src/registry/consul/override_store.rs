@@ -13,7 +13,8 @@ use registrator_catalog::overrides::{self, Override};
 use super::api::{Api, quoted};
 use super::kv::{Found, below, key_of};
 use super::{Options, services};
-use crate::registry::override_store::{OverrideStore, Unread, ending};
+use crate::registry::RegistryError;
+use crate::registry::override_store::{OverrideStore, ending};
 
 /// 300 s, Consul's default wait for a blocking query.
 const WAIT_SECONDS: u64 = 300;
@@ -27,7 +28,7 @@ pub(super) struct ConsulOverrides {
 }
 
 impl ConsulOverrides {
-    pub(super) fn new(options: &Options, services: bool) -> Result<Self, String> {
+    pub(super) fn new(options: &Options, services: bool) -> Result<Self, RegistryError> {
         Ok(Self {
             api: Api::new(options)?,
             services,
@@ -35,7 +36,7 @@ impl ConsulOverrides {
         })
     }
 
-    async fn list(&self, prefix: &str) -> Result<(BTreeMap<String, Vec<u8>>, u64), Unread> {
+    async fn list(&self, prefix: &str) -> Result<(BTreeMap<String, Vec<u8>>, u64), RegistryError> {
         let (found, index) = below(&self.api, prefix).await?;
         let slash = if prefix.starts_with('/') { "/" } else { "" };
         let found = found.into_iter();
@@ -45,7 +46,7 @@ impl ConsulOverrides {
 }
 
 impl OverrideStore for ConsulOverrides {
-    fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, Unread>> {
+    fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
             let (found, index) = self.list(overrides::PREFIX).await?;
             self.index.store(index, Ordering::Relaxed);
@@ -59,7 +60,7 @@ impl OverrideStore for ConsulOverrides {
         key: &'a str,
         over: &'a Override,
         lasts: Option<Duration>,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let path = format!("/v1/kv/{}", quoted(key_of(key)));
             let value = ending(over, lasts).to_json();
@@ -68,7 +69,7 @@ impl OverrideStore for ConsulOverrides {
         .boxed()
     }
 
-    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let path = format!("/v1/kv/{}", quoted(key_of(key)));
             self.api.delete(&path).await?.good(&path).map(drop)
@@ -79,7 +80,7 @@ impl OverrideStore for ConsulOverrides {
     fn below<'a>(
         &'a self,
         root: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>> {
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async move {
             if self.services {
                 return services::all(&self.api).await;
@@ -89,7 +90,7 @@ impl OverrideStore for ConsulOverrides {
         .boxed()
     }
 
-    fn change(&self) -> BoxFuture<'_, Result<(), String>> {
+    fn change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
         async {
             let index = self.index.load(Ordering::Relaxed).max(1);
             let prefix = quoted(key_of(overrides::PREFIX));

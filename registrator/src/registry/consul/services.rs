@@ -21,9 +21,9 @@ use super::override_store::ConsulOverrides;
 use super::{Options, Refusal, stay_alive};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, Txn, Write};
-use crate::registry::backend::{Backend, Opened, Outcome, Over, Session};
+use crate::registry::backend::{Backend, Opened, Outcome, Session};
 use crate::registry::override_store::{self, listening};
-use crate::registry::{OverrideStore, SessionExpiry, Upstreams};
+use crate::registry::{OverrideStore, RegistryError, SessionExpiry, Upstreams};
 
 /// Meta data that names the agent a service belongs to.
 const OWNER: &str = "muster-agent";
@@ -72,7 +72,7 @@ impl ConsulServices {
 }
 
 impl ConsulServices {
-    fn session(&self) -> Result<ConsulSession, String> {
+    fn session(&self) -> Result<ConsulSession, RegistryError> {
         Ok(ConsulSession {
             api: Api::new(&self.options)?,
             words: ConsulOverrides::new(&self.options, true)?,
@@ -86,14 +86,14 @@ impl ConsulServices {
 }
 
 impl Backend for ConsulServices {
-    fn open(&mut self) -> BoxFuture<'_, Result<Opened, Over>> {
+    fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>> {
         async {
             let session = self.session()?;
             let overrides = override_store::begin(&session.words).await?;
             let held = session.read().await?;
             Ok(Opened {
                 session: Arc::new(session),
-                overrides: Some(overrides),
+                overrides,
                 held,
             })
         }
@@ -104,7 +104,7 @@ impl Backend for ConsulServices {
         &'a mut self,
         _: &'a [String],
         wanted: &'a BTreeMap<String, String>,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>> {
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
             let mut listed = self.session()?.listed().await?;
             listed.retain(|_, service| service.says(OWNER) == Some(&self.owner));
@@ -119,7 +119,7 @@ impl Backend for ConsulServices {
         .boxed()
     }
 
-    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, String>> {
+    fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, RegistryError>> {
         let words = ConsulOverrides::new(&self.options, true);
         let words = words.map(|words| Box::new(words) as Box<dyn OverrideStore>);
         std::future::ready(words).boxed()
@@ -166,24 +166,14 @@ impl Listed {
     }
 }
 
-/// Why a service was not written.
-enum Unwritten {
-    /// It is not as the guard said.
-    Guard,
-    /// Consul refused it.
-    Refused(String),
-    /// There was no answer, or none that says anything about this service.
-    Away(String),
-}
-
 impl ConsulSession {
     /// Everything this Consul agent has.
-    async fn listed(&self) -> Result<BTreeMap<String, Listed>, String> {
+    async fn listed(&self) -> Result<BTreeMap<String, Listed>, RegistryError> {
         listed(&self.api).await
     }
 
     /// Returns our services with their hashes, and the ids of leftovers to adopt.
-    async fn ours(&self) -> Result<(BTreeMap<String, String>, Vec<String>), String> {
+    async fn ours(&self) -> Result<(BTreeMap<String, String>, Vec<String>), RegistryError> {
         let listed = self.listed().await?;
         let (mut ours, mut left) = (BTreeMap::new(), Vec::new());
         for (id, service) in listed {
@@ -199,7 +189,7 @@ impl ConsulSession {
         Ok((ours, left))
     }
 
-    async fn read(&self) -> Result<Input, String> {
+    async fn read(&self) -> Result<Input, RegistryError> {
         let (ours, left) = self.ours().await?;
         let known = lock(&self.known);
         let left = left.into_iter().map(|id| (id, Upstreams::held(FOREIGN)));
@@ -228,30 +218,27 @@ impl ConsulSession {
     }
 
     /// Returns the service's pseudo-revision: 0 if absent, else [`OURS`] or [`FOREIGN`].
-    async fn whose(&self, id: &str) -> Result<i64, Unwritten> {
+    async fn whose(&self, id: &str) -> Result<i64, RegistryError> {
         let path = format!("/v1/agent/service/{}", quoted(id));
-        let answer = self.api.get(&path).await.map_err(Unwritten::Away)?;
+        let answer = self.api.get(&path).await?;
         match answer.status {
             StatusCode::NOT_FOUND => Ok(0),
             _ => {
-                let answer = answer.good(&path).map_err(Unwritten::Away)?;
-                let listed: Listed = answer.json(&path).map_err(Unwritten::Away)?;
+                let answer = answer.good(&path)?;
+                let listed: Listed = answer.json(&path)?;
                 let ours = listed.says(OWNER) == Some(&self.owner);
                 Ok(if ours { OURS } else { FOREIGN })
             }
         }
     }
 
-    async fn write(&self, write: &Write) -> Result<(), Unwritten> {
-        let found = self.whose(&write.key).await?;
-        if found != write.guard {
-            return Err(Unwritten::Guard);
-        }
+    /// Applies a write whose guard has been checked.
+    async fn write(&self, write: &Write) -> Result<(), RegistryError> {
         let Some(value) = &write.value else {
             lock(&self.known).remove(&write.key);
             lock(&self.hashes).remove(&write.key);
             let path = format!("/v1/agent/service/deregister/{}", quoted(&write.key));
-            let answer = self.api.put(&path, "").await.map_err(Unwritten::Away)?;
+            let answer = self.api.put(&path, "").await?;
             return match answer.status {
                 StatusCode::NOT_FOUND => Ok(()),
                 _ => accepted(answer.status, answer.refusal(&path)),
@@ -259,13 +246,12 @@ impl ConsulSession {
         };
         let hash = hash_of(value);
         let same = lock(&self.hashes).get(&write.key) == Some(&hash);
-        if !same || found != OURS {
+        if !same || write.guard != OURS {
             // Without this parameter, checks removed from the service would stay critical forever (Consul API, Register
             // Service).
             let path = "/v1/agent/service/register?replace-existing-checks=true";
-            let body = registration(value, &self.owner, &hash, self.ttl);
-            let body = body.map_err(Unwritten::Refused)?;
-            let answer = self.api.put(path, body).await.map_err(Unwritten::Away)?;
+            let body = registration(value, &self.owner, &hash, self.ttl)?;
+            let answer = self.api.put(path, body).await?;
             accepted(answer.status, answer.refusal(path))?;
         }
         lock(&self.hashes).insert(write.key.clone(), hash);
@@ -275,16 +261,15 @@ impl ConsulSession {
 
     async fn commit(&self, token: Token, txn: Txn) -> Outcome {
         for write in &txn.writes {
+            if self.whose(&write.key).await? != write.guard {
+                return self.conflict(token, &txn).await;
+            }
             match self.write(write).await {
-                Ok(()) => {}
-                Err(Unwritten::Away(why)) => return Outcome::Over(why),
-                Err(Unwritten::Refused(why)) => {
-                    return Outcome::Done(Input::CommitFailed { token, why });
-                }
-                Err(Unwritten::Guard) => return self.conflict(token, &txn).await,
+                Err(RegistryError::Rejected(why)) => return Ok(Input::CommitFailed { token, why }),
+                written => written?,
             }
         }
-        Outcome::Done(Input::Committed {
+        Ok(Input::Committed {
             token,
             revision: OURS,
         })
@@ -294,9 +279,9 @@ impl ConsulSession {
     async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
         let mut actual = Vec::with_capacity(txn.writes.len());
         for write in &txn.writes {
-            let found = match self.whose(&write.key).await {
-                Ok(0) => None,
-                Ok(found) => Some(Held {
+            let found = match self.whose(&write.key).await? {
+                0 => None,
+                found => Some(Held {
                     value: lock(&self.known)
                         .get(&write.key)
                         .cloned()
@@ -305,12 +290,10 @@ impl ConsulSession {
                     mod_revision: found,
                     leased: found == OURS,
                 }),
-                Err(Unwritten::Away(why) | Unwritten::Refused(why)) => return Outcome::Over(why),
-                Err(Unwritten::Guard) => None,
             };
             actual.push((write.key.clone(), found));
         }
-        Outcome::Done(Input::Conflicted { token, actual })
+        Ok(Input::Conflicted { token, actual })
     }
 
     /// Renews the TTL check of every service.
@@ -321,7 +304,7 @@ impl ConsulSession {
             let answer = self.api.put(&path, "").await.map_err(Refusal::Unheard)?;
             // Ignore a service that we have just deregistered. Any other failure means that Consul lost the service.
             if !answer.status.is_success() && lock(&self.hashes).contains_key(&id) {
-                return Err(Refusal::Over(answer.refusal(&path)));
+                return Err(Refusal::Over(RegistryError::Failed(answer.refusal(&path))));
             }
         }
         Ok(())
@@ -330,14 +313,14 @@ impl ConsulSession {
 
 /// Lists the services that the token may read. That includes ours, because write access implies read access (Consul
 /// documentation, "ACL Rules").
-async fn listed(api: &Api) -> Result<BTreeMap<String, Listed>, String> {
+async fn listed(api: &Api) -> Result<BTreeMap<String, Listed>, RegistryError> {
     const PATH: &str = "/v1/agent/services";
     let answer = api.get(PATH).await?.good(PATH)?;
     answer.json(PATH)
 }
 
 /// Returns the registrations of all services of this Consul agent.
-pub(super) async fn all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, String> {
+pub(super) async fn all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, RegistryError> {
     let listed = listed(api).await?.into_iter();
     let entry = |(id, service): (String, Listed)| {
         let value = service.registration(&id).into_bytes();
@@ -347,19 +330,25 @@ pub(super) async fn all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, String> 
 }
 
 /// Classifies the status of a write. A server error ends the session; any other error concerns only the service.
-fn accepted(status: StatusCode, refusal: String) -> Result<(), Unwritten> {
+fn accepted(status: StatusCode, refusal: String) -> Result<(), RegistryError> {
     if status.is_success() {
         Ok(())
     } else if status.is_server_error() {
-        Err(Unwritten::Away(refusal))
+        Err(RegistryError::Failed(refusal))
     } else {
-        Err(Unwritten::Refused(refusal))
+        Err(RegistryError::Rejected(refusal))
     }
 }
 
 /// Builds the request body: the layout's value plus owner, hash and TTL check.
-fn registration(value: &str, owner: &str, hash: &str, ttl: Duration) -> Result<Vec<u8>, String> {
-    let said = |error: serde_json::Error| format!("read a registration: {error}");
+fn registration(
+    value: &str,
+    owner: &str,
+    hash: &str,
+    ttl: Duration,
+) -> Result<Vec<u8>, RegistryError> {
+    let said =
+        |error: serde_json::Error| RegistryError::Rejected(format!("read a registration: {error}"));
     let mut service: Value = serde_json::from_str(value).map_err(said)?;
     let id = service["ID"].as_str().unwrap_or_default().to_owned();
     service["Meta"][OWNER] = json!(owner);
@@ -394,17 +383,13 @@ impl Session for ConsulSession {
 
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome> {
         async move {
-            match self.ours().await {
-                Ok((ours, left)) => {
-                    Outcome::Done(Input::OnLease(ours.into_keys().chain(left).collect()))
-                }
-                Err(why) => Outcome::Over(why),
-            }
+            let (ours, left) = self.ours().await?;
+            Ok(Input::OnLease(ours.into_keys().chain(left).collect()))
         }
         .boxed()
     }
 
-    fn reload(&self) -> BoxFuture<'_, Result<Input, String>> {
+    fn reload(&self) -> BoxFuture<'_, Outcome> {
         self.read().boxed()
     }
 
@@ -412,12 +397,12 @@ impl Session for ConsulSession {
         &'a self,
         expiry: &'a SessionExpiry,
         facts: &'a UnboundedSender<Input>,
-    ) -> BoxFuture<'a, String> {
+    ) -> BoxFuture<'a, RegistryError> {
         let alive = stay_alive(self.ttl, |left| expiry.hear(left), || self.sign().boxed());
         listening(alive, &self.words, facts).boxed()
     }
 
-    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), String>> {
+    fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if !revoke {
                 return Ok(());

@@ -4,21 +4,22 @@
 use store_client::failure;
 use tokio::time::timeout;
 
+use super::CALL_TIMEOUT;
 use super::override_store::lacks_right;
-use super::{CALL_TIMEOUT, Unread};
+use crate::registry::RegistryError;
 
 pub(super) async fn call<T>(
     request: impl Future<Output = Result<T, etcd_client::Error>>,
-) -> Result<T, Unread> {
+) -> Result<T, RegistryError> {
     match timeout(CALL_TIMEOUT, request).await {
-        Ok(answer) => answer.map_err(|error| unread(&error)),
-        Err(_) => Err(Unread::Failed(format!("no answer within {CALL_TIMEOUT:?}"))),
+        Ok(answer) => answer.map_err(|error| classify(&error)),
+        Err(_) => Err(RegistryError::Timeout("request")),
     }
 }
 
-pub(super) fn unread(error: &etcd_client::Error) -> Unread {
+pub(super) fn classify(error: &etcd_client::Error) -> RegistryError {
     match lacks_right(error) {
-        true => Unread::Hidden(failure::describe(error)),
-        false => Unread::Failed(failure::describe(error)),
+        true => RegistryError::Denied(failure::describe(error)),
+        false => RegistryError::Failed(failure::describe(error)),
     }
 }

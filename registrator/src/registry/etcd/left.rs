@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::CALL_TIMEOUT;
 use crate::decide::plan::Held;
-use crate::registry::Upstreams;
+use crate::registry::{RegistryError, Upstreams};
 
 #[derive(Debug)]
 pub(super) struct Left {
@@ -30,7 +30,7 @@ impl Left {
     }
 
     /// Reads the leftover keys and presents them as the agent's own.
-    pub(super) async fn held(&self, client: &Client) -> Result<Vec<(String, Held)>, String> {
+    pub(super) async fn held(&self, client: &Client) -> Result<Vec<(String, Held)>, RegistryError> {
         let mut held = Vec::new();
         for root in &self.roots {
             let options = GetOptions::new().with_prefix();
@@ -39,8 +39,8 @@ impl Left {
                 Ok(Ok(answer)) => answer,
                 // Keys that cannot be read cannot be cleaned up.
                 Ok(Err(error)) if failure::classify(&error) == Class::Forbidden => continue,
-                Ok(Err(error)) => return Err(failure::describe(&error)),
-                Err(_) => return Err(format!("no answer to a read within {CALL_TIMEOUT:?}")),
+                Ok(Err(error)) => return Err(RegistryError::Failed(failure::describe(&error))),
+                Err(_) => return Err(RegistryError::Timeout("read")),
             };
             let loose = answer.kvs().iter().filter(|kv| kv.lease() == 0);
             held.extend(loose.filter_map(|kv| {
@@ -54,7 +54,7 @@ impl Left {
     }
 
     /// Returns the leftover keys. Skips the read if the last one found none.
-    pub(super) async fn keys(&self, client: &Client) -> Result<Vec<String>, String> {
+    pub(super) async fn keys(&self, client: &Client) -> Result<Vec<String>, RegistryError> {
         if !self.found.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }

@@ -15,10 +15,11 @@ use registrator_catalog::route::lock::{self, Lock, Owners};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::call::{call, unread};
-use super::{HIDDEN_AGAIN, Unread};
+use super::HIDDEN_AGAIN;
+use super::call::{call, classify};
 use crate::decide::agent::Input;
 use crate::decide::status::Status;
+use crate::registry::RegistryError;
 use crate::rules::routes::ownership::{Claimant, Move, moves};
 
 /// 20 s between two renewals at most: the host that granted a lease may have a shorter `--route-hold`.
@@ -40,7 +41,7 @@ struct StoredLock {
 }
 
 impl LockTable {
-    pub(crate) async fn read(client: &Client, layout: &Layout) -> Result<Self, Unread> {
+    pub(crate) async fn read(client: &Client, layout: &Layout) -> Result<Self, RegistryError> {
         let prefix = lock::prefix(layout);
         let all = Some(GetOptions::new().with_prefix());
         let found = call(client.kv_client().get(prefix.as_str(), all)).await?;
@@ -87,7 +88,7 @@ impl LockTable {
     }
 
     /// Renews the locks that these claimants own.
-    async fn renew(&self, client: &Client, claimants: Vec<&Claimant>) -> Result<(), Unread> {
+    async fn renew(&self, client: &Client, claimants: Vec<&Claimant>) -> Result<(), RegistryError> {
         for one in claimants {
             let stored = self.locks.get(&one.lock);
             if let Some(stored) =
@@ -113,7 +114,7 @@ pub(crate) struct LockKeeper {
 
 impl LockKeeper {
     /// Reads the owners and sends them to the agent.
-    pub(super) async fn load(&self, client: &Client) -> Result<LockTable, Unread> {
+    pub(super) async fn load(&self, client: &Client) -> Result<LockTable, RegistryError> {
         let table = LockTable::read(client, &self.layout).await?;
         self.publish(&table);
         Ok(table)
@@ -130,11 +131,7 @@ impl LockKeeper {
         loop {
             let Err(error) = self.follow(&client).await;
             match error {
-                Unread::Failed(why) => {
-                    tracing::debug!("owners of routes: {why}");
-                    sleep(RETRY).await;
-                }
-                Unread::Hidden(why) => {
+                RegistryError::Denied(why) => {
                     // A host without routes does not need this permission.
                     drop(
                         self.status
@@ -150,11 +147,15 @@ impl LockKeeper {
                     }
                     sleep(HIDDEN_AGAIN).await;
                 }
+                error => {
+                    tracing::debug!("owners of routes: {error}");
+                    sleep(RETRY).await;
+                }
             }
         }
     }
 
-    async fn follow(&mut self, client: &Client) -> Result<Infallible, Unread> {
+    async fn follow(&mut self, client: &Client) -> Result<Infallible, RegistryError> {
         let mut table = self.load(client).await?;
         let from = WatchOptions::new()
             .with_prefix()
@@ -180,8 +181,8 @@ impl LockKeeper {
             tokio::select! {
                 // Safe to cancel: each loses no item.
                 answer = changes.message() => {
-                    let answer = answer.map_err(|error| unread(&error))?.filter(|answer| !answer.canceled());
-                    let answer = answer.ok_or_else(|| Unread::Failed("the watch ended".to_owned()))?;
+                    let answer = answer.map_err(|error| classify(&error))?.filter(|answer| !answer.canceled());
+                    let answer = answer.ok_or_else(|| RegistryError::Failed("the watch ended".to_owned()))?;
                     for event in answer.events() {
                         if let Some(pair) = event.kv() {
                             table.apply(event.event_type(), pair);
@@ -227,7 +228,7 @@ impl LockKeeper {
         table: &LockTable,
         claimant: &Claimant,
         step: Move,
-    ) -> Result<Option<i64>, Unread> {
+    ) -> Result<Option<i64>, RegistryError> {
         let stored = table.locks.get(&claimant.lock);
         let mut lock = stored.map(|stored| stored.lock.clone()).unwrap_or_default();
         let takes = match step {
@@ -263,14 +264,19 @@ impl LockKeeper {
     }
 
     /// Whether the records prove that a service has no instance for the route.
-    async fn has_left(&self, client: &Client, service: &str, name: &str) -> Result<bool, Unread> {
+    async fn has_left(
+        &self,
+        client: &Client,
+        service: &str,
+        name: &str,
+    ) -> Result<bool, RegistryError> {
         if self.layout.kind() != Kind::Native {
             return Ok(false);
         }
         let prefix = format!("{}{service}/", self.layout.root());
         let all = Some(GetOptions::new().with_prefix());
         let found = match call(client.kv_client().get(prefix, all)).await {
-            Err(Unread::Hidden(_)) => return Ok(false),
+            Err(RegistryError::Denied(_)) => return Ok(false),
             found => found?,
         };
         let records = found

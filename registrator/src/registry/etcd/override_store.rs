@@ -10,7 +10,8 @@ use futures::future::BoxFuture;
 use registrator_catalog::overrides::{self, Override};
 use store_client::retry::Meaning;
 
-use crate::registry::override_store::{OverrideStore, Unread};
+use crate::registry::RegistryError;
+use crate::registry::override_store::OverrideStore;
 
 /// Whether the store denied permission. An expired login does not count: the next session logs in again.
 pub(super) fn lacks_right(error: &Error) -> bool {
@@ -23,14 +24,14 @@ pub(super) fn lacks_right(error: &Error) -> bool {
 pub(super) struct EtcdOverrides(pub(super) Client);
 
 impl EtcdOverrides {
-    async fn prefix(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, Unread> {
+    async fn prefix(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, RegistryError> {
         let options = GetOptions::new().with_prefix();
         let answer = self.0.kv_client().get(prefix, Some(options)).await;
         let answer = answer.map_err(|error| {
             let why = format!("read {prefix}: {error}");
             match lacks_right(&error) {
-                true => Unread::Hidden(why),
-                false => Unread::Failed(why),
+                true => RegistryError::Denied(why),
+                false => RegistryError::Failed(why),
             }
         })?;
         let text =
@@ -38,12 +39,18 @@ impl EtcdOverrides {
         Ok(answer.kvs().iter().filter_map(text).collect())
     }
 
-    async fn put(&self, key: &str, over: &Override, lasts: Option<Duration>) -> Result<(), String> {
+    async fn put(
+        &self,
+        key: &str,
+        over: &Override,
+        lasts: Option<Duration>,
+    ) -> Result<(), RegistryError> {
         let mut options = PutOptions::new();
         if let Some(lasts) = lasts {
             let seconds = i64::try_from(lasts.as_secs().max(1)).unwrap_or(i64::MAX);
             let lease = self.0.lease_client().grant(seconds, None).await;
-            let lease = lease.map_err(|error| format!("grant lease: {error}"))?;
+            let lease =
+                lease.map_err(|error| RegistryError::Failed(format!("grant lease: {error}")))?;
             options = options.with_lease(lease.id());
         }
         let over = Override {
@@ -53,12 +60,12 @@ impl EtcdOverrides {
         let mut kv = self.0.kv_client();
         let put = kv.put(key, over.to_json(), Some(options)).await;
         put.map(drop)
-            .map_err(|error| format!("write {key}: {error}"))
+            .map_err(|error| RegistryError::Failed(format!("write {key}: {error}")))
     }
 }
 
 impl OverrideStore for EtcdOverrides {
-    fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, Unread>> {
+    fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         self.prefix(overrides::PREFIX).boxed()
     }
 
@@ -67,16 +74,16 @@ impl OverrideStore for EtcdOverrides {
         key: &'a str,
         over: &'a Override,
         lasts: Option<Duration>,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
         self.put(key, over, lasts).boxed()
     }
 
-    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let deleted = self.0.kv_client().delete(key, None).await;
             deleted
                 .map(drop)
-                .map_err(|error| format!("delete {key}: {error}"))
+                .map_err(|error| RegistryError::Failed(format!("delete {key}: {error}")))
         }
         .boxed()
     }
@@ -84,12 +91,12 @@ impl OverrideStore for EtcdOverrides {
     fn below<'a>(
         &'a self,
         root: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>> {
-        async move { Ok(self.prefix(root).await?) }.boxed()
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
+        self.prefix(root).boxed()
     }
 
     /// Never returns: the etcd session watches the overrides itself.
-    fn change(&self) -> BoxFuture<'_, Result<(), String>> {
+    fn change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
         std::future::pending().boxed()
     }
 }

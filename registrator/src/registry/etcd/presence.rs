@@ -9,10 +9,11 @@ use std::time::Duration;
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn, TxnOp};
 use registrator_catalog::agent;
 use store_client::failure::{self, Class};
-use store_client::lease::LeaseId;
+use store_client::lease::{Lease, LeaseId};
 use tokio::time::{sleep, timeout};
 
 use super::CALL_TIMEOUT;
+use crate::registry::RegistryError;
 use crate::registry::identity::{Identity, PREFIX};
 
 /// 300 ms between polls of a lease, whose TTL has a resolution of one second.
@@ -27,15 +28,6 @@ pub(crate) struct Presence {
     own: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
-}
-
-/// Why the node could not be spoken for.
-#[derive(Debug)]
-pub(crate) enum Refused {
-    /// Another agent does.
-    Taken(String),
-    /// The store did not answer, or not as it should.
-    Failed(String),
 }
 
 impl Presence {
@@ -69,31 +61,32 @@ impl Presence {
     pub(crate) async fn claim(
         &mut self,
         client: &Client,
-        lease: LeaseId,
-    ) -> Result<Option<i64>, Refused> {
+        lease: &Lease,
+    ) -> Result<Option<i64>, RegistryError> {
         loop {
             let mut kv = client.kv_client();
             let answer = match timeout(CALL_TIMEOUT, kv.get(self.key.as_str(), None)).await {
                 Ok(Ok(answer)) => answer,
                 Ok(Err(error)) if failure::classify(&error) == Class::Forbidden => return Ok(None),
-                Ok(Err(error)) => return Err(Refused::Failed(failure::describe(&error))),
-                Err(_) => return Err(Refused::Failed("no answer to a read".to_owned())),
+                Ok(Err(error)) => return Err(RegistryError::Failed(failure::describe(&error))),
+                Err(_) => return Err(RegistryError::Timeout("read")),
             };
             let guard = match answer.kvs().first() {
                 None => 0,
                 Some(kv) => {
                     let other: Option<Identity> = serde_json::from_slice(kv.value()).ok();
-                    let ours = kv.lease() == lease && other.as_ref() == Some(&self.own);
+                    let ours = kv.lease() == lease.id && other.as_ref() == Some(&self.own);
                     if ours {
                         return Ok(Some(kv.mod_revision()));
                     }
                     if let Some(other) = other.filter(|other| *other != self.own) {
-                        self.await_end(client, &other, kv.lease()).await?;
+                        self.await_end(client, &other, kv.lease(), lease.ttl)
+                            .await?;
                     }
                     kv.mod_revision()
                 }
             };
-            if let Some(revision) = self.put(client, lease, guard).await? {
+            if let Some(revision) = self.put(client, lease.id, guard).await? {
                 return Ok(Some(revision));
             }
         }
@@ -105,18 +98,13 @@ impl Presence {
         client: &Client,
         other: &Identity,
         lease: LeaseId,
-    ) -> Result<(), Refused> {
+        ttl: Duration,
+    ) -> Result<(), RegistryError> {
         if std::mem::take(&mut self.takeover) {
             tracing::warn!("taking over from process {} on {}", other.pid, other.host);
             return Ok(());
         }
-        let taken = || {
-            let node = self.key.trim_start_matches(PREFIX);
-            Err(Refused::Taken(format!(
-                "another agent speaks for node {node}: process {} on {}",
-                other.pid, other.host
-            )))
-        };
+        let taken = || Err(other.node_taken(self.key.trim_start_matches(PREFIX), ttl));
         match other.has_ended(&self.own) {
             Some(true) => return Ok(()),
             Some(false) => return taken(),
@@ -127,8 +115,8 @@ impl Presence {
             let mut leases = client.lease_client();
             let found = match timeout(CALL_TIMEOUT, leases.time_to_live(lease, None)).await {
                 Ok(Ok(found)) => found,
-                Ok(Err(error)) => return Err(Refused::Failed(failure::describe(&error))),
-                Err(_) => return Err(Refused::Failed("no answer about a lease".to_owned())),
+                Ok(Err(error)) => return Err(RegistryError::Failed(failure::describe(&error))),
+                Err(_) => return Err(RegistryError::Timeout("lease query")),
             };
             // A living agent renews its lease when a third of it is over.
             if found.ttl() <= 0 || found.ttl() < found.granted_ttl() / 2 {
@@ -148,7 +136,7 @@ impl Presence {
         client: &Client,
         lease: LeaseId,
         guard: i64,
-    ) -> Result<Option<i64>, Refused> {
+    ) -> Result<Option<i64>, RegistryError> {
         // Serializing strings and numbers cannot fail.
         let value = serde_json::to_string(&self.own).unwrap_or_default();
         let options = PutOptions::new().with_lease(lease);
@@ -163,8 +151,8 @@ impl Presence {
                     .header()
                     .map_or(0, etcd_client::ResponseHeader::revision)
             })),
-            Ok(Err(error)) => Err(Refused::Failed(failure::describe(&error))),
-            Err(_) => Err(Refused::Failed("no answer to a transaction".to_owned())),
+            Ok(Err(error)) => Err(RegistryError::Failed(failure::describe(&error))),
+            Err(_) => Err(RegistryError::Timeout("transaction")),
         }
     }
 

@@ -11,8 +11,9 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 use zookeeper::{Access, Client, Error, Kind, Watch};
 
-use super::{children, nodes, parent, told};
-use crate::registry::override_store::{AGAIN, OverrideStore, Unread, ending};
+use super::{children, nodes, parent};
+use crate::registry::RegistryError;
+use crate::registry::override_store::{AGAIN, OverrideStore, ending};
 
 pub(super) struct ZooKeeperOverrides {
     client: Client,
@@ -82,11 +83,11 @@ impl ZooKeeperOverrides {
 }
 
 impl OverrideStore for ZooKeeperOverrides {
-    fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, Unread>> {
+    fn read(&self) -> BoxFuture<'_, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
             self.all().await.map_err(|error| match error {
-                Error::NoAuth => Unread::Hidden(told(&error)),
-                _ => Unread::Failed(told(&error)),
+                Error::NoAuth => RegistryError::Denied(RegistryError::from(error).to_string()),
+                _ => error.into(),
             })
         }
         .boxed()
@@ -97,19 +98,20 @@ impl OverrideStore for ZooKeeperOverrides {
         key: &'a str,
         over: &'a Override,
         lasts: Option<Duration>,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let value = ending(over, lasts).to_json();
             let set = self.set(key, value.as_bytes()).await;
-            set.map_err(|error| format!("write {key}: {}", told(&error)))
+            set.map_err(|error| RegistryError::Failed(format!("write {key}: ZooKeeper: {error}")))
         }
         .boxed()
     }
 
-    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let removed = self.remove(key).await;
-            removed.map_err(|error| format!("delete {key}: {}", told(&error)))
+            removed
+                .map_err(|error| RegistryError::Failed(format!("delete {key}: ZooKeeper: {error}")))
         }
         .boxed()
     }
@@ -117,15 +119,11 @@ impl OverrideStore for ZooKeeperOverrides {
     fn below<'a>(
         &'a self,
         root: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, String>> {
-        async move {
-            let found = nodes(&self.client, &[root.to_owned()], None).await;
-            found.map_err(|error| told(&error))
-        }
-        .boxed()
+    ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
+        async move { Ok(nodes(&self.client, &[root.to_owned()], None).await?) }.boxed()
     }
 
-    fn change(&self) -> BoxFuture<'_, Result<(), String>> {
+    fn change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
         async {
             let mut watcher = self.watcher.lock().await;
             match &mut *watcher {

@@ -107,7 +107,13 @@ impl Registrar {
         let delay = micros(life.session.wait.delay());
         self.later(desk, delay, Fact::Connect);
         let why = why.to_owned();
-        self.step(desk, Input::StoreAway { why });
+        self.step(
+            desk,
+            Input::StoreAway {
+                why,
+                standby: false,
+            },
+        );
     }
 
     /// A member's process is gone.
