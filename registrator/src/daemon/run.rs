@@ -29,7 +29,7 @@ use crate::registry::zookeeper::ZooKeeper;
 use crate::registry::{
     Announce, Backend, Epoch, Etcd, LockKeeper, Presence, Registry, SessionExpiry, Upstreams,
 };
-use crate::rules::desired::{HostAddresses, Preference, Rules};
+use crate::rules::desired::{Preference, Rules};
 use crate::settings::config::{self, Args, Config, StopPolicy};
 use crate::system::clock::{rand_seed, wall_nanos};
 use crate::system::host;
@@ -232,7 +232,7 @@ async fn run(
         }
     };
     let id = config.node_id.as_deref().unwrap_or(&node);
-    let locks = lock::layout(&config.layouts).map(|layout| LockKeeper {
+    let locks = lock::layout(&config.rules.layouts).map(|layout| LockKeeper {
         layout: layout.clone(),
         hold: config.route_hold,
         status: publish.subscribe(),
@@ -262,7 +262,7 @@ async fn run(
         asked: outside.asked,
         work: Work::default(),
         interface: config.interface.clone(),
-        preference: config.preference.clone(),
+        preference: config.rules.preference.clone(),
     };
     tokio::select! {
         // All are safe to cancel: a later session discovers the outcome of requests in flight.
@@ -300,7 +300,7 @@ pub(crate) fn backend(
             let presence = Presence::new(id, rand_seed(), config.takeover);
             let etcd = Etcd::new(connector, (lease, config.ttl_seconds), presence, locks);
             let upstreams_kind = |layout: &&Layout| layout.kind() == Kind::Registrator;
-            let roots = config.layouts.iter().filter(upstreams_kind);
+            let roots = config.rules.layouts.iter().filter(upstreams_kind);
             Box::new(etcd.with_upstreams(upstreams, roots.map(Layout::root).collect()))
         }
         config::Registry::Consul(options) => {
@@ -308,8 +308,12 @@ pub(crate) fn backend(
             Box::new(services.with_upstreams(upstreams))
         }
         config::Registry::ConsulKv(options) => {
-            let layouts = config.layouts.iter().map(Layout::root);
-            let own = config.own_layouts.iter().map(|own| own.root().to_owned());
+            let layouts = config.rules.layouts.iter().map(Layout::root);
+            let own = config
+                .rules
+                .own_layouts
+                .iter()
+                .map(|own| own.root().to_owned());
             let node = (id, rand_seed(), config.takeover);
             let keys = ConsulKv::new(options.clone(), node, ttl, layouts.chain(own).collect());
             Box::new(keys.with_upstreams(upstreams))
@@ -323,25 +327,10 @@ pub(crate) fn backend(
 
 /// The rules that follow from the settings, for a host called `node`.
 pub(crate) fn rules(config: &Config, node: &str) -> Rules {
-    let mut rules = Rules::new(node, config.layouts.clone());
+    let mut rules = config.rules.clone();
     rules.internal = config.internal;
-    rules.host = HostAddresses {
-        told: config.ips.clone(),
-        detected: host::addresses(config.interface.as_deref(), &config.preference),
-    };
-    rules.preference = config.preference.clone();
-    rules.own_layouts.clone_from(&config.own_layouts);
-    rules.gate = config.gate;
-    rules.admission = config.admission.clone();
-    rules.tags.clone_from(&config.tags);
-    rules.upstream_names = config.upstream_names;
-    rules.service_prefix.clone_from(&config.service_prefix);
-    rules.scripts = config.allow_scripts;
-    rules.routes.clone_from(&config.routes);
-    let ttl_ms = u64::try_from(config.ttl_seconds)
-        .unwrap_or(0)
-        .saturating_mul(1_000);
-    rules.keep_failed_ms = config.keep_failed.then_some(ttl_ms);
+    node.clone_into(&mut rules.node);
+    rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference);
     rules
 }
 

@@ -27,13 +27,12 @@ pub(crate) use deciding::apply;
 pub use engine::{DOCKER_HOST_DEFAULT, EngineAt, EngineTls};
 pub use error::ConfigError;
 pub(crate) use file::NAMES as FILE_KEYS;
-use file::{File, Text, read_file};
+use file::read_file;
 use uri::At;
 
 use crate::registry::{consul, zookeeper};
 use crate::rules::address::{Families, Preference};
-use crate::rules::desired::Admission;
-use crate::rules::gate::Gate;
+use crate::rules::desired::{Admission, Rules};
 use crate::rules::go_tags::GoTags;
 use crate::rules::labels::split_tags;
 use crate::rules::own_layout::OwnLayout;
@@ -61,46 +60,24 @@ pub struct Config {
     pub store: Options,
     /// Time to live of the lease in seconds. At least 1; the store may grant more.
     pub ttl_seconds: i64,
-    /// Where and how records are written.
-    pub layouts: Vec<Layout>,
-    /// Layouts of the user's own.
-    pub own_layouts: Vec<OwnLayout>,
-    /// What a health check decides.
-    pub gate: Gate,
+    /// What to register and how. The node name and the detected addresses are filled in at startup.
+    pub rules: Rules,
+    /// Register container addresses instead of published ports.
+    pub internal: bool,
     /// Name of this host; `None` asks the engine.
     pub node: Option<String>,
     /// Identity of the lease; `None` takes the node's name.
     pub node_id: Option<String>,
-    /// Addresses of this host a person named.
-    pub ips: Vec<IpAddr>,
-    /// Register container addresses instead of published ports.
-    pub internal: bool,
     /// Interval between full container listings.
     pub resync: Duration,
     /// What happens to the keys on shutdown.
     pub on_stop: StopPolicy,
     /// Where to serve the HTTP API.
     pub listen: Option<SocketAddr>,
-    /// Which containers count.
-    pub admission: Admission,
-    /// Which of several addresses is taken.
-    pub preference: Preference,
     /// Interface whose addresses are this host's; `None` takes that of the default route.
     pub interface: Option<String>,
-    /// Tags of every instance; templates.
-    pub tags: Vec<String>,
     /// Tags of every instance, if `--tags` is a Go template.
     pub go_tags: Option<GoTags>,
-    /// Whether services are named as upstream names them.
-    pub upstream_names: bool,
-    /// What the names and ids of containers' services begin with.
-    pub service_prefix: Option<String>,
-    /// Whether a container that failed stays registered for another TTL.
-    pub keep_failed: bool,
-    /// Whether checks may run scripts on this host.
-    pub allow_scripts: bool,
-    /// The routes that containers may claim; `None` is any.
-    pub routes: Option<Allowed>,
     /// How long a service keeps a route after its last instance has left.
     pub route_hold: Duration,
     /// File with static services.
@@ -159,26 +136,15 @@ impl Config {
             registry: Registry::Etcd,
             store: Options::new(endpoints),
             ttl_seconds: TTL_SECONDS_DEFAULT,
-            layouts: vec![Layout::new(Kind::Native, PREFIX_DEFAULT)],
-            own_layouts: Vec::new(),
-            gate: Gate::default(),
+            rules: Rules::new("", vec![Layout::new(Kind::Native, PREFIX_DEFAULT)]),
+            internal: false,
             node: None,
             node_id: None,
-            ips: Vec::new(),
-            internal: false,
             resync: RESYNC_DEFAULT,
             on_stop: StopPolicy::Keep,
             listen: None,
-            admission: Admission::default(),
-            preference: Preference::default(),
             interface: None,
-            tags: Vec::new(),
             go_tags: None,
-            upstream_names: false,
-            service_prefix: None,
-            keep_failed: false,
-            allow_scripts: false,
-            routes: None,
             route_hold: ROUTE_HOLD_DEFAULT,
             services: None,
             file_sd: None,
@@ -202,15 +168,14 @@ impl Config {
     }
 
     /// Merges flags and configuration file, validates them, and loads the certificates. Returns the first error.
-    pub fn resolve(args: &Args) -> Result<Self, ConfigError> {
-        let file = match &args.config {
-            Some(path) => read_file(path)?,
-            None => File::default(),
+    pub fn resolve(flags: &Args) -> Result<Self, ConfigError> {
+        let args = match &flags.config {
+            Some(path) => read_file(path)?.merge_into(flags.clone()),
+            None => flags.clone(),
         };
-        let deciding = deciding::of(args, &file);
-        let registry = pick(&args.registry, file.registry);
-        let registry = registry.map(|text| uri::parse(&text)).transpose()?;
-        let endpoints = match (pick(&args.endpoints, file.endpoints), &registry) {
+        let deciding = deciding::of(&args);
+        let registry = args.registry.as_deref().map(uri::parse).transpose()?;
+        let endpoints = match (args.endpoints, &registry) {
             (Some(text), _) => Endpoint::parse_list(&text)?,
             (
                 None,
@@ -218,14 +183,14 @@ impl Config {
                     at: At::Etcd(endpoints),
                     ..
                 }),
-            ) => fork::members(endpoints, args)?,
+            ) => fork::members(endpoints, flags)?,
             (None, _) => Endpoint::parse_list(ENDPOINTS_DEFAULT)?,
         };
         let mut config = Self::new(endpoints);
         config.deciding = deciding;
-        config.upstream_names = registry.is_some();
+        config.rules.upstream_names = registry.is_some();
         let mut first_node = None;
-        if let Some(text) = pick(&args.docker_host, file.docker_host) {
+        if let Some(text) = args.docker_host {
             let mut all = engine::engines(&text)?.into_iter();
             if let Some(first) = all.next() {
                 config.docker_host = first.host;
@@ -245,31 +210,30 @@ impl Config {
             let folder = args.docker_cert_path.clone().unwrap_or_else(home);
             config.docker_tls = Some(EngineTls::in_folder(&folder));
         }
-        config.docker_ssh_config = args.docker_ssh_config.clone().or(file.docker_ssh_config);
-        let user = pick(&args.user, file.user);
-        config.store.user = credentials(user, pick(&args.password, file.password))?;
+        config.docker_ssh_config = args.docker_ssh_config;
+        config.store.user = credentials(args.user, args.password)?;
         let of_etcd = match &registry {
             Some(registry) if matches!(registry.at, At::Etcd(_)) => {
-                Some(fork::Certificates::of(args))
+                Some(fork::Certificates::of(flags))
             }
             _ => None,
         };
         let of_etcd = of_etcd.as_ref();
-        let cert = args.cert.as_ref().or(file.cert.as_ref());
-        let key = args.key.as_ref().or(file.key.as_ref());
+        let cert = args.cert.as_ref();
+        let key = args.key.as_ref();
         let (cert, key) = match (cert, key, of_etcd) {
             (None, None, Some(theirs)) => (theirs.own.as_ref(), theirs.key.as_ref()),
             _ => (cert, key),
         };
-        let cacert = args.cacert.as_ref().or(file.cacert.as_ref());
+        let cacert = args.cacert.as_ref();
         let cacert = cacert.or(of_etcd.and_then(|theirs| theirs.authorities.as_ref()));
         config.store.tls = tls(cacert, cert, key)?;
         if let Some(registry) = &registry {
-            config.registry = other_registry(&registry.at, args, config.store.user.as_ref())?;
+            config.registry = other_registry(&registry.at, flags, config.store.user.as_ref())?;
         }
         // For gliderlabs registrator 0 means "not set", and existing command lines spell it out.
         let is_set = |text: &String| registry.is_none() || text != "0";
-        if let Some(text) = pick(&args.ttl, file.ttl).filter(is_set) {
+        if let Some(text) = args.ttl.filter(is_set) {
             let ttl = store_duration::setting(&text).filter(|ttl| *ttl >= Duration::from_secs(1));
             let seconds = ttl
                 .map(|ttl| ttl.as_secs())
@@ -280,7 +244,7 @@ impl Config {
         }
         if let Some(text) = args.ttl_refresh.as_ref().filter(|text| is_set(text)) {
             let refresh = store_duration::setting(text).filter(|refresh| refresh.as_secs() > 0);
-            let fits = args.ttl.is_some()
+            let fits = flags.ttl.is_some()
                 && refresh.is_some_and(|r| {
                     i64::try_from(r.as_secs()).is_ok_and(|r| r < config.ttl_seconds)
                 });
@@ -293,52 +257,57 @@ impl Config {
             }
         }
         // For gliderlabs registrator 0 means "never". Our resync is cheap and rewrites nothing, so it stays on.
-        if let Some(text) = pick(&args.resync, file.resync).filter(is_set) {
+        if let Some(text) = args.resync.filter(is_set) {
             config.resync = store_duration::setting(&text)
                 .filter(|resync| *resync >= Duration::from_secs(1))
                 .ok_or_else(|| wrong("resync", &text, "a duration of at least 1s, such as 60s"))?;
         }
-        let prefix = pick(&args.prefix, file.prefix).unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
-        let flag = (!args.layout.is_empty()).then(|| args.layout.join(","));
-        let asked = pick(&flag, file.layout);
+        let prefix = args.prefix.unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
+        let asked = (!args.layout.is_empty()).then(|| args.layout.join(","));
         let alone = matches!(
             config.registry,
             Registry::Consul(_) | Registry::ZooKeeper(_)
         );
-        if alone && (asked.is_some() || !args.layout_template.is_empty()) {
+        if alone && (asked.is_some() || !flags.layout_template.is_empty()) {
             let want = "supported by this registry, which has a fixed layout";
             return Err(wrong("layout", &asked.unwrap_or_default(), want));
         }
-        config.layouts = match (asked, registry) {
+        config.rules.layouts = match (asked, registry) {
             (None, Some(registry)) => vec![registry.layout],
             (text, _) => layouts(text, &prefix)?,
         };
-        for text in args.layout_template.iter().chain(&file.layout_template) {
+        for text in &args.layout_template {
             let own = OwnLayout::parse(text).map_err(|why| ConfigError::Template {
                 text: text.clone(),
                 why,
             })?;
-            let others = config.layouts.iter().map(Layout::root);
-            let mut roots =
-                others.chain(config.own_layouts.iter().map(|own| own.root().to_owned()));
+            let others = config.rules.layouts.iter().map(Layout::root);
+            let mut roots = others.chain(
+                config
+                    .rules
+                    .own_layouts
+                    .iter()
+                    .map(|own| own.root().to_owned()),
+            );
             if roots.any(|root| root.starts_with(own.root()) || own.root().starts_with(&root)) {
                 let want = "separate from the other layouts: choose another key prefix";
                 return Err(wrong("layout-template", text, want));
             }
-            config.own_layouts.push(own);
+            config.rules.own_layouts.push(own);
         }
-        if let Some(text) = pick(&args.gate, file.gate) {
+        if let Some(text) = args.gate {
             let policy = text.parse();
-            config.gate.policy = policy.map_err(|_| wrong("gate", &text, "off, wait or mark"))?;
+            config.rules.gate.policy =
+                policy.map_err(|_| wrong("gate", &text, "off, wait or mark"))?;
         }
-        if let Some(text) = pick(&args.gate_timeout, file.gate_timeout) {
+        if let Some(text) = args.gate_timeout {
             let timeout = store_duration::setting_ms(&text);
             let want = "a duration such as 10s";
-            config.gate.timeout_ms =
+            config.rules.gate.timeout_ms =
                 Some(timeout.ok_or_else(|| wrong("gate-timeout", &text, want))?);
         }
-        config.node = pick(&args.node, file.node).filter(|name| !name.is_empty());
-        config.node_id = pick(&args.node_id, file.node_id).filter(|id| !id.is_empty());
+        config.node = args.node.filter(|name| !name.is_empty());
+        config.node_id = args.node_id.filter(|id| !id.is_empty());
         let one = config.node.as_ref().or(config.node_id.as_ref());
         if let Some(name) = one.filter(|_| !config.further.is_empty()) {
             return Err(wrong(
@@ -348,7 +317,7 @@ impl Config {
             ));
         }
         config.node = config.node.or(first_node);
-        if let Some(text) = pick(&args.ip, file.ip) {
+        if let Some(text) = args.ip {
             for part in text
                 .split(',')
                 .map(str::trim)
@@ -356,62 +325,61 @@ impl Config {
             {
                 let ip: Option<IpAddr> =
                     part.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified());
-                config.ips.push(ip.ok_or_else(|| {
+                config.rules.host.told.push(ip.ok_or_else(|| {
                     wrong("ip", part, "an address others can reach, such as 10.0.0.5")
                 })?);
             }
         }
-        config.internal = args.internal || file.internal.unwrap_or(false);
-        config.publish_status = args.publish_status.or(file.publish_status).unwrap_or(true);
-        config.admission = Admission {
-            opt_in: args.opt_in || file.opt_in.unwrap_or(false),
-            explicit: args.explicit || file.explicit.unwrap_or(false),
-            filter: match pick(&args.filter, file.filter) {
+        config.internal = args.internal;
+        config.publish_status = args.publish_status.unwrap_or(true);
+        config.rules.admission = Admission {
+            opt_in: args.opt_in,
+            explicit: args.explicit,
+            filter: match args.filter {
                 None => None,
                 Some(text) => {
                     Some(Filter::parse(&text).map_err(|why| ConfigError::Filter { text, why })?)
                 }
             },
-            address_label: pick(&args.use_ip_from_label, file.use_ip_from_label),
+            address_label: args.use_ip_from_label,
         };
-        config.preference = preference(
-            pick(&args.network, file.network).as_deref(),
-            pick(&args.prefer, file.prefer).as_deref(),
-            pick(&args.family, file.family).as_deref(),
+        config.rules.preference = preference(
+            args.network.as_deref(),
+            args.prefer.as_deref(),
+            args.family.as_deref(),
         )?;
-        let prefix = pick(&args.service_prefix, file.service_prefix);
-        config.service_prefix = prefix.filter(|text| !text.is_empty());
-        config.interface = pick(&args.interface, file.interface);
-        let tags = pick(&args.tags, file.tags);
-        (config.tags, config.go_tags) = tags
+        config.rules.service_prefix = args.service_prefix.filter(|text| !text.is_empty());
+        config.interface = args.interface;
+        (config.rules.tags, config.go_tags) = args
+            .tags
             .map(|text| read_tags(&text))
             .transpose()?
             .unwrap_or_default();
         config.takeover = args.takeover;
         config.cleanup = args.cleanup;
-        config.allow_scripts = args.allow_scripts || file.allow_scripts.unwrap_or(false);
+        config.rules.scripts = args.allow_scripts;
         let want = "host names such as shop.example.com,*.internal, or none";
         let allowed =
             |text: String| Allowed::parse(&text).map_err(|_| wrong("routes", &text, want));
-        config.routes = pick(&args.routes, file.routes).map(allowed).transpose()?;
-        if let Some(text) = pick(&args.route_hold, file.route_hold) {
+        config.rules.routes = args.routes.map(allowed).transpose()?;
+        if let Some(text) = args.route_hold {
             config.route_hold = store_duration::setting(&text)
                 .filter(|hold| (5..=86_400).contains(&hold.as_secs()))
                 .ok_or_else(|| wrong("route-hold", &text, "a duration from 5s to 24h"))?;
         }
-        config.services = args.services.clone().or(file.services);
-        config.file_sd = args.file_sd.clone().or(file.file_sd);
-        config.keep_failed = match pick(&args.deregister, file.deregister).as_deref() {
-            None | Some("always") => false,
-            Some("on-success") => true,
+        config.services = args.services;
+        config.file_sd = args.file_sd;
+        config.rules.keep_failed_ms = match args.deregister.as_deref() {
+            None | Some("always") => None,
+            Some("on-success") => Some(config.ttl_seconds.unsigned_abs() * 1_000),
             Some(other) => return Err(wrong("deregister", other, "always or on-success")),
         };
-        config.on_stop = match pick(&args.on_stop, file.on_stop).as_deref() {
+        config.on_stop = match args.on_stop.as_deref() {
             None | Some("keep") => StopPolicy::Keep,
             Some("revoke") => StopPolicy::Revoke,
             Some(other) => return Err(wrong("on-stop", other, "keep or revoke")),
         };
-        if let Some(text) = pick(&args.listen, file.listen) {
+        if let Some(text) = args.listen {
             config.listen = Some(text.parse().map_err(|_| {
                 wrong(
                     "listen",
@@ -474,10 +442,6 @@ fn other_registry(
             })
         }
     })
-}
-
-fn pick(flag: &Option<String>, file: Option<Text>) -> Option<String> {
-    flag.clone().or(file.map(|Text(text)| text))
 }
 
 fn layouts(text: Option<String>, prefix: &str) -> Result<Vec<Layout>, ConfigError> {

@@ -1,4 +1,5 @@
 use super::*;
+use crate::rules::gate::Gate;
 
 fn file(text: &str) -> Result<Config, ConfigError> {
     let dir = tempfile::tempdir().unwrap();
@@ -20,13 +21,13 @@ fn a_file_says_the_same_as_flags() {
     .unwrap();
     assert_eq!(config.store.endpoints.len(), 2);
     assert_eq!((config.ttl_seconds, config.resync.as_secs()), (15, 120));
-    assert_eq!(config.layouts, [Layout::new(Kind::Registrator, "x")]);
+    assert_eq!(config.rules.layouts, [Layout::new(Kind::Registrator, "x")]);
     assert_eq!((config.node.as_deref(), config.internal), (Some("n"), true));
     let gate = Gate {
         policy: crate::rules::gate::Policy::Mark,
         timeout_ms: Some(1_500),
     };
-    assert_eq!(config.gate, gate);
+    assert_eq!(config.rules.gate, gate);
     assert_eq!(config.on_stop, StopPolicy::Revoke);
     let defaults = file("").unwrap();
     assert_eq!(defaults.ttl_seconds, TTL_SECONDS_DEFAULT);
@@ -113,10 +114,10 @@ fn several_layouts() {
         &["native,skydns=cluster.local,grpc"][..],
         &["native", "skydns=cluster.local", "grpc"],
     ] {
-        assert_eq!(Config::resolve(&args(given)).unwrap().layouts, want);
+        assert_eq!(Config::resolve(&args(given)).unwrap().rules.layouts, want);
     }
     let listed = file("layout: [native, skydns=cluster.local, grpc]\nprefix: x\n").unwrap();
-    assert_eq!(listed.layouts, want);
+    assert_eq!(listed.rules.layouts, want);
 }
 
 fn words(line: &str) -> Result<Config, String> {
@@ -143,14 +144,24 @@ fn upstream_s_command_line() {
          -deregister on-success -cleanup -retry-attempts -1 -retry-interval 500 etcd://h1:1/services",
     )
     .unwrap();
-    assert_eq!(config.layouts, [Layout::new(Kind::Registrator, "services")]);
+    assert_eq!(
+        config.rules.layouts,
+        [Layout::new(Kind::Registrator, "services")]
+    );
     assert_eq!(config.store.endpoints[0].to_string(), "http://h1:1");
     assert_eq!((config.ttl_seconds, config.resync), (40, RESYNC_DEFAULT));
-    assert_eq!(config.ips, ["10.0.0.7".parse::<IpAddr>().unwrap()]);
-    assert!(config.internal && config.keep_failed && config.upstream_names);
-    assert_eq!(config.tags, ["a", "b"]);
-    assert_eq!(config.admission.address_label.as_deref(), Some("addr"));
-    assert!(config.admission.explicit && !config.admission.opt_in);
+    assert_eq!(
+        config.rules.host.told,
+        ["10.0.0.7".parse::<IpAddr>().unwrap()]
+    );
+    assert!(config.internal && config.rules.upstream_names);
+    assert_eq!(config.rules.keep_failed_ms, Some(40_000));
+    assert_eq!(config.rules.tags, ["a", "b"]);
+    assert_eq!(
+        config.rules.admission.address_label.as_deref(),
+        Some("addr")
+    );
+    assert!(config.rules.admission.explicit && !config.rules.admission.opt_in);
     let defaults = words("-ttl=0 -ttl-refresh=0 -resync=0 -ip= -tags= consul:").unwrap();
     assert_eq!(defaults.ttl_seconds, words("consul:").unwrap().ttl_seconds);
     for (line, part) in [
@@ -196,4 +207,20 @@ fn an_etcd_registry_heeds_the_variables_of_a_fork() {
     );
     // Without a registry they are etcd's own.
     assert_eq!(members(None, None), [ENDPOINTS_DEFAULT]);
+}
+
+#[test]
+fn layouts_replace_those_of_the_file_and_templates_add_to_them() {
+    let text = "layout: grpc\nlayout-template: [b]\ninternal: false\npublish-status: true\n";
+    let file: file::File = serde_yaml::from_str(text).unwrap();
+    let args = file.merge_into(Args {
+        layout: vec!["native".into()],
+        layout_template: vec!["a".into()],
+        internal: true,
+        publish_status: Some(false),
+        ..Args::default()
+    });
+    assert_eq!(args.layout, ["native"]);
+    assert_eq!(args.layout_template, ["a", "b"]);
+    assert_eq!((args.internal, args.publish_status), (true, Some(false)));
 }

@@ -34,7 +34,7 @@ fn named(container: &Container) -> String {
 fn what_is_wrong_is_left_out_and_told_once() {
     let scene = Scene::new();
     let mut config = scene.config();
-    config.layouts = ["native=/native", "skydns=bad.local"]
+    config.rules.layouts = ["native=/native", "skydns=bad.local"]
         .map(|text| Layout::parse(text, "").unwrap())
         .into();
     config.listen = Some(([127, 0, 0, 1], 0).into());

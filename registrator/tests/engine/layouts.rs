@@ -10,7 +10,7 @@ fn one_container_in_every_layout() {
     let scene = Scene::new();
     let node = &scene.service;
     let mut config = scene.config();
-    config.layouts = [
+    config.rules.layouts = [
         "native",
         "registrator=/compat",
         "skydns=test.local",

@@ -249,8 +249,8 @@ fn published_ports_in_the_layout_of_registrator() {
     let scene = Scene::new();
     let mut config = scene.config();
     config.internal = false;
-    config.ips = vec!["127.0.0.1".parse().unwrap()];
-    config.layouts = vec![Layout::new(Kind::Registrator, "/compat")];
+    config.rules.host.told = vec!["127.0.0.1".parse().unwrap()];
+    config.rules.layouts = vec![Layout::new(Kind::Registrator, "/compat")];
     let agent = Running::start(config);
     let name = format!("{}-name", scene.service);
     let container = scene.container(&["--name", &name, "--publish", "127.0.0.1::80"], GENTLE);

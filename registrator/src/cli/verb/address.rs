@@ -126,7 +126,7 @@ async fn follow(
             false => trace.fail("label", fault, "`muster explain CONTAINER` has the details")?,
         }
     }
-    let locks = lock::layout(&config.layouts)
+    let locks = lock::layout(&config.rules.layouts)
         .map(lock::prefix)
         .unwrap_or_default();
     let served = trace.route(table, asked, service, &locks)?;

@@ -213,7 +213,7 @@ async fn await_gone(
             }
             _ => BTreeMap::new(),
         };
-        for layout in &config.layouts {
+        for layout in &config.rules.layouts {
             for (key, value) in store.below(&layout.root()).await? {
                 let Ok(found) = layout.read(&key, &value) else {
                     continue;
@@ -280,7 +280,7 @@ async fn notes(
     over: &Override,
 ) -> Result<Vec<String>, String> {
     let mut records = Vec::new();
-    for layout in &config.layouts {
+    for layout in &config.rules.layouts {
         for (key, value) in store.below(&layout.root()).await? {
             let found = layout.read(&key, &value).ok();
             records.extend(found.and_then(|found| found.record).map(|record| *record));

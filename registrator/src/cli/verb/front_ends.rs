@@ -17,6 +17,7 @@ const PERIOD: Duration = Duration::from_millis(200);
 /// Returns the prefix of the records that front ends read; `None` without a native layout in etcd.
 pub(super) fn registry(config: &Config) -> Option<String> {
     let native = config
+        .rules
         .layouts
         .iter()
         .find(|layout| layout.kind() == Kind::Native);

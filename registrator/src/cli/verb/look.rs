@@ -165,7 +165,7 @@ impl Look {
 
     /// Takes the owners of routes from the store, if it answers and this user may read them.
     pub(super) async fn read_owners(&mut self, config: &Config) {
-        if let Some(layout) = lock::layout(&config.layouts)
+        if let Some(layout) = lock::layout(&config.rules.layouts)
             && let Ok(client) = store(config).await
             && let Ok(table) = LockTable::read(&client, layout).await
         {
@@ -211,8 +211,18 @@ pub(super) async fn held(
     node: &str,
     wanted: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, Vec<u8>>, String> {
-    let own = config.own_layouts.iter().map(|own| own.root().to_owned());
-    let roots: Vec<String> = config.layouts.iter().map(Layout::root).chain(own).collect();
+    let own = config
+        .rules
+        .own_layouts
+        .iter()
+        .map(|own| own.root().to_owned());
+    let roots: Vec<String> = config
+        .rules
+        .layouts
+        .iter()
+        .map(Layout::root)
+        .chain(own)
+        .collect();
     let id = config.node_id.as_deref().unwrap_or(node);
     let mut registry: Box<dyn Backend> = backend(config, id, node, None);
     Ok(registry.look(&roots, wanted).await?)

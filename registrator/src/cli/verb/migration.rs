@@ -52,7 +52,7 @@ async fn of_others(config: &Config, node: &str) -> Result<Held, String> {
         return Ok(Held::new());
     }
     let mut found = Held::new();
-    for layout in &config.layouts {
+    for layout in &config.rules.layouts {
         let all = override_store(config).await?.below(&layout.root()).await?;
         let of_node = |key: &str, value: &[u8]| {
             let read = layout.read(key, value);

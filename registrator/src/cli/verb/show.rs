@@ -89,7 +89,7 @@ pub(super) async fn list(config: &Config, json: bool) -> Done {
     let nodes: Option<Vec<String>> = engines.iter().map(|part| part.node.clone()).collect();
     let mut rows = Vec::new();
     let mut text = String::new();
-    for layout in &config.layouts {
+    for layout in &config.rules.layouts {
         let mut all = BTreeMap::new();
         if config.registry == Registry::Etcd {
             all = override_store(config).await?.below(&layout.root()).await?;

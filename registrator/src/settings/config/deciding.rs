@@ -4,83 +4,58 @@
 use std::collections::BTreeMap;
 
 use super::Args;
-use super::file::{File, Text};
 
 /// Values by flag name.
 pub(crate) type Deciding = BTreeMap<String, String>;
 
-type OfArgs<T> = fn(&mut Args) -> &mut T;
-type OfFile<T> = fn(&File) -> Option<T>;
-/// Name of a flag, and where arguments and file have it.
-type Setting<A, F> = (&'static str, OfArgs<A>, OfFile<F>);
+/// A flag's name and its field.
+type Setting<T> = (&'static str, fn(&mut Args) -> &mut T);
 
-fn text(found: &Option<Text>) -> Option<String> {
-    found.as_ref().map(|Text(text)| text.clone())
-}
-
-const TEXTS: [Setting<Option<String>, String>; 16] = [
-    ("deregister", |a| &mut a.deregister, |f| text(&f.deregister)),
-    ("family", |a| &mut a.family, |f| text(&f.family)),
-    ("filter", |a| &mut a.filter, |f| text(&f.filter)),
-    ("gate", |a| &mut a.gate, |f| text(&f.gate)),
-    (
-        "gate-timeout",
-        |a| &mut a.gate_timeout,
-        |f| text(&f.gate_timeout),
-    ),
-    ("interface", |a| &mut a.interface, |f| text(&f.interface)),
-    ("ip", |a| &mut a.ip, |f| text(&f.ip)),
-    ("network", |a| &mut a.network, |f| text(&f.network)),
-    ("prefer", |a| &mut a.prefer, |f| text(&f.prefer)),
-    ("prefix", |a| &mut a.prefix, |f| text(&f.prefix)),
-    ("registry", |a| &mut a.registry, |f| text(&f.registry)),
-    ("routes", |a| &mut a.routes, |f| text(&f.routes)),
-    (
-        "service-prefix",
-        |a| &mut a.service_prefix,
-        |f| text(&f.service_prefix),
-    ),
-    ("tags", |a| &mut a.tags, |f| text(&f.tags)),
-    ("ttl", |a| &mut a.ttl, |f| text(&f.ttl)),
-    (
-        "use-ip-from-label",
-        |a| &mut a.use_ip_from_label,
-        |f| text(&f.use_ip_from_label),
-    ),
+const TEXTS: [Setting<Option<String>>; 16] = [
+    ("deregister", |a| &mut a.deregister),
+    ("family", |a| &mut a.family),
+    ("filter", |a| &mut a.filter),
+    ("gate", |a| &mut a.gate),
+    ("gate-timeout", |a| &mut a.gate_timeout),
+    ("interface", |a| &mut a.interface),
+    ("ip", |a| &mut a.ip),
+    ("network", |a| &mut a.network),
+    ("prefer", |a| &mut a.prefer),
+    ("prefix", |a| &mut a.prefix),
+    ("registry", |a| &mut a.registry),
+    ("routes", |a| &mut a.routes),
+    ("service-prefix", |a| &mut a.service_prefix),
+    ("tags", |a| &mut a.tags),
+    ("ttl", |a| &mut a.ttl),
+    ("use-ip-from-label", |a| &mut a.use_ip_from_label),
 ];
 
-const SWITCHES: [Setting<bool, bool>; 4] = [
-    (
-        "allow-scripts",
-        |a| &mut a.allow_scripts,
-        |f| f.allow_scripts,
-    ),
-    ("explicit", |a| &mut a.explicit, |f| f.explicit),
-    ("internal", |a| &mut a.internal, |f| f.internal),
-    ("opt-in", |a| &mut a.opt_in, |f| f.opt_in),
+const SWITCHES: [Setting<bool>; 4] = [
+    ("allow-scripts", |a| &mut a.allow_scripts),
+    ("explicit", |a| &mut a.explicit),
+    ("internal", |a| &mut a.internal),
+    ("opt-in", |a| &mut a.opt_in),
 ];
 
 const LAYOUT: &str = "layout";
 const LAYOUT_TEMPLATE: &str = "layout-template";
 
-/// What flags and file say.
-pub(super) fn of(args: &Args, file: &File) -> Deciding {
+/// Collects the settings from `args`, into which the file has been merged.
+pub(super) fn of(args: &Args) -> Deciding {
     let mut args = args.clone();
-    let texts = TEXTS.iter().filter_map(|(name, of_args, of_file)| {
-        let value = of_args(&mut args).clone().or_else(|| of_file(file));
+    let texts = TEXTS.iter().filter_map(|(name, of_args)| {
+        let value = of_args(&mut args).clone();
         Some(((*name).to_owned(), value?))
     });
     let mut all: Deciding = texts.collect();
-    for (name, of_args, of_file) in SWITCHES {
-        if *of_args(&mut args) || of_file(file) == Some(true) {
+    for (name, of_args) in SWITCHES {
+        if *of_args(&mut args) {
             all.insert(name.to_owned(), "true".to_owned());
         }
     }
     let layout = (!args.layout.is_empty()).then(|| args.layout.join(","));
-    let layout = layout.or_else(|| text(&file.layout));
     all.extend(layout.map(|layout| (LAYOUT.to_owned(), layout)));
-    let templates = args.layout_template.iter().chain(&file.layout_template);
-    let templates: Vec<&str> = templates.map(String::as_str).collect();
+    let templates = &args.layout_template;
     if !templates.is_empty() {
         all.insert(LAYOUT_TEMPLATE.to_owned(), templates.join("\n"));
     }
@@ -91,13 +66,13 @@ pub(super) fn of(args: &Args, file: &File) -> Deciding {
 pub(crate) fn apply(args: &mut Args, all: &Deciding) -> Vec<String> {
     let mut taken = Vec::new();
     let mut take = |name: &str, value: &str| taken.push(format!("--{name}={value}"));
-    for (name, of_args, _) in TEXTS {
+    for (name, of_args) in TEXTS {
         if let (None, Some(value)) = (of_args(args).as_ref(), all.get(name)) {
             take(name, value);
             *of_args(args) = Some(value.clone());
         }
     }
-    for (name, of_args, _) in SWITCHES {
+    for (name, of_args) in SWITCHES {
         if !*of_args(args) && all.contains_key(name) {
             take(name, "true");
             *of_args(args) = true;
@@ -118,6 +93,7 @@ pub(crate) fn apply(args: &mut Args, all: &Deciding) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::file::File;
     use super::*;
 
     #[test]
@@ -131,7 +107,7 @@ mod tests {
         };
         let file: File =
             serde_yaml::from_str("opt-in: true\nttl: 9\nip: [10.0.0.1, 10.0.0.2]\n").unwrap();
-        let told = of(&given, &file);
+        let told = of(&file.merge_into(given));
         let shown: Vec<String> = told
             .iter()
             .map(|(name, value)| format!("{name}={value}"))

@@ -5,98 +5,115 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::ConfigError;
+use super::{Args, ConfigError};
 
-/// The file, with the names of the flags.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
-pub(super) struct File {
-    pub(super) docker_host: Option<Text>,
-    pub(super) docker_ssh_config: Option<PathBuf>,
-    pub(super) endpoints: Option<Text>,
-    pub(super) user: Option<Text>,
-    pub(super) password: Option<Text>,
-    pub(super) cacert: Option<PathBuf>,
-    pub(super) cert: Option<PathBuf>,
-    pub(super) key: Option<PathBuf>,
-    pub(super) ttl: Option<Text>,
-    pub(super) layout: Option<Text>,
-    pub(super) prefix: Option<Text>,
-    pub(super) gate: Option<Text>,
-    pub(super) gate_timeout: Option<Text>,
-    pub(super) node: Option<Text>,
-    pub(super) node_id: Option<Text>,
-    pub(super) ip: Option<Text>,
-    pub(super) internal: Option<bool>,
-    pub(super) resync: Option<Text>,
-    pub(super) on_stop: Option<Text>,
-    pub(super) listen: Option<Text>,
-    pub(super) explicit: Option<bool>,
-    pub(super) opt_in: Option<bool>,
-    pub(super) filter: Option<Text>,
-    pub(super) tags: Option<Text>,
-    pub(super) service_prefix: Option<Text>,
-    pub(super) use_ip_from_label: Option<Text>,
-    pub(super) network: Option<Text>,
-    pub(super) prefer: Option<Text>,
-    pub(super) interface: Option<Text>,
-    pub(super) family: Option<Text>,
-    pub(super) deregister: Option<Text>,
-    pub(super) registry: Option<Text>,
-    pub(super) allow_scripts: Option<bool>,
-    pub(super) file_sd: Option<PathBuf>,
-    pub(super) layout_template: Vec<String>,
-    pub(super) routes: Option<Text>,
-    pub(super) route_hold: Option<Text>,
-    pub(super) services: Option<PathBuf>,
-    pub(super) publish_status: Option<bool>,
+/// Declares each option of the file once: its key, the field of [`Args`] that it fills, and its type.
+macro_rules! options {
+    ($($key:literal => $field:ident: $type:ty,)*) => {
+        #[derive(Debug, Default, Deserialize)]
+        #[serde(deny_unknown_fields, default)]
+        pub(super) struct File {
+            $(#[serde(rename = $key)] $field: $type,)*
+        }
+
+        pub(crate) const NAMES: [&str; [$($key),*].len()] = [$($key),*];
+
+        impl File {
+            /// Returns `args` with the file's values in the flags that were not given.
+            pub(super) fn merge_into(self, mut args: Args) -> Args {
+                $(self.$field.fill(&mut args.$field);)*
+                args
+            }
+        }
+    };
 }
 
-pub(crate) const NAMES: [&str; 39] = [
-    "docker-host",
-    "docker-ssh-config",
-    "endpoints",
-    "user",
-    "password",
-    "cacert",
-    "cert",
-    "key",
-    "ttl",
-    "layout",
-    "prefix",
-    "gate",
-    "gate-timeout",
-    "node",
-    "node-id",
-    "ip",
-    "internal",
-    "resync",
-    "on-stop",
-    "listen",
-    "explicit",
-    "opt-in",
-    "filter",
-    "tags",
-    "service-prefix",
-    "use-ip-from-label",
-    "network",
-    "prefer",
-    "interface",
-    "family",
-    "deregister",
-    "registry",
-    "allow-scripts",
-    "file-sd",
-    "routes",
-    "route-hold",
-    "services",
-    "layout-template",
-    "publish-status",
-];
+options! {
+    "docker-host" => docker_host: Option<Text>,
+    "docker-ssh-config" => docker_ssh_config: Option<PathBuf>,
+    "endpoints" => endpoints: Option<Text>,
+    "user" => user: Option<Text>,
+    "password" => password: Option<Text>,
+    "cacert" => cacert: Option<PathBuf>,
+    "cert" => cert: Option<PathBuf>,
+    "key" => key: Option<PathBuf>,
+    "ttl" => ttl: Option<Text>,
+    "layout" => layout: Option<Text>,
+    "prefix" => prefix: Option<Text>,
+    "gate" => gate: Option<Text>,
+    "gate-timeout" => gate_timeout: Option<Text>,
+    "node" => node: Option<Text>,
+    "node-id" => node_id: Option<Text>,
+    "ip" => ip: Option<Text>,
+    "internal" => internal: Option<bool>,
+    "resync" => resync: Option<Text>,
+    "on-stop" => on_stop: Option<Text>,
+    "listen" => listen: Option<Text>,
+    "explicit" => explicit: Option<bool>,
+    "opt-in" => opt_in: Option<bool>,
+    "filter" => filter: Option<Text>,
+    "tags" => tags: Option<Text>,
+    "service-prefix" => service_prefix: Option<Text>,
+    "use-ip-from-label" => use_ip_from_label: Option<Text>,
+    "network" => network: Option<Text>,
+    "prefer" => prefer: Option<Text>,
+    "interface" => interface: Option<Text>,
+    "family" => family: Option<Text>,
+    "deregister" => deregister: Option<Text>,
+    "registry" => registry: Option<Text>,
+    "allow-scripts" => allow_scripts: Option<bool>,
+    "file-sd" => file_sd: Option<PathBuf>,
+    "routes" => routes: Option<Text>,
+    "route-hold" => route_hold: Option<Text>,
+    "services" => services: Option<PathBuf>,
+    "layout-template" => layout_template: Vec<String>,
+    "publish-status" => publish_status: Option<bool>,
+}
+
+/// How a value from the file combines with its flag.
+trait Fill<Flag> {
+    fn fill(self, flag: &mut Flag);
+}
+
+impl<T: Into<U>, U> Fill<Option<U>> for Option<T> {
+    fn fill(self, flag: &mut Option<U>) {
+        if flag.is_none() {
+            *flag = self.map(Into::into);
+        }
+    }
+}
+
+impl Fill<bool> for Option<bool> {
+    fn fill(self, flag: &mut bool) {
+        *flag |= self.unwrap_or(false);
+    }
+}
+
+/// `--layout` replaces the file's layouts.
+impl Fill<Vec<String>> for Option<Text> {
+    fn fill(self, flag: &mut Vec<String>) {
+        if flag.is_empty() {
+            flag.extend(self.map(String::from));
+        }
+    }
+}
+
+/// `--layout-template` adds to the file's templates.
+impl Fill<Self> for Vec<String> {
+    fn fill(self, flag: &mut Self) {
+        flag.extend(self);
+    }
+}
 
 /// A flag's value in the file: a string, a number, or a list, which is joined with commas.
 #[derive(Debug)]
-pub(super) struct Text(pub(super) String);
+struct Text(String);
+
+impl From<Text> for String {
+    fn from(text: Text) -> Self {
+        text.0
+    }
+}
 
 impl<'de> Deserialize<'de> for Text {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
