@@ -18,11 +18,11 @@
 //!
 //! Knows no files, processes, templates or clock: `run.rs` performs the effects. Time is counted from any fixed instant.
 
-mod child;
 mod durations;
+mod exec;
 mod groups;
+mod reconciler;
 mod report;
-mod unit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,11 +31,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use store_client::mirror::{Change, Entry, Event, Snapshot};
 
-use self::child::Kept;
 pub use self::durations::Durations;
+use self::exec::Exec;
 use self::groups::{Groups, Reload};
+use self::reconciler::{Next, Outcome, Peers, Reconciler};
 pub use self::report::{Phase, Report, Routing, Step};
-use self::unit::{Next, Unit};
 use crate::decide::plan::{Book, Generation};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
@@ -251,7 +251,7 @@ pub enum Effect {
 #[derive(Debug)]
 pub struct Machine {
     options: Options,
-    units: BTreeMap<String, Unit>,
+    reconcilers: BTreeMap<String, Reconciler>,
     /// Resources that never were good.
     broken: BTreeMap<String, Fault>,
     /// True once the resources were loaded.
@@ -260,12 +260,10 @@ pub struct Machine {
     /// The snapshot lacks keys that were not asked for before: a resource that was never rendered waits for them.
     is_partial: bool,
     book: Book,
-    /// Numbers passes; unique over all units, so that a step of a removed resource cannot be taken for another's.
+    /// Numbers passes; unique over all reconcilers, so that a step of a removed resource cannot be taken for another's.
     passes: u64,
     groups: Groups,
-    kept: Kept,
-    /// The only resource that it reads.
-    kept_for: Option<String>,
+    exec: Exec,
     /// When passes were started last. What was due by then and did not start waits for another to end.
     looked: Duration,
 }
@@ -275,7 +273,7 @@ impl Machine {
     pub fn new(options: Options, book: Book) -> Self {
         Self {
             options,
-            units: BTreeMap::new(),
+            reconcilers: BTreeMap::new(),
             broken: BTreeMap::new(),
             loaded: false,
             snapshot: None,
@@ -283,8 +281,7 @@ impl Machine {
             book,
             passes: 0,
             groups: Groups::default(),
-            kept: Kept::default(),
-            kept_for: None,
+            exec: Exec::default(),
             looked: Duration::ZERO,
         }
     }
@@ -333,14 +330,14 @@ impl Machine {
         to: Option<u64>,
         effects: &mut Vec<Effect>,
     ) -> Result<Generation, String> {
-        let unit = self
-            .units
+        let reconciler = self
+            .reconcilers
             .get_mut(name)
             .ok_or_else(|| format!("there is no resource {name:?}"))?;
         let pass = self.passes + 1;
-        let (good, order) = unit.go_back(pass, to, &self.book)?;
+        let (good, restore) = reconciler.go_back(pass, to, &self.book)?;
         self.passes = pass;
-        effects.push(order(name.to_owned(), pass));
+        effects.push(restore);
         Ok(good)
     }
 
@@ -355,7 +352,7 @@ impl Machine {
         if self.gave_up() {
             return None;
         }
-        let due = self.units.values().filter_map(Unit::due);
+        let due = self.reconcilers.values().filter_map(Reconciler::due);
         due.filter(|due| *due > self.looked)
             .chain(self.groups.due(self.looked, |group| self.gate(group)))
             .min()
@@ -363,7 +360,9 @@ impl Machine {
 
     /// Whether changes have come that wait for others to come.
     pub fn gathers(&self) -> bool {
-        self.units.values().any(Unit::gathers)
+        self.reconcilers
+            .values()
+            .any(|reconciler| reconciler.schedule.is_debouncing())
     }
 
     /// What is known of all destinations; saved once more at the end.
@@ -384,28 +383,31 @@ impl Machine {
     /// How each resource is doing, by name.
     pub fn reports(&self) -> BTreeMap<String, Report> {
         let newest = self.revision();
-        let units = self
-            .units
+        let reconcilers = self
+            .reconcilers
             .iter()
-            .map(|(name, unit)| (name.clone(), unit.report(newest, &self.book)));
+            .map(|(name, reconciler)| (name.clone(), reconciler.report(newest, &self.book)));
         let broken = self
             .broken
             .iter()
             .map(|(name, fault)| (name.clone(), Report::broken(fault.clone())));
-        units.chain(broken).collect()
+        reconcilers.chain(broken).collect()
     }
 
     /// In `once` mode: whether all went well, as soon as every resource has had its pass.
     pub fn finished(&self) -> Option<bool> {
-        if !self.options.once || !self.loaded || (self.snapshot.is_none() && !self.units.is_empty())
+        if !self.options.once
+            || !self.loaded
+            || (self.snapshot.is_none() && !self.reconcilers.is_empty())
         {
             return None;
         }
-        if self.gave_up() && !self.units.values().any(Unit::is_busy) {
+        if self.gave_up() && !self.reconcilers.values().any(Reconciler::is_busy) {
             return Some(false);
         }
-        let outcomes: Option<Vec<bool>> = self.units.values().map(Unit::outcome).collect();
-        Some(outcomes?.into_iter().all(|good| good) && self.broken.is_empty())
+        let outcomes: Option<Vec<Outcome>> =
+            self.reconcilers.values().map(Reconciler::outcome).collect();
+        Some(!outcomes?.contains(&Outcome::Failed) && self.broken.is_empty())
     }
 
     /// Keys that there were and that are not in this listing.
@@ -421,9 +423,9 @@ impl Machine {
     }
 
     fn store(&mut self, now: Duration, snapshot: Snapshot, changes: &[Change]) {
-        for unit in self.units.values_mut() {
-            unit.changed(now, changes);
-            unit.look_for_keys(Some(&snapshot));
+        for reconciler in self.reconcilers.values_mut() {
+            reconciler.changed(now, changes);
+            reconciler.check_keys(Some(&snapshot));
         }
         self.snapshot = Some(snapshot);
         self.is_partial = false;
@@ -431,31 +433,33 @@ impl Machine {
 
     fn resources(&mut self, now: Duration, resources: BTreeMap<String, Result<Loaded, Fault>>) {
         self.loaded = true;
-        for (name, unit) in &mut self.units {
-            unit.removed |= !resources.contains_key(name);
+        for (name, reconciler) in &mut self.reconcilers {
+            if !resources.contains_key(name) {
+                reconciler.mark_removed();
+            }
         }
         self.drop_removed();
         self.broken.clear();
         for (name, result) in resources {
-            match (result, self.units.get_mut(&name)) {
-                (Ok(loaded), Some(unit)) => unit.loaded(now, loaded),
+            match (result, self.reconcilers.get_mut(&name)) {
+                (Ok(loaded), Some(reconciler)) => reconciler.loaded(now, loaded),
                 (Ok(loaded), None) => {
-                    let seed = self.options.seed ^ seed_of(&name);
                     let dest = &loaded.resource.dest;
                     self.book.forgive_others(dest, loaded.version);
                     let trials = self.book.trials(dest);
-                    let mut unit = Unit::new(now, loaded, &self.options, seed, trials);
-                    unit.kept = self.kept_of(&name);
-                    self.units.insert(name, unit);
+                    let mut reconciler =
+                        Reconciler::new(now, name.clone(), loaded, &self.options, trials);
+                    reconciler.exec.state = self.exec.state_for(&name);
+                    self.reconcilers.insert(name, reconciler);
                 }
-                (Err(fault), Some(unit)) => unit.faulty(fault),
+                (Err(fault), Some(reconciler)) => reconciler.load_failed(fault),
                 (Err(fault), None) => {
                     self.broken.insert(name, fault);
                 }
             }
         }
-        for unit in self.units.values_mut() {
-            unit.look_for_keys(self.snapshot.as_ref());
+        for reconciler in self.reconcilers.values_mut() {
+            reconciler.check_keys(self.snapshot.as_ref());
         }
     }
 
@@ -470,117 +474,112 @@ impl Machine {
         let mut ended = vec![(name.to_owned(), pass)];
         if let Done::Reloaded(_) = done {
             ended.extend(self.groups.told(name));
-            let since = self.units.get(name).map(|unit| unit.telling_since);
+            let started = self
+                .reconcilers
+                .get(name)
+                .map(|reconciler| reconciler.status.reload_started);
             for (name, _) in &ended {
-                if let (Some(since), Some(unit)) = (since, self.units.get_mut(name)) {
-                    unit.counts.reloads.note(now.saturating_sub(since));
+                if let (Some(started), Some(reconciler)) = (started, self.reconcilers.get_mut(name))
+                {
+                    reconciler
+                        .status
+                        .counts
+                        .reloads
+                        .note(now.saturating_sub(started));
                 }
             }
         }
-        if let Done::Reloaded(Err(_)) | Done::Verified(Err(_)) = done {
-            let company = ended.iter().map(|(name, _)| {
-                let is_new = self.others(name).any(Unit::is_new);
-                (ended.len() > 1 || self.is_in_group(name), is_new)
-            });
-            let company: Vec<_> = company.collect();
-            for ((name, _), (shared, is_new)) in ended.iter().zip(company) {
-                if let Some(unit) = self.units.get_mut(name) {
-                    unit.is_in_group = shared;
-                    unit.beside_new = is_new;
-                }
-            }
-        }
-        for (name, pass) in ended {
-            self.one_done(now, &name, pass, done.clone(), effects);
+        // Look at the whole group before any member advances.
+        let at_least = match ended.len() {
+            1 => Peers::Uninvolved,
+            _ => Peers::Involved,
+        };
+        let peers = ended.iter().map(|(name, _)| match done {
+            Done::Reloaded(Err(_)) | Done::Verified(Err(_)) => self
+                .others(name)
+                .map(Reconciler::involvement)
+                .fold(at_least, Peers::max),
+            _ => Peers::Uninvolved,
+        });
+        let peers: Vec<Peers> = peers.collect();
+        for ((name, pass), peers) in ended.into_iter().zip(peers) {
+            self.advance(now, name, pass, done.clone(), peers, effects);
         }
         self.drop_removed();
     }
 
-    fn one_done(
+    /// Passes a step's result to one resource and emits the effects that follow.
+    fn advance(
         &mut self,
         now: Duration,
-        name: &str,
+        name: String,
         pass: u64,
         done: Done,
+        peers: Peers,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(unit) = self.units.get_mut(name).filter(|unit| unit.pass() == pass) else {
+        let reconciler = self.reconcilers.get_mut(&name);
+        let Some(reconciler) = reconciler.filter(|reconciler| reconciler.pass() == pass) else {
             return;
         };
-        let next = unit.done(now, done, &mut self.book);
-        let is_saved = matches!(next, Next::Settled(_) | Next::Save);
-        let has_tried = unit.tell_trials(&mut self.book) && !is_saved;
-        match next {
-            Next::Nothing => {}
-            Next::Do(make) => match (make(name.to_owned(), pass), unit.group()) {
-                (effect @ Effect::Reload { .. }, Some(group)) => {
-                    let group = group.to_owned();
-                    let is_urgent = unit.goes_back();
-                    let reload = Reload {
-                        name: name.to_owned(),
-                        pass,
-                        effect,
-                        is_urgent,
-                    };
-                    self.groups.wait(now, group, reload);
-                }
-                (effect, _) => effects.push(effect),
-            },
-            Next::Settled(content) => {
-                effects.push(Effect::Keep {
-                    name: name.to_owned(),
-                    content,
-                    kept: Arc::new(self.book.kept().collect()),
-                });
-                effects.push(Effect::Save {
-                    book: Arc::new(self.book.clone()),
-                });
+        let next = reconciler.done(now, done, peers, &mut self.book);
+        let must_save = reconciler.record_failures(&mut self.book)
+            || matches!(next, Next::KeepAndSave(_) | Next::Save);
+        match (next, reconciler.group()) {
+            (Next::Nothing | Next::Save, _) => {}
+            (Next::Perform(effect @ Effect::Reload { .. }), Some(group)) => {
+                let reload = Reload {
+                    name,
+                    pass,
+                    effect,
+                    is_urgent: reconciler.is_reloading_restored(),
+                };
+                self.groups.wait(now, group.to_owned(), reload);
             }
-            Next::Save => effects.push(Effect::Save {
-                book: Arc::new(self.book.clone()),
-            }),
-            Next::Discard => effects.push(Effect::Discard {
-                name: name.to_owned(),
+            (Next::Perform(effect), _) => effects.push(effect),
+            (Next::KeepAndSave(content), _) => effects.push(Effect::Keep {
+                name,
+                content,
+                kept: Arc::new(self.book.kept().collect()),
             }),
         }
-        if has_tried {
+        if must_save {
             let book = Arc::new(self.book.clone());
             effects.push(Effect::Save { book });
         }
     }
 
     /// Others of its group.
-    fn others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Unit> {
-        let group = self.units.get(name).and_then(Unit::group);
-        let all = self.units.iter();
-        all.filter(move |(other, unit)| group.is_some() && *other != name && unit.group() == group)
-            .map(|(_, unit)| unit)
+    fn others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Reconciler> {
+        let group = self.reconcilers.get(name).and_then(Reconciler::group);
+        let all = self.reconcilers.iter();
+        all.filter(move |(other, reconciler)| {
+            group.is_some() && *other != name && reconciler.group() == group
+        })
+        .map(|(_, reconciler)| reconciler)
     }
 
-    /// Whether files of others were as new to the service when it did not take this one's.
-    fn is_in_group(&self, name: &str) -> bool {
-        self.others(name)
-            .any(|other| other.is_unproven() || other.is_alone)
-    }
-
-    /// A unit goes only between passes: its staged file and its reload belong to the pass.
     fn drop_removed(&mut self) {
-        self.units.retain(|_, unit| !unit.removed || unit.is_busy());
+        self.reconcilers
+            .retain(|_, reconciler| !reconciler.can_be_dropped());
     }
 
     /// A failure ends it all.
     fn gave_up(&self) -> bool {
-        let failed = |unit: &Unit| unit.outcome() == Some(false);
+        let failed = |reconciler: &Reconciler| reconciler.outcome() == Some(Outcome::Failed);
         self.options.once
             && self.options.fail_fast
-            && (!self.broken.is_empty() || self.units.values().any(failed))
+            && (!self.broken.is_empty() || self.reconcilers.values().any(failed))
     }
 
     /// Whether a pass would have company that it, or the other, must not have.
     fn must_wait(&self, name: &str) -> bool {
-        let is_alone = self.units.get(name).is_some_and(|unit| unit.is_alone);
+        let is_isolated = self
+            .reconcilers
+            .get(name)
+            .is_some_and(Reconciler::is_isolated);
         self.others(name)
-            .any(|other| other.is_busy() && (is_alone || other.is_alone))
+            .any(|other| other.is_busy() && (is_isolated || other.is_isolated()))
     }
 
     /// Starts what is due, longest due first, within the bound.
@@ -589,32 +588,38 @@ impl Machine {
             return;
         };
         self.looked = now;
-        let busy = self.units.values().filter(|unit| unit.is_busy()).count();
+        let busy = self
+            .reconcilers
+            .values()
+            .filter(|reconciler| reconciler.is_busy())
+            .count();
         let mut free = PASSES_MAX.saturating_sub(busy.saturating_sub(self.groups.idle()));
         if free == 0 || self.gave_up() {
             return;
         }
         let mut due: Vec<(Duration, String)> = self
-            .units
+            .reconcilers
             .iter()
-            .filter(|(_, unit)| !self.is_partial || unit.knows_its_keys())
-            .filter_map(|(name, unit)| Some((unit.due().filter(|due| *due <= now)?, name.clone())))
+            .filter(|(_, reconciler)| !self.is_partial || !reconciler.may_need_new_keys())
+            .filter_map(|(name, reconciler)| {
+                Some((reconciler.due().filter(|due| *due <= now)?, name.clone()))
+            })
             .collect();
         due.sort();
-        let is_anybody_alone = self.units.values().any(|unit| unit.is_alone);
+        let any_isolated = self.reconcilers.values().any(Reconciler::is_isolated);
         for (_, name) in due {
             if free == 0 {
                 return;
             }
-            if is_anybody_alone && self.must_wait(&name) {
+            if any_isolated && self.must_wait(&name) {
                 continue;
             }
-            let Some(unit) = self.units.get_mut(&name) else {
+            let Some(reconciler) = self.reconcilers.get_mut(&name) else {
                 continue;
             };
             free -= 1;
             self.passes += 1;
-            unit.begin(now, self.passes, snapshot.revision());
+            reconciler.begin(now, self.passes, snapshot.revision());
             effects.push(Effect::Render {
                 name,
                 pass: self.passes,
@@ -622,13 +627,6 @@ impl Machine {
             });
         }
     }
-}
-
-/// Gives each resource its own retry times.
-fn seed_of(name: &str) -> u64 {
-    name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    })
 }
 
 #[cfg(test)]

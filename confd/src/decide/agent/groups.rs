@@ -1,12 +1,12 @@
 //! Pure: Resources whose service is told in the same way are a group: for all their files of a pass it is told once.
 //!
 //! A reload waits while others of its group are on the way to one, and then counts for all who wait. If the service does
-//! not take it, nobody knows whose file is to blame: all go back, and each comes again without the others (`unit.rs`).
+//! not take it, nobody knows whose file is to blame: all go back, and each comes again without the others (`reconciler.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::unit::Unit;
+use super::reconciler::Reconciler;
 use super::{Effect, Machine};
 
 /// Longest a reload waits for others on their way to it. 2 s: files of one pass are milliseconds apart, and one whose
@@ -128,46 +128,52 @@ impl Waiting {
 impl Machine {
     /// Tells services for whose group nobody else is on the way.
     pub(super) fn tell_groups(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let units = &self.units;
+        let reconcilers = &self.reconcilers;
         let expects = |group: &str, waits: &dyn Fn(&str) -> bool| {
-            units.iter().any(|(name, unit)| {
-                unit.group() == Some(group) && unit.is_coming(now) && !waits(name)
+            reconcilers.iter().any(|(name, reconciler)| {
+                reconciler.group() == Some(group) && reconciler.may_reload_soon(now) && !waits(name)
             })
         };
-        let gate = |group: &str| gate(units, group);
+        let gate = |group: &str| gate(reconcilers, group);
         self.groups.release(now, effects, expects, gate);
     }
 
     /// Before when a group has no other reload.
     pub(super) fn gate(&self, group: &str) -> Option<Duration> {
-        gate(&self.units, group)
+        gate(&self.reconcilers, group)
     }
 
     /// A service is being told: the longest interval of all that share the reload holds for each of them.
     pub(super) fn telling(&mut self, now: Duration, name: &str) {
-        let Some(unit) = self.units.get_mut(name) else {
+        let Some(reconciler) = self.reconcilers.get_mut(name) else {
             return;
         };
-        unit.telling_since = now;
-        let group = unit.group().map(str::to_owned);
-        let shares = |(other, unit): &(&String, &mut Unit)| {
-            *other == name || group.is_some() && unit.group() == group.as_deref()
+        reconciler.status.reload_started = now;
+        let group = reconciler.group().map(str::to_owned);
+        let shares = |(other, reconciler): &(&String, &mut Reconciler)| {
+            *other == name || group.is_some() && reconciler.group() == group.as_deref()
         };
-        let mut sharing: Vec<&mut Unit> = self
-            .units
+        let mut sharing: Vec<&mut Reconciler> = self
+            .reconcilers
             .iter_mut()
             .filter(shares)
-            .map(|(_, unit)| unit)
+            .map(|(_, reconciler)| reconciler)
             .collect();
-        let intervals = sharing.iter().map(|unit| unit.reload_interval());
+        let intervals = sharing
+            .iter()
+            .map(|reconciler| reconciler.resource().min_reload_interval);
         let interval = intervals.max().unwrap_or_default();
-        for unit in &mut sharing {
-            unit.gate = (!interval.is_zero()).then(|| now + interval);
+        for reconciler in &mut sharing {
+            reconciler.schedule.not_before = (!interval.is_zero()).then(|| now + interval);
         }
     }
 }
 
-fn gate(units: &BTreeMap<String, Unit>, group: &str) -> Option<Duration> {
-    let members = units.values().filter(|unit| unit.group() == Some(group));
-    members.filter_map(|unit| unit.gate).max()
+fn gate(reconcilers: &BTreeMap<String, Reconciler>, group: &str) -> Option<Duration> {
+    let members = reconcilers
+        .values()
+        .filter(|reconciler| reconciler.group() == Some(group));
+    members
+        .filter_map(|reconciler| reconciler.schedule.not_before)
+        .max()
 }

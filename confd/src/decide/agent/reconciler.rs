@@ -1,0 +1,476 @@
+//! Reconciles one resource: takes each pass from rendering to a verified reload.
+//!
+//! [`PassState`] holds the data of the pass in progress; the other fields of [`Reconciler`] outlive a pass. `schedule.rs`
+//! decides when a pass is due, and `rollback.rs` handles content that the service rejects.
+
+mod group;
+mod rollback;
+mod schedule;
+mod service;
+mod status;
+mod version;
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use store_client::mirror::{Change, ChangeKind};
+
+pub(super) use self::group::Peers;
+use self::rollback::{Rollback, RollbackPolicy};
+use self::schedule::Schedule;
+use self::service::ExecLink;
+pub(super) use self::status::Outcome;
+use self::status::Status;
+use self::version::Versions;
+use super::report::Step;
+use super::{Done, Effect, Fault, Loaded, Options, Output};
+use crate::decide::plan::{Book, Plan, Trials};
+use crate::decide::resource::Resource;
+use crate::render::hash::ContentHash;
+use crate::render::reads::ReadSet;
+
+/// Most changes buffered during a render. Beyond that, the resource is rendered again unconditionally.
+const BUFFERED_CHANGES_MAX: usize = 1024;
+
+/// The machine's next action after a step.
+pub(super) enum Next {
+    Nothing,
+    /// Perform the next step of the pass, or clean up after a failed one.
+    Perform(Effect),
+    /// The pass succeeded: keep a copy of this content and save the book.
+    KeepAndSave(ContentHash),
+    /// The pass ended and changed the book.
+    Save,
+}
+
+#[derive(Debug)]
+pub(super) struct Reconciler {
+    name: String,
+    options: Options,
+    versions: Versions,
+    /// Number of the current or last pass.
+    pass: u64,
+    /// Revision of the snapshot that was rendered last.
+    revision: i64,
+    state: PassState,
+    /// The keys that the last render read; `None` before the first pass.
+    reads: Option<ReadSet>,
+    pub(super) schedule: Schedule,
+    /// Content known to be on disk and loaded by the service. A render with this hash skips the comparison with the disk.
+    settled: Option<ContentHash>,
+    /// The next pass compares with the disk even if the content is settled or was rolled back.
+    force_compare: bool,
+    rollback_policy: RollbackPolicy,
+    /// The due or current pass runs without the rest of its group, to find out whether this file broke a shared reload.
+    isolated: bool,
+    pub(super) exec: ExecLink,
+    pub(super) status: Status,
+}
+
+/// The step whose result the pass is waiting for. A hash identifies the newly rendered content.
+#[derive(Debug)]
+enum PassState {
+    Idle,
+    Rendering {
+        /// A newer version of the resource that this render tries first.
+        candidate: Option<Loaded>,
+        /// Changes that arrived during the render. They are matched against its reads when it ends.
+        buffered: Vec<(String, ChangeKind)>,
+    },
+    /// Replaces all steps after rendering in `noop` mode.
+    Comparing,
+    Staging(ContentHash),
+    Checking(ContentHash),
+    Replacing {
+        hash: ContentHash,
+        /// The content that the service was confirmed to run on before.
+        running: Option<ContentHash>,
+    },
+    Reloading(ContentHash),
+    Verifying(ContentHash),
+    Restoring(Rollback),
+    ReloadingRestored(Rollback),
+    VerifyingRestored(Rollback),
+}
+
+impl Reconciler {
+    /// The first pass is due at once. `trials` continues the backoff from before a restart.
+    pub(super) fn new(
+        now: Duration,
+        name: String,
+        loaded: Loaded,
+        options: &Options,
+        trials: Trials,
+    ) -> Self {
+        let seed = options.seed ^ seed_of(&name);
+        Self {
+            name,
+            options: options.clone(),
+            schedule: Schedule::new(now, &loaded.resource, seed, trials),
+            versions: Versions::new(loaded),
+            pass: 0,
+            revision: 0,
+            state: PassState::Idle,
+            reads: None,
+            settled: None,
+            force_compare: true,
+            rollback_policy: RollbackPolicy::Allowed,
+            isolated: false,
+            exec: ExecLink::default(),
+            status: Status::default(),
+        }
+    }
+
+    pub(super) fn pass(&self) -> u64 {
+        self.pass
+    }
+
+    /// The active version of the resource.
+    pub(super) fn resource(&self) -> &Resource {
+        &self.versions.active.resource
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        !matches!(self.state, PassState::Idle)
+    }
+
+    /// The outcome of the last pass, unless another pass is running or must follow immediately.
+    pub(super) fn outcome(&self) -> Option<Outcome> {
+        self.status
+            .outcome
+            .filter(|_| !self.is_busy() && !self.schedule.is_urgent())
+    }
+
+    /// When the next pass is due; `None` during a pass.
+    pub(super) fn due(&self) -> Option<Duration> {
+        let is_finished = self.options.once && self.status.outcome.is_some();
+        if self.is_busy() || self.versions.waits_for_keys || is_finished {
+            return None;
+        }
+        self.schedule.due()
+    }
+
+    /// Schedules a pass if a change affects a key that the template read.
+    pub(super) fn changed(&mut self, now: Duration, changes: &[Change]) {
+        let Some(reads) = &self.reads else { return };
+        for change in changes {
+            let kind = change.kind();
+            let Some(path) = self.versions.scope.path(&change.key) else {
+                continue;
+            };
+            if !reads.matches(path, kind) {
+                let PassState::Rendering { buffered, .. } = &mut self.state else {
+                    continue;
+                };
+                if buffered.len() < BUFFERED_CHANGES_MAX {
+                    buffered.push((path.to_owned(), kind));
+                    continue;
+                }
+            }
+            let entry = change.after.as_ref().or(change.before.as_ref());
+            let revision = entry.map_or(0, |entry| entry.mod_revision);
+            self.status.counts.joined += u64::from(self.schedule.is_debouncing());
+            self.schedule.key_changed(now, path, revision);
+            return;
+        }
+    }
+
+    /// Starts a pass; the caller emits [`Effect::Render`].
+    pub(super) fn begin(&mut self, now: Duration, pass: u64, revision: i64) {
+        self.force_compare |= self.schedule.is_resync_due(now);
+        self.status.trigger = match self.exec.read_at_start {
+            true => "the service was started".to_owned(),
+            false => self.schedule.trigger(now),
+        };
+        self.schedule.pass_started(now);
+        self.pass = pass;
+        self.revision = revision;
+        self.state = PassState::Rendering {
+            candidate: self.versions.pending.clone(),
+            buffered: Vec::new(),
+        };
+        // Makes `changed` buffer changes during the first render too.
+        self.reads.get_or_insert_default();
+        self.status.counts.passes += 1;
+    }
+
+    /// Advances the pass with the result of its current step. The pass ends unless the handler starts another step.
+    pub(super) fn done(
+        &mut self,
+        now: Duration,
+        done: Done,
+        peers: Peers,
+        book: &mut Book,
+    ) -> Next {
+        use PassState::*;
+        match (mem::replace(&mut self.state, Idle), done) {
+            (
+                Rendering {
+                    candidate,
+                    buffered,
+                },
+                Done::Rendered(output),
+            ) => {
+                if let Some(candidate) = candidate {
+                    self.activate(now, candidate, book);
+                }
+                self.rendered(now, output, &buffered, book)
+            }
+            (Rendering { buffered, .. }, Done::RenderedOlder(output, fault)) => {
+                self.load_failed(*fault);
+                if output.reads.has_machine() {
+                    self.schedule.retry_slowly(now);
+                }
+                self.rendered(now, output, &buffered, book)
+            }
+            (Comparing, Done::Compared(Ok(differs))) => {
+                self.status.would_change = differs;
+                self.succeed(now);
+                Next::Nothing
+            }
+            (Staging(hash), Done::Staged(Ok(same))) => self.staged(now, hash, same, book),
+            (Staging(_), Done::Staged(Err(fault))) | (Comparing, Done::Compared(Err(fault))) => {
+                self.fail(now, Step::Stage, fault)
+            }
+            (Checking(hash), Done::Checked(Ok(()))) => self.replace(hash, book),
+            (Checking(_), Done::Checked(Err(fault))) => self.fail(now, Step::Check, fault),
+            (Replacing { hash, running }, Done::Replaced(Ok(replaced))) => {
+                self.status.notes.extend(replaced.notes);
+                self.status.counts.replaced += 1;
+                if let Some(found) = replaced.found {
+                    book.found(&self.resource().dest, found);
+                }
+                self.reload(now, hash, running, book)
+            }
+            (Replacing { .. }, Done::Replaced(Err(fault))) => self.fail(now, Step::Replace, fault),
+            (Reloading(hash), Done::Reloaded(Ok(()))) => {
+                self.status.counts.reloaded += 1;
+                self.verify(now, hash, book)
+            }
+            (Reloading(hash), Done::Reloaded(Err(fault))) => {
+                self.rejected(now, hash, Step::Reload, fault, peers, book)
+            }
+            (Verifying(hash), Done::Verified(Ok(()))) => self.settle(now, hash, book),
+            (Verifying(hash), Done::Verified(Err(fault))) => {
+                self.rejected(now, hash, Step::Verify, fault, peers, book)
+            }
+            (Restoring(rollback), Done::Restored(Ok(same))) => {
+                self.restored(now, rollback, same, book)
+            }
+            (Restoring(_), Done::Restored(Err(fault))) => {
+                // The old content is unavailable, so keep trying the new content.
+                self.rollback_policy.update(RollbackPolicy::SkipOnce);
+                self.fail(now, Step::Restore, fault)
+            }
+            (ReloadingRestored(rollback), Done::Reloaded(Ok(()))) => {
+                self.verify_restored(now, rollback, book)
+            }
+            (VerifyingRestored(rollback), Done::Verified(Ok(()))) => {
+                self.rollback_succeeded(now, rollback, book)
+            }
+            (ReloadingRestored(rollback), Done::Reloaded(Err(fault)))
+            | (VerifyingRestored(rollback), Done::Verified(Err(fault))) => {
+                self.rollback_failed(now, rollback, fault, peers, book)
+            }
+            // Ignore the result of a step that is not in progress.
+            (state, _) => {
+                self.state = state;
+                Next::Nothing
+            }
+        }
+    }
+
+    /// Starts a step. Returns the name and pass number for its effect.
+    fn enter(&mut self, state: PassState) -> (String, u64) {
+        self.state = state;
+        (self.name.clone(), self.pass)
+    }
+
+    fn rendered(
+        &mut self,
+        now: Duration,
+        output: Output,
+        buffered: &[(String, ChangeKind)],
+        book: &Book,
+    ) -> Next {
+        let reads = self.reads.insert(output.reads);
+        if buffered
+            .iter()
+            .any(|(path, kind)| reads.matches(path, *kind))
+        {
+            self.schedule.debounce(now);
+        }
+        self.status.notes = output.notes;
+        if let Some(key) = output.waits_for {
+            let note = format!("key {key} does not exist: the file stays as it is");
+            self.status.notes.push(note);
+            self.succeed(now);
+            return Next::Nothing;
+        }
+        let text = match output.result {
+            Ok(text) => text,
+            Err(fault) => {
+                self.schedule.attempt(None);
+                return self.fail(now, Step::Render, fault);
+            }
+        };
+        let hash = ContentHash::of(&text);
+        self.schedule.attempt(Some(hash));
+        if self.options.noop {
+            let (name, pass) = self.enter(PassState::Comparing);
+            return Next::Perform(Effect::Compare { name, pass, text });
+        }
+        if book.is_bad(&self.resource().dest, hash) {
+            return self.keep_rolled_back(now, hash, book);
+        }
+        if self.settled == Some(hash) && !self.force_compare {
+            self.succeed(now);
+            return Next::Nothing;
+        }
+        let (name, pass) = self.enter(PassState::Staging(hash));
+        Next::Perform(Effect::Stage { name, pass, text })
+    }
+
+    fn staged(&mut self, now: Duration, hash: ContentHash, same: bool, book: &mut Book) -> Next {
+        match book.plan(&self.resource().dest, hash, same, self.has_service()) {
+            Plan::Nothing => self.settle(now, hash, book),
+            Plan::Reload => self.reload(now, hash, None, book),
+            Plan::Replace if self.resource().is_checked() && !self.options.sync_only => {
+                let (name, pass) = self.enter(PassState::Checking(hash));
+                Next::Perform(Effect::Check { name, pass })
+            }
+            Plan::Replace => self.replace(hash, book),
+        }
+    }
+
+    fn replace(&mut self, hash: ContentHash, book: &mut Book) -> Next {
+        self.settled = None;
+        self.exec.read_at_start = false;
+        let running = self.running(book);
+        let dest = &self.resource().dest;
+        book.begin(dest, hash, self.revision);
+        let first = !book.has_good(dest);
+        let owner_changed = self.record_owner(book);
+        // Save first only if a crash could lose a reload or leave a file without an owner.
+        let book = (self.has_service() || owner_changed).then(|| Arc::new(book.clone()));
+        let (name, pass) = self.enter(PassState::Replacing { hash, running });
+        Next::Perform(Effect::Replace {
+            name,
+            pass,
+            book,
+            first,
+        })
+    }
+
+    fn reload(
+        &mut self,
+        now: Duration,
+        hash: ContentHash,
+        running: Option<ContentHash>,
+        book: &mut Book,
+    ) -> Next {
+        if !self.has_service() {
+            return self.settle(now, hash, book);
+        }
+        if self.exec.state.is_pending() {
+            return self.wait_for_service(now);
+        }
+        if !self.has_reload() || self.exec.read_at_start {
+            return self.verify(now, hash, book);
+        }
+        let (name, pass) = self.enter(PassState::Reloading(hash));
+        Next::Perform(Effect::Reload {
+            name,
+            pass,
+            running,
+        })
+    }
+
+    fn verify(&mut self, now: Duration, hash: ContentHash, book: &mut Book) -> Next {
+        if !self.resource().is_verified() || self.options.sync_only {
+            return self.settle(now, hash, book);
+        }
+        let (name, pass) = self.enter(PassState::Verifying(hash));
+        Next::Perform(Effect::Verify { name, pass })
+    }
+
+    /// Ends the pass: the content is on disk and the service, if any, runs on it.
+    fn settle(&mut self, now: Duration, hash: ContentHash, book: &mut Book) -> Next {
+        self.settled = Some(hash);
+        self.force_compare = false;
+        self.rollback_policy = RollbackPolicy::Allowed;
+        self.exec.read_at_start = false;
+        self.succeed(now);
+        let dest = &self.resource().dest;
+        if self.resource().is_removed() {
+            book.forget(dest);
+            return Next::Save;
+        }
+        let is_new = book.settle(dest, hash, self.revision);
+        if !self.has_service() {
+            book.has_no_copy(dest, hash);
+        }
+        let owner_changed = self.record_owner(book);
+        match () {
+            () if is_new && self.has_service() => Next::KeepAndSave(hash),
+            () if owner_changed => Next::Save,
+            () => Next::Nothing,
+        }
+    }
+
+    /// Records which `for_each` resource owns the file. Returns whether the book changed.
+    fn record_owner(&self, book: &mut Book) -> bool {
+        let Resource { dest, owner_of, .. } = self.resource();
+        owner_of.as_ref().is_some_and(|owner| book.own(dest, owner))
+    }
+
+    fn succeed(&mut self, now: Duration) {
+        self.status.outcome = Some(Outcome::Succeeded);
+        self.status.last_success = Some((now, self.revision));
+        self.end_without_failure(now);
+    }
+
+    fn fail(&mut self, now: Duration, step: Step, fault: Fault) -> Next {
+        self.end_with_failure();
+        self.status.mark_stale(now, step, fault);
+        if !self.options.once {
+            let delay = self.schedule.count_failure();
+            let reads_host = self.reads.as_ref().is_some_and(ReadSet::has_machine);
+            if step == Step::Render && !reads_host {
+                // The same keys would fail the same way: wait for a change, a new template or the resync.
+                self.schedule.plan_resync(now, &self.options);
+            } else {
+                self.schedule.retry_at = Some(now + delay);
+            }
+        }
+        match step {
+            Step::Check | Step::Replace => Next::Perform(Effect::Discard {
+                name: self.name.clone(),
+            }),
+            _ => Next::Nothing,
+        }
+    }
+
+    fn end_without_failure(&mut self, now: Duration) {
+        self.isolated = false;
+        self.status.stale = None;
+        self.schedule.reset_backoff();
+        self.schedule.plan_resync(now, &self.options);
+    }
+
+    fn end_with_failure(&mut self) {
+        self.isolated = false;
+        // The next pass must look at the disk again.
+        self.settled = None;
+        self.status.counts.failed += 1;
+        self.status.outcome = Some(Outcome::Failed);
+    }
+}
+
+/// Hashes a name (FNV-1a), so that each resource has different jitter.
+fn seed_of(name: &str) -> u64 {
+    name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    })
+}

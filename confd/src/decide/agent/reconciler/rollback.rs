@@ -1,0 +1,276 @@
+//! Rolls back content that the service rejected.
+//!
+//! If the old content reloads and verifies, the new content is marked bad and is not applied again. If the service
+//! rejects both, the service itself is failing, and the new content is retried.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Next, PassState, Peers, Reconciler};
+use crate::decide::agent::{Effect, Fault, Step};
+use crate::decide::plan::{Book, Generation};
+use crate::render::hash::ContentHash;
+
+/// A rollback in progress: `good` replaces `bad`.
+#[derive(Debug)]
+pub(super) struct Rollback {
+    bad: ContentHash,
+    good: Generation,
+    cause: Cause,
+}
+
+#[derive(Debug)]
+enum Cause {
+    /// The service rejected the new content at `step`; `peers` describes the group at that time.
+    Rejected {
+        step: Step,
+        fault: Fault,
+        peers: Peers,
+    },
+    /// An operator requested the rollback.
+    Manual,
+    /// An earlier pass rolled back. This one makes sure that the old content is still on disk and loaded.
+    Recheck,
+}
+
+/// Whether the next rejection leads to a rollback. A settled pass resets it to `Allowed`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RollbackPolicy {
+    Allowed,
+    /// The last rollback did not help. Only one is skipped, so bad content is still rolled back after the service recovers.
+    SkipOnce,
+    /// The `--exec` service has just started and may not respond yet.
+    Suspended,
+}
+
+impl RollbackPolicy {
+    /// Changes the policy unless rollbacks are suspended.
+    pub(super) fn update(&mut self, policy: Self) {
+        if *self != Self::Suspended {
+            *self = policy;
+        }
+    }
+}
+
+impl Reconciler {
+    /// Starts a manual rollback as a separate pass.
+    pub(in crate::decide::agent) fn go_back(
+        &mut self,
+        pass: u64,
+        to: Option<u64>,
+        book: &Book,
+    ) -> Result<(Generation, Effect), String> {
+        if self.is_busy() {
+            return Err("a pass is under way; ask again when it has ended".to_owned());
+        }
+        let (bad, good) = book.way_back(&self.resource().dest, to)?;
+        self.pass = pass;
+        self.schedule.retry_at = None;
+        self.status.trigger = "a person asked".to_owned();
+        self.status.stale = None;
+        Ok((good, self.restore(bad, good, Cause::Manual, book)))
+    }
+
+    /// Handles a failed reload or verification: rolls back if that is allowed and a good generation exists.
+    pub(super) fn rejected(
+        &mut self,
+        now: Duration,
+        bad: ContentHash,
+        step: Step,
+        fault: Fault,
+        peers: Peers,
+        book: &Book,
+    ) -> Next {
+        let is_allowed = self.rollback_policy == RollbackPolicy::Allowed
+            && self.resource().rollback
+            && self.has_service();
+        self.rollback_policy.update(RollbackPolicy::Allowed);
+        match book.last_good(&self.resource().dest, bad) {
+            Some(good) if is_allowed => {
+                let cause = Cause::Rejected { step, fault, peers };
+                Next::Perform(self.restore(bad, good, cause, book))
+            }
+            _ => self.fail(now, step, fault),
+        }
+    }
+
+    /// Handles a render that produced the bad content again. A resync restores the old content, in case it was edited.
+    pub(super) fn keep_rolled_back(
+        &mut self,
+        now: Duration,
+        bad: ContentHash,
+        book: &Book,
+    ) -> Next {
+        let recheck = mem::take(&mut self.force_compare) || self.running(book).is_none();
+        match book.last_good(&self.resource().dest, bad) {
+            Some(good) if recheck => Next::Perform(self.restore(bad, good, Cause::Recheck, book)),
+            _ => {
+                self.end_rolled_back(now);
+                Next::Nothing
+            }
+        }
+    }
+
+    fn restore(&mut self, bad: ContentHash, good: Generation, cause: Cause, book: &Book) -> Effect {
+        let book = match cause {
+            // The saved book already marks the reload as unconfirmed.
+            Cause::Rejected { .. } => None,
+            Cause::Manual | Cause::Recheck => {
+                let mut book = book.clone();
+                book.doubt(&self.resource().dest);
+                Some(Arc::new(book))
+            }
+        };
+        let (name, pass) = self.enter(PassState::Restoring(Rollback { bad, good, cause }));
+        Effect::Restore {
+            name,
+            pass,
+            content: good.hash,
+            book,
+        }
+    }
+
+    /// Continues once the old content is on disk; `same` means that it already was.
+    pub(super) fn restored(
+        &mut self,
+        now: Duration,
+        rollback: Rollback,
+        same: bool,
+        book: &mut Book,
+    ) -> Next {
+        let dest = &self.resource().dest;
+        let is_recorded =
+            book.is_bad(dest, rollback.bad) && self.running(book) == Some(rollback.good.hash);
+        if same && is_recorded && matches!(rollback.cause, Cause::Recheck) {
+            self.end_rolled_back(now);
+            return Next::Nothing;
+        }
+        if !self.has_reload() || self.exec.state.is_pending() {
+            return self.verify_restored(now, rollback, book);
+        }
+        book.doubt(dest);
+        let (name, pass) = self.enter(PassState::ReloadingRestored(rollback));
+        // The service may have applied part of the rejected content.
+        Next::Perform(Effect::Reload {
+            name,
+            pass,
+            running: None,
+        })
+    }
+
+    /// Verifies the old content too. Otherwise a temporarily broken `verify_cmd` would mark the new content bad permanently.
+    pub(super) fn verify_restored(
+        &mut self,
+        now: Duration,
+        rollback: Rollback,
+        book: &mut Book,
+    ) -> Next {
+        if !self.resource().is_verified() || self.exec.state.is_pending() {
+            return self.rollback_succeeded(now, rollback, book);
+        }
+        let (name, pass) = self.enter(PassState::VerifyingRestored(rollback));
+        Next::Perform(Effect::Verify { name, pass })
+    }
+
+    /// Ends the pass after the service has accepted the old content.
+    pub(super) fn rollback_succeeded(
+        &mut self,
+        now: Duration,
+        Rollback { bad, good, cause }: Rollback,
+        book: &mut Book,
+    ) -> Next {
+        match cause {
+            // Any file of the group may have caused the failure, so this one is not marked bad yet.
+            Cause::Rejected { step, fault, peers }
+                if peers != Peers::Uninvolved && !self.isolated =>
+            {
+                let dest = &self.resource().dest;
+                book.roll_back(dest, bad, good, true);
+                book.forgive(dest);
+                self.status.mark_stale(now, step, fault);
+                self.retry_isolated(now);
+                return Next::Save;
+            }
+            Cause::Rejected { step, fault, .. } => {
+                self.mark_bad(bad, good, false, book);
+                self.report_rollback(now, step, fault, good);
+            }
+            Cause::Manual => {
+                self.mark_bad(bad, good, true, book);
+                self.report_rollback(now, Step::Restore, manual_fault(), good);
+            }
+            Cause::Recheck => self.mark_bad(bad, good, true, book),
+        }
+        self.end_rolled_back(now);
+        Next::Save
+    }
+
+    /// Ends the pass after the service has rejected the old content with the error `second`.
+    pub(super) fn rollback_failed(
+        &mut self,
+        now: Duration,
+        Rollback { bad, good, cause }: Rollback,
+        second: Fault,
+        peers: Peers,
+        book: &mut Book,
+    ) -> Next {
+        let (step, mut fault) = match cause {
+            Cause::Recheck => return self.fail(now, Step::Reload, second),
+            Cause::Rejected { step, fault, .. } => (step, fault),
+            Cause::Manual => {
+                // The operator's choice remains in effect: retry the old content until it reloads and verifies.
+                self.mark_bad(bad, good, true, book);
+                book.doubt(&self.resource().dest);
+                (Step::Restore, manual_fault())
+            }
+        };
+        self.rollback_policy.update(match peers {
+            // Another resource's new file may have caused both failures.
+            Peers::Applying => RollbackPolicy::Allowed,
+            Peers::Uninvolved | Peers::Involved => RollbackPolicy::SkipOnce,
+        });
+        fault.message += &format!("; with the old content: {}", second.message);
+        self.fail(now, step, fault)
+    }
+
+    /// Records the rollback and the resource version that produced `bad`. If `restorable`, `bad` stays in the history.
+    fn mark_bad(&self, bad: ContentHash, good: Generation, restorable: bool, book: &mut Book) {
+        let dest = &self.resource().dest;
+        book.roll_back(dest, bad, good, restorable);
+        book.blame(dest, self.versions.active.version);
+    }
+
+    fn report_rollback(&mut self, now: Duration, step: Step, mut fault: Fault, good: Generation) {
+        fault.message += &format!("; rolled back to generation {}", good.number);
+        fault.hint.get_or_insert_with(|| {
+            "what was rendered is not tried again until keys, template or resource change"
+                .to_owned()
+        });
+        self.status.counts.rolled_back += 1;
+        self.status.mark_stale(now, step, fault);
+    }
+
+    /// Ends the pass with the old content in place and no retry scheduled.
+    fn end_rolled_back(&mut self, now: Duration) {
+        self.end_with_failure();
+        self.exec.file_ready = true;
+        self.status.stale.get_or_insert_with(|| {
+            let fault = Fault {
+                message: "the service did not take this content before, it runs on an older one"
+                    .to_owned(),
+                hint: Some("it is tried again when keys, template or resource change".to_owned()),
+            };
+            (Step::Reload, fault, now)
+        });
+        self.schedule.plan_resync(now, &self.options);
+    }
+}
+
+/// The reason that the status shows for a manual rollback.
+fn manual_fault() -> Fault {
+    Fault {
+        message: "taken back by hand".to_owned(),
+        hint: None,
+    }
+}

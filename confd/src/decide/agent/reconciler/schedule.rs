@@ -1,0 +1,159 @@
+//! Decides when a resource's next pass is due: immediately, after a quiet period, as a retry or as a periodic resync.
+//! The earliest of these wins, but `min_reload_interval` can delay it.
+
+use std::time::Duration;
+
+use store_client::backoff::Backoff;
+
+use crate::decide::agent::Options;
+use crate::decide::plan::Trials;
+use crate::decide::quiet::{Quiet, Spread};
+use crate::decide::resource::Resource;
+use crate::render::hash::ContentHash;
+
+/// First retry delay. 500 ms: a transient failure, such as a restarting service, ends within seconds.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+/// Longest retry delay. 30 s: a repair is detected within half a minute.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(in crate::decide::agent) struct Schedule {
+    /// A pass has been due since this time, regardless of the quiet period.
+    urgent_since: Option<Duration>,
+    quiet: Quiet,
+    /// Path and revision of the change that started the quiet period.
+    first_change: Option<(String, i64)>,
+    /// Random delay added to the quiet period, drawn again for each pass.
+    splay: Spread,
+    seed: u64,
+    backoff: Backoff,
+    /// The content that the backoff counts failures for; `None` if rendering failed.
+    attempted: Option<ContentHash>,
+    pub(super) retry_at: Option<Duration>,
+    resync_at: Option<Duration>,
+    /// End of `min_reload_interval` after the last reload of this resource or its group.
+    pub(in crate::decide::agent) not_before: Option<Duration>,
+}
+
+impl Schedule {
+    pub(super) fn new(now: Duration, resource: &Resource, seed: u64, trials: Trials) -> Self {
+        Self {
+            urgent_since: Some(now),
+            quiet: Quiet::new(resource.quiet_first, resource.quiet_min, resource.quiet_max),
+            first_change: None,
+            splay: Spread::new(seed, resource.splay),
+            seed,
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX, seed).after(trials.failed),
+            attempted: trials.content,
+            retry_at: None,
+            resync_at: None,
+            not_before: None,
+        }
+    }
+
+    /// Adopts the delays of a new version of the resource. A running quiet period restarts.
+    pub(super) fn reconfigure(&mut self, now: Duration, resource: &Resource) {
+        let was_debouncing = self.is_debouncing();
+        self.splay = Spread::new(self.seed, resource.splay);
+        self.quiet = Quiet::new(resource.quiet_first, resource.quiet_min, resource.quiet_max);
+        if was_debouncing {
+            self.debounce(now);
+        }
+    }
+
+    pub(super) fn due(&self) -> Option<Duration> {
+        let deadlines = [
+            self.urgent_since,
+            self.quiet_end(),
+            self.retry_at,
+            self.resync_at,
+        ];
+        let due = deadlines.into_iter().flatten().min()?;
+        Some(due.max(self.not_before.unwrap_or_default()))
+    }
+
+    /// Describes why a pass starts now.
+    pub(super) fn trigger(&self, now: Duration) -> String {
+        let due = |at: Option<Duration>| at.is_some_and(|at| at <= now);
+        match &self.first_change {
+            _ if self.is_urgent() => "the resource or its template was loaded".to_owned(),
+            Some((path, revision)) => format!("{path} changed at revision {revision}"),
+            None if due(self.retry_at) => "the pass before failed".to_owned(),
+            None if due(self.quiet_end()) => "keys changed during the pass before".to_owned(),
+            None => "file and keys are compared now and then".to_owned(),
+        }
+    }
+
+    /// Clears all deadlines, because one pass serves them all.
+    pub(super) fn pass_started(&mut self, now: Duration) {
+        self.quiet.fire(now);
+        self.splay.draw();
+        self.first_change = None;
+        self.urgent_since = None;
+        self.retry_at = None;
+        self.resync_at = None;
+    }
+
+    pub(super) fn make_urgent(&mut self, now: Duration) {
+        self.urgent_since = Some(now);
+    }
+
+    pub(super) fn is_urgent(&self) -> bool {
+        self.urgent_since.is_some()
+    }
+
+    pub(super) fn key_changed(&mut self, now: Duration, path: &str, revision: i64) {
+        self.first_change
+            .get_or_insert_with(|| (path.to_owned(), revision));
+        self.debounce(now);
+    }
+
+    /// Starts or extends the quiet period.
+    pub(super) fn debounce(&mut self, now: Duration) {
+        self.quiet.note(now);
+    }
+
+    pub(in crate::decide::agent) fn is_debouncing(&self) -> bool {
+        self.quiet.due().is_some()
+    }
+
+    fn quiet_end(&self) -> Option<Duration> {
+        self.quiet.due().map(|due| due + self.splay.wait())
+    }
+
+    /// Records the content that this pass tries to apply. Different content resets the backoff.
+    pub(super) fn attempt(&mut self, content: Option<ContentHash>) {
+        if content != self.attempted {
+            self.attempted = content;
+            self.reset_backoff();
+        }
+    }
+
+    /// Advances the backoff and returns the retry delay.
+    pub(super) fn count_failure(&mut self) -> Duration {
+        self.backoff.delay()
+    }
+
+    pub(super) fn reset_backoff(&mut self) {
+        self.backoff.reset();
+    }
+
+    /// Schedules a retry after the longest delay, without counting a failure.
+    pub(super) fn retry_slowly(&mut self, now: Duration) {
+        self.retry_at = Some(now + RETRY_MAX);
+    }
+
+    pub(super) fn failures(&self) -> Trials {
+        let failed = self.backoff.failures();
+        let content = self.attempted.filter(|_| failed > 0);
+        Trials { failed, content }
+    }
+
+    pub(super) fn plan_resync(&mut self, now: Duration, options: &Options) {
+        self.resync_at = (!options.resync.is_zero() && !options.once).then(|| now + options.resync);
+    }
+
+    pub(super) fn is_resync_due(&self, now: Duration) -> bool {
+        self.resync_at.is_some_and(|at| at <= now)
+    }
+}

@@ -1,0 +1,62 @@
+//! The service that reads a resource's file. With `--exec` (see `exec.rs`) the file is written before the service
+//! starts, so reload and verification wait for the start.
+
+use std::time::Duration;
+
+use super::{Next, Reconciler, RollbackPolicy};
+use crate::decide::agent::exec::ExecState;
+use crate::decide::plan::Book;
+use crate::render::hash::ContentHash;
+
+/// A resource's view of the `--exec` service.
+#[derive(Debug, Default)]
+pub(in crate::decide::agent) struct ExecLink {
+    pub(in crate::decide::agent) state: ExecState,
+    /// A pass left a usable file without succeeding: it stopped to wait for the service, or it rolled back.
+    pub(super) file_ready: bool,
+    /// The service read the current file when it started, so the file needs verification but no reload.
+    pub(super) read_at_start: bool,
+}
+
+impl Reconciler {
+    /// Whether a pass must reload or verify a service.
+    pub(super) fn has_service(&self) -> bool {
+        (self.resource().is_served() || self.exec.state.is_enabled()) && !self.options.sync_only
+    }
+
+    pub(super) fn has_reload(&self) -> bool {
+        self.resource().is_told() || self.exec.state.is_enabled()
+    }
+
+    /// The content that the service is confirmed to run on.
+    pub(super) fn running(&self, book: &Book) -> Option<ContentHash> {
+        book.record(&self.resource().dest)?.reloaded
+    }
+
+    /// Whether the `--exec` service can start with this resource's file.
+    pub(in crate::decide::agent) fn is_in_place(&self) -> bool {
+        self.exec.file_ready || self.status.last_success.is_some()
+    }
+
+    /// Ends the pass, so that changes are still rendered until the service starts. The book records the unconfirmed reload.
+    pub(super) fn wait_for_service(&mut self, now: Duration) -> Next {
+        self.exec.file_ready = true;
+        self.end_without_failure(now);
+        Next::Nothing
+    }
+
+    pub(in crate::decide::agent) fn service_starting(&mut self) {
+        // During a pass, the service may read either the old or the new file.
+        self.exec.read_at_start = !self.is_busy();
+    }
+
+    /// Schedules a pass for a file that has been waiting for the service.
+    pub(in crate::decide::agent) fn service_started(&mut self, now: Duration, book: &Book) {
+        if self.running(book).is_some() {
+            self.exec.read_at_start = false;
+        } else if self.exec.file_ready {
+            self.schedule.make_urgent(now);
+            self.rollback_policy = RollbackPolicy::Suspended;
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The results of a resource's past passes, and the [`Report`] built from them.
+//! Only the failure count survives a restart.
+
+use std::time::Duration;
+
+use super::Reconciler;
+use crate::decide::agent::Fault;
+use crate::decide::agent::report::{Counts, Phase, Report, Routing, Step};
+use crate::decide::plan::Book;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::decide::agent) enum Outcome {
+    Succeeded,
+    Failed,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::decide::agent) struct Status {
+    /// Why the last pass ran.
+    pub(super) trigger: String,
+    pub(super) outcome: Option<Outcome>,
+    /// Time and revision of the last successful pass.
+    pub(super) last_success: Option<(Duration, i64)>,
+    /// The latest failure, and the time of the first failure in the series.
+    pub(super) stale: Option<(Step, Fault, Duration)>,
+    pub(super) notes: Vec<String>,
+    pub(super) would_change: bool,
+    pub(in crate::decide::agent) counts: Counts,
+    pub(in crate::decide::agent) reload_started: Duration,
+}
+
+impl Status {
+    pub(super) fn mark_stale(&mut self, now: Duration, step: Step, fault: Fault) {
+        let since = self.stale.as_ref().map_or(now, |(_, _, since)| *since);
+        self.stale = Some((step, fault, since));
+    }
+}
+
+impl Reconciler {
+    /// Writes the failure count to the book once the pass has ended. Returns whether the book changed.
+    pub(in crate::decide::agent) fn record_failures(&self, book: &mut Book) -> bool {
+        !self.is_busy()
+            && !self.options.noop
+            && book.tried(&self.resource().dest, self.schedule.failures())
+    }
+
+    pub(in crate::decide::agent) fn report(&self, newest: Option<i64>, book: &Book) -> Report {
+        let (schedule, status) = (&self.schedule, &self.status);
+        let record = book.record(&self.resource().dest);
+        let rolled_back =
+            record.is_some_and(|record| record.bad.is_some()) && schedule.retry_at.is_none();
+        let phase = match () {
+            () if self.is_busy() => Phase::Working,
+            () if newest.is_none() || self.versions.waits_for_keys => Phase::Waiting,
+            () if schedule.is_debouncing() || schedule.is_urgent() => Phase::Quiet,
+            () if status.stale.is_some() && rolled_back => Phase::RolledBack,
+            () if status.stale.is_some() => Phase::Retrying,
+            () if self.exec.state.is_pending() && self.settled.is_none() => Phase::Waiting,
+            () => Phase::Current,
+        };
+        let revision = match (phase, status.last_success) {
+            (Phase::Current, _) => newest.unwrap_or_default(),
+            (_, Some((_, revision))) => revision,
+            _ => 0,
+        };
+        let routes = self
+            .reads
+            .as_ref()
+            .and_then(|reads| reads.routes.as_deref().cloned());
+        Report {
+            phase,
+            dest: Some(self.resource().dest.clone()),
+            revision,
+            stale: status.stale.clone(),
+            load_fault: self.versions.fault.clone(),
+            because: status.trigger.clone(),
+            attempts: schedule.failures().failed,
+            due: self.due(),
+            succeeded: status.last_success.map(|(at, _)| at),
+            applied: record.and_then(|record| Some(record.applied?.to_string())),
+            reloaded: record.and_then(|record| Some(record.reloaded?.to_string())),
+            generation: record.map_or(0, |record| record.generation),
+            counts: status.counts,
+            notes: status.notes.clone(),
+            routing: routes.map(|read| Routing {
+                read,
+                is_applied: !self.is_busy() && status.stale.is_none(),
+                driver: self.resource().reload.clone(),
+            }),
+            would_change: status.would_change,
+        }
+    }
+}
