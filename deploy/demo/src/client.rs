@@ -23,7 +23,7 @@ const FAILURES_KEPT: usize = 5;
 
 /// Request statistics of one step.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Count {
+pub(crate) struct StepStats {
     /// Answered with 200.
     pub(crate) answered: u64,
     /// Not answered, or with another status.
@@ -37,7 +37,7 @@ pub(crate) struct Count {
 /// The sender threads; they stop on drop.
 pub(crate) struct Client {
     stop: Arc<AtomicBool>,
-    steps: Arc<Mutex<Vec<Count>>>,
+    steps: Arc<Mutex<Vec<StepStats>>>,
     senders: Vec<JoinHandle<()>>,
 }
 
@@ -45,7 +45,7 @@ impl Client {
     /// Starts sending to `proxy`, counting into step 0.
     pub(crate) fn start(proxy: SocketAddr, host: &str, journal: &Journal) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let steps = Arc::new(Mutex::new(vec![Count::default()]));
+        let steps = Arc::new(Mutex::new(vec![StepStats::default()]));
         let senders = (0..=QUICK_SENDERS)
             .map(|sender| {
                 let (stop, steps, journal) =
@@ -71,11 +71,11 @@ impl Client {
         self.steps
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .push(Count::default());
+            .push(StepStats::default());
     }
 
     /// Returns zeros for a step that has not started.
-    pub(crate) fn count(&self, step: usize) -> Count {
+    pub(crate) fn count(&self, step: usize) -> StepStats {
         self.steps
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -107,7 +107,7 @@ fn send(
     (proxy, host): (SocketAddr, &str),
     path: &str,
     stop: &AtomicBool,
-    steps: &Mutex<Vec<Count>>,
+    steps: &Mutex<Vec<StepStats>>,
     journal: &Journal,
 ) {
     while !stop.load(Ordering::Relaxed) {

@@ -10,7 +10,7 @@ const OBSERVATIONS_MAX: usize = 4096;
 
 /// When one instance, identified by its short container id, reached each stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Way {
+pub(crate) struct Timeline {
     /// The engine's `start` event.
     pub(crate) started: Option<SystemTime>,
     /// Its key is in the store.
@@ -51,7 +51,7 @@ impl Journal {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn engine_said(&self, instance: &str, action: &str, when: SystemTime) {
+    pub(crate) fn record_engine_event(&self, instance: &str, action: &str, when: SystemTime) {
         push(
             &mut self.inner().engine,
             (instance.to_owned(), action.to_owned(), when),
@@ -59,7 +59,7 @@ impl Journal {
     }
 
     /// Records a put, or a delete if `value` is `None`.
-    pub(crate) fn store_said(&self, key: &str, value: Option<&str>, when: SystemTime) {
+    pub(crate) fn record_key(&self, key: &str, value: Option<&str>, when: SystemTime) {
         let mut inner = self.inner();
         if let Some(value) = value {
             inner.registry.insert(key.to_owned(), value.to_owned());
@@ -70,7 +70,7 @@ impl Journal {
     }
 
     /// Records a new version of the rendered file.
-    pub(crate) fn file_reads(&self, text: String, when: SystemTime) {
+    pub(crate) fn record_file(&self, text: String, when: SystemTime) {
         push(&mut self.inner().files, (text, when));
     }
 
@@ -97,14 +97,14 @@ impl Journal {
             .unwrap_or_default()
     }
 
-    pub(crate) fn way_of(&self, instance: &str) -> Way {
+    pub(crate) fn timeline_of(&self, instance: &str) -> Timeline {
         let inner = self.inner();
         let engine = |action: &str| {
-            let mut said = inner
+            let mut events = inner
                 .engine
                 .iter()
                 .filter(|(who, what, _)| who == instance && what == action);
-            said.next().map(|(_, _, when)| *when)
+            events.next().map(|(_, _, when)| *when)
         };
         let put = inner.puts.iter().find(|(key, ..)| key.contains(instance));
         let registered = put.map(|(.., when)| *when);
@@ -116,7 +116,7 @@ impl Journal {
             later.find(|(text, _)| !serves(text)).map(|(_, when)| *when)
         });
         let answers = inner.answers.get(instance);
-        Way {
+        Timeline {
             started: engine("start"),
             registered,
             rendered: rendered.map(|at| inner.files[at].1),
@@ -171,23 +171,23 @@ mod tests {
     fn the_way_of_an_instance_is_read_off_the_observations_in_any_order() {
         let at = |ms: u64| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);
         let journal = Journal::default();
-        journal.file_reads("server 10.0.0.1:80 weight=100;\n".into(), at(1));
-        journal.store_said(
+        journal.record_file("server 10.0.0.1:80 weight=100;\n".into(), at(1));
+        journal.record_key(
             "/services/web/n-abc-80",
             Some(r#"{"address":"10.0.0.2","port":80}"#),
             at(12),
         );
-        journal.engine_said("abc", "start", at(10));
-        journal.file_reads("server 10.0.0.2:80 weight=100;\n".into(), at(15));
+        journal.record_engine_event("abc", "start", at(10));
+        journal.record_file("server 10.0.0.2:80 weight=100;\n".into(), at(15));
         journal.answered("abc", at(20));
         journal.answered("abc", at(30));
-        journal.engine_said("abc", "kill", at(28));
-        journal.file_reads(String::new(), at(31));
-        journal.store_said("/services/web/n-abc-80", None, at(40));
-        let way = journal.way_of("abc");
+        journal.record_engine_event("abc", "kill", at(28));
+        journal.record_file(String::new(), at(31));
+        journal.record_key("/services/web/n-abc-80", None, at(40));
+        let timeline = journal.timeline_of("abc");
         assert_eq!(
-            way,
-            Way {
+            timeline,
+            Timeline {
                 started: Some(at(10)),
                 registered: Some(at(12)),
                 rendered: Some(at(15)),
@@ -198,10 +198,10 @@ mod tests {
             }
         );
         assert_eq!(
-            between(way.started, way.answered),
+            between(timeline.started, timeline.answered),
             Some(Duration::from_millis(10))
         );
-        assert_eq!(journal.way_of("unknown"), Way::default());
+        assert_eq!(journal.timeline_of("unknown"), Timeline::default());
         assert_eq!(journal.registry(), BTreeMap::new());
     }
 }

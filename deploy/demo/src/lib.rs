@@ -2,12 +2,12 @@
 //! configuration, and a client counts failed requests. Each step is one function in this file.
 
 mod client;
-mod ending;
+mod deployment;
+mod host;
 mod journal;
 mod observers;
-mod place;
 mod report;
-mod stage;
+mod shutdown;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -16,9 +16,9 @@ use std::time::Duration;
 use clap::Parser;
 use parts::wait;
 
-use crate::ending::Ending;
-use crate::journal::Way;
-use crate::stage::Stage;
+use crate::deployment::Deployment;
+use crate::journal::Timeline;
+use crate::shutdown::Shutdown;
 
 /// Start and stop containers behind nginx without losing requests.
 #[derive(Debug, Parser)]
@@ -36,26 +36,26 @@ struct Args {
 }
 
 /// Runs the demo and returns its exit status. The first argument is the program name.
-pub fn run(words: impl IntoIterator<Item = OsString>) -> u8 {
+pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     /// 128 + SIGINT, as shells report it.
     const INTERRUPTED: u8 = 130;
-    let args = match Args::try_parse_from(words) {
+    let args = match Args::try_parse_from(arguments) {
         Ok(args) => args,
-        Err(told) => {
-            let _ = told.print();
-            return u8::try_from(told.exit_code()).unwrap_or(2);
+        Err(error) => {
+            let _ = error.print();
+            return u8::try_from(error.exit_code()).unwrap_or(2);
         }
     };
-    let ending = Ending::hear();
-    match show(&args, &ending) {
-        Ok(broken) if broken.is_empty() => 0,
-        Ok(broken) => {
-            for promise in broken {
-                eprintln!("check failed: {promise}");
+    let shutdown = Shutdown::install();
+    match run_steps(&args, &shutdown) {
+        Ok(failed_checks) if failed_checks.is_empty() => 0,
+        Ok(failed_checks) => {
+            for check in failed_checks {
+                eprintln!("check failed: {check}");
             }
             1
         }
-        Err(_) if ending.asked() => INTERRUPTED,
+        Err(_) if shutdown.requested() => INTERRUPTED,
         Err(reason) => {
             eprintln!("error: {reason}");
             1
@@ -64,78 +64,86 @@ pub fn run(words: impl IntoIterator<Item = OsString>) -> u8 {
 }
 
 /// Runs the steps and returns the failed checks.
-fn show(args: &Args, ending: &Ending) -> Result<Vec<String>, String> {
+fn run_steps(args: &Args, shutdown: &Shutdown) -> Result<Vec<String>, String> {
     println!("starting muster and nginx, and building the containers' image from scratch …");
-    let mut stage = Stage::set(&args.muster, &args.web, ending)?;
-    println!("  store      {}", stage.endpoint());
-    println!("  nginx      {}", stage.url());
-    println!("  files      {}", stage.work().display());
-    let mut broken = Vec::new();
-    stage.start_client();
+    let mut deployment = Deployment::start(&args.muster, &args.web, shutdown)?;
+    println!("  store      {}", deployment.endpoint());
+    println!("  nginx      {}", deployment.url());
+    println!("  files      {}", deployment.work().display());
+    let mut failed_checks = Vec::new();
+    deployment.start_client();
     let steps: [Step; 4] = [three_containers, scale_to_five, kill_one, stop_one];
     for (number, step) in (1..).zip(steps) {
-        step(&mut stage, number, &mut broken).map_err(|reason| {
-            let said = stage.muster_tail();
-            format!("{reason}\nlast output of muster:\n{said}")
+        step(&mut deployment, number, &mut failed_checks).map_err(|reason| {
+            let output = deployment.muster_tail();
+            format!("{reason}\nlast output of muster:\n{output}")
         })?;
     }
     if !args.once {
-        stay_up(&stage, ending);
+        stay_up(&deployment, shutdown);
     }
-    if let Some(client) = stage.client() {
+    if let Some(client) = deployment.client() {
         let (answered, failed) = client.total();
         println!("\ntotal: {answered} requests answered, {failed} failed");
     }
-    stage.end_asking();
-    if let Err(reason) = stage.stop_muster() {
-        broken.push(reason);
+    deployment.stop_clients();
+    if let Err(reason) = deployment.stop_muster() {
+        failed_checks.push(reason);
     }
-    if broken.is_empty() {
+    if failed_checks.is_empty() {
         println!("all checks passed; cleaning up");
     }
-    Ok(broken)
+    Ok(failed_checks)
 }
 
-type Step = fn(&mut Stage, usize, &mut Vec<String>) -> Result<(), String>;
+type Step = fn(&mut Deployment, usize, &mut Vec<String>) -> Result<(), String>;
 
 fn three_containers(
-    stage: &mut Stage,
+    deployment: &mut Deployment,
     number: usize,
-    broken: &mut Vec<String>,
+    failed_checks: &mut Vec<String>,
 ) -> Result<(), String> {
     report::heading(number, "three web containers");
-    stage.scale_to(3)?;
-    stage.settle()?;
+    deployment.scale_to(3)?;
+    deployment.settle()?;
     // Containers are serving now, so failures count from here on.
-    next_step(stage);
-    settled(stage, number, broken, Failures::Counted)?;
-    report::arrivals(&ways(stage));
+    next_step(deployment);
+    settled(deployment, number, failed_checks, Failures::Counted)?;
+    report::arrivals(&timelines(deployment));
     Ok(())
 }
 
-fn scale_to_five(stage: &mut Stage, number: usize, broken: &mut Vec<String>) -> Result<(), String> {
+fn scale_to_five(
+    deployment: &mut Deployment,
+    number: usize,
+    failed_checks: &mut Vec<String>,
+) -> Result<(), String> {
     report::heading(number, "scale to five");
-    next_step(stage);
-    let before = stage.expected();
-    stage.scale_to(5)?;
-    settled(stage, number, broken, Failures::Counted)?;
-    let mut added = ways(stage);
+    next_step(deployment);
+    let before = deployment.expected();
+    deployment.scale_to(5)?;
+    settled(deployment, number, failed_checks, Failures::Counted)?;
+    let mut added = timelines(deployment);
     added.retain(|(instance, _)| !before.contains(instance));
     report::arrivals(&added);
     Ok(())
 }
 
-fn kill_one(stage: &mut Stage, number: usize, broken: &mut Vec<String>) -> Result<(), String> {
+fn kill_one(
+    deployment: &mut Deployment,
+    number: usize,
+    failed_checks: &mut Vec<String>,
+) -> Result<(), String> {
     report::heading(number, "docker kill one");
-    next_step(stage);
-    let Some(container) = stage.take_container() else {
+    next_step(deployment);
+    let Some(container) = deployment.take_container() else {
         return Ok(());
     };
     container.try_does(&["kill"])?;
-    settled(stage, number, broken, Failures::Reported)?;
+    settled(deployment, number, failed_checks, Failures::Reported)?;
     report::departure(
         container.short_id(),
-        &stage.journal().way_of(container.short_id()),
+        &deployment.journal().timeline_of(container.short_id()),
     );
     println!(
         "  (a killed container drops its requests; nginx retries on the next instance after an error or a"
@@ -146,21 +154,25 @@ fn kill_one(stage: &mut Stage, number: usize, broken: &mut Vec<String>) -> Resul
     Ok(())
 }
 
-fn stop_one(stage: &mut Stage, number: usize, broken: &mut Vec<String>) -> Result<(), String> {
+fn stop_one(
+    deployment: &mut Deployment,
+    number: usize,
+    failed_checks: &mut Vec<String>,
+) -> Result<(), String> {
     report::heading(number, "docker stop one, which drains");
-    next_step(stage);
-    let Some(container) = stage.take_container() else {
+    next_step(deployment);
+    let Some(container) = deployment.take_container() else {
         return Ok(());
     };
     container.try_does(&["stop"])?;
-    settled(stage, number, broken, Failures::Counted)?;
+    settled(deployment, number, failed_checks, Failures::Counted)?;
     report::departure(
         container.short_id(),
-        &stage.journal().way_of(container.short_id()),
+        &deployment.journal().timeline_of(container.short_id()),
     );
     let status = container.inspect("{{.State.ExitCode}}")?;
     if status != "0" {
-        broken.push(format!(
+        failed_checks.push(format!(
             "the stopped container exited with {status}, expected 0"
         ));
     }
@@ -176,20 +188,20 @@ enum Failures {
 
 /// Waits until store, file and nginx agree, lets more requests run, and reports the step.
 fn settled(
-    stage: &mut Stage,
+    deployment: &mut Deployment,
     number: usize,
-    broken: &mut Vec<String>,
+    failed_checks: &mut Vec<String>,
     failures: Failures,
 ) -> Result<(), String> {
-    stage.settle()?;
-    let Some(client) = stage.client() else {
+    deployment.settle()?;
+    let Some(client) = deployment.client() else {
         return Ok(());
     };
     // 300 more requests are enough to expose a failure caused by the change.
     let seen = client.count(number).answered;
-    stage
-        .ending()
-        .or_until("more requests to succeed", wait::LONG, || {
+    deployment
+        .shutdown()
+        .wait_until("more requests to succeed", wait::LONG, || {
             let count = client.count(number);
             if count.answered >= seen + 300 {
                 Ok(Ok(()))
@@ -197,12 +209,12 @@ fn settled(
                 Err(format!("{count:?}"))
             }
         })?;
-    report::registry(&stage.journal().registry());
-    report::upstreams(&stage.journal().file());
+    report::registry(&deployment.journal().registry());
+    report::upstreams(&deployment.journal().file());
     let count = client.count(number);
     report::requests(&count);
     if failures == Failures::Counted && count.failed > 0 {
-        broken.push(format!(
+        failed_checks.push(format!(
             "step {number}: {} requests failed, expected 0",
             count.failed
         ));
@@ -210,31 +222,36 @@ fn settled(
     Ok(())
 }
 
-fn next_step(stage: &Stage) {
-    if let Some(client) = stage.client() {
+fn next_step(deployment: &Deployment) {
+    if let Some(client) = deployment.client() {
         client.next_step();
     }
 }
 
-fn ways(stage: &Stage) -> Vec<(String, Way)> {
-    let way = |instance: String| (instance.clone(), stage.journal().way_of(&instance));
-    stage.expected().into_iter().map(way).collect()
+fn timelines(deployment: &Deployment) -> Vec<(String, Timeline)> {
+    let timeline = |instance: String| {
+        (
+            instance.clone(),
+            deployment.journal().timeline_of(&instance),
+        )
+    };
+    deployment.expected().into_iter().map(timeline).collect()
 }
 
 /// Keeps running until Ctrl-C and prints the registry when it changes.
-fn stay_up(stage: &Stage, ending: &Ending) {
+fn stay_up(deployment: &Deployment, shutdown: &Shutdown) {
     println!(
         "\nthe demo stays up; Ctrl-C stops it and removes its containers. Things to try in another terminal:"
     );
-    println!("  curl {}", stage.url());
-    println!("  {}", stage.command_to_add());
+    println!("  curl {}", deployment.url());
+    println!("  {}", deployment.command_to_add());
     println!(
         "  etcdctl --endpoints {} get --prefix /services/",
-        stage.endpoint()
+        deployment.endpoint()
     );
-    let mut registry = stage.journal().registry();
-    while !ending.asked() {
-        let now = stage.journal().registry();
+    let mut registry = deployment.journal().registry();
+    while !shutdown.requested() {
+        let now = deployment.journal().registry();
         if now != registry {
             println!();
             report::registry(&now);

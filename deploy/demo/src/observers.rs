@@ -92,7 +92,7 @@ fn watch_engine(journal: Journal) -> Result<(Child, JoinHandle<()>), String> {
                 (words.next().map(str::parse), words.next(), words.next())
             {
                 let when = SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos);
-                journal.engine_said(&id[..id.len().min(12)], action, when);
+                journal.record_engine_event(&id[..id.len().min(12)], action, when);
             }
         }
     });
@@ -134,7 +134,7 @@ async fn follow(
         .await?;
     let now = SystemTime::now();
     for kv in listed.kvs() {
-        journal.store_said(&kv.key_lossy(), Some(&kv.value_lossy()), now);
+        journal.record_key(&kv.key_lossy(), Some(&kv.value_lossy()), now);
     }
     let from = listed
         .header()
@@ -147,7 +147,7 @@ async fn follow(
         for event in response.events() {
             if let Some(kv) = event.kv() {
                 let value = (event.event_type() == EventType::Put).then(|| kv.value_lossy());
-                journal.store_said(&kv.key_lossy(), value.as_deref(), now);
+                journal.record_key(&kv.key_lossy(), value.as_deref(), now);
             }
         }
     }
@@ -163,7 +163,7 @@ fn watch_file(journal: Journal, file: PathBuf, stop: Arc<AtomicBool>) -> JoinHan
             if let Ok(text) = std::fs::read_to_string(&file)
                 && text != last
             {
-                journal.file_reads(text.clone(), SystemTime::now());
+                journal.record_file(text.clone(), SystemTime::now());
                 last = text;
             }
             std::thread::sleep(FILE_POLL);

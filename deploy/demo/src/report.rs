@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::client::Count;
-use crate::journal::{Way, between};
+use crate::client::StepStats;
+use crate::journal::{Timeline, between};
 
 pub(crate) fn heading(number: usize, title: &str) {
     let rule = "─".repeat(72_usize.saturating_sub(title.chars().count()));
@@ -45,33 +45,33 @@ pub(crate) fn upstreams(file: &str) {
 }
 
 /// Prints the time from each container's start to each stage.
-pub(crate) fn arrivals(ways: &[(String, Way)]) {
+pub(crate) fn arrivals(timelines: &[(String, Timeline)]) {
     println!(
         "time from container start to:           key in store   file on disk   first response"
     );
-    for (instance, way) in ways {
+    for (instance, timeline) in timelines {
         println!(
             "  {instance:36} {:>12}   {:>12}   {:>12}",
-            ms(between(way.started, way.registered)),
-            ms(between(way.started, way.rendered)),
-            ms(between(way.started, way.answered)),
+            ms(between(timeline.started, timeline.registered)),
+            ms(between(timeline.started, timeline.rendered)),
+            ms(between(timeline.started, timeline.answered)),
         );
     }
 }
 
 /// Prints the time from the signal until the instance was out of service.
-pub(crate) fn departure(instance: &str, way: &Way) {
+pub(crate) fn departure(instance: &str, timeline: &Timeline) {
     println!(
         "time from the signal to:                      removal from file         last response"
     );
     println!(
         "  {instance:36} {:>23}   {:>19}",
-        ms(between(way.signalled, way.unrendered)),
-        ms(between(way.signalled, way.answered_last)),
+        ms(between(timeline.signalled, timeline.unrendered)),
+        ms(between(timeline.signalled, timeline.answered_last)),
     );
 }
 
-pub(crate) fn requests(count: &Count) {
+pub(crate) fn requests(count: &StepStats) {
     println!(
         "requests in this step: {} answered, {} failed; slowest fast request {}",
         count.answered,
@@ -83,9 +83,9 @@ pub(crate) fn requests(count: &Count) {
     }
 }
 
-fn ms(span: Option<Duration>) -> String {
-    span.map_or_else(
+fn ms(duration: Option<Duration>) -> String {
+    duration.map_or_else(
         || "not seen".to_owned(),
-        |span| format!("{:.1} ms", span.as_secs_f64() * 1e3),
+        |duration| format!("{:.1} ms", duration.as_secs_f64() * 1e3),
     )
 }

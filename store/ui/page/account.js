@@ -2,9 +2,9 @@
 // sessionStorage to survive a reload.
 
 import { endOf } from "./bytes.js";
-import { ask, showToken } from "./gateway.js";
+import { call, setToken } from "./gateway.js";
 
-const KEPT = "muster-login";
+const STORAGE_KEY = "muster-login";
 // Sorts after every key, because keys are byte strings.
 const LAST = "\uffff";
 
@@ -21,32 +21,32 @@ export let session = {};
 export const begin = async () => {
   session = await (await fetch("session.json", { cache: "no-store" })).json();
   const { user: name, token } = session;
-  const kept = JSON.parse(sessionStorage.getItem(KEPT));
+  const kept = JSON.parse(sessionStorage.getItem(STORAGE_KEY));
   if (kept && kept.name !== name) await adopt(kept);
   else if (token) await adopt({ name, token });
 };
 
 export const logIn = async (name, password) => {
-  showToken(null);
-  const { token } = await ask("auth/authenticate", { name, password });
-  sessionStorage.setItem(KEPT, JSON.stringify({ name, token }));
+  setToken(null);
+  const { token } = await call("auth/authenticate", { name, password });
+  sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ name, token }));
   await adopt({ name, token });
 };
 
 export const logOut = () => {
-  sessionStorage.removeItem(KEPT);
-  showToken(null);
+  sessionStorage.removeItem(STORAGE_KEY);
+  setToken(null);
   Object.assign(account, { name: null, readable: [], writable: [] });
 };
 
 const adopt = async ({ name, token }) => {
-  showToken(token);
+  setToken(token);
   Object.assign(account, { name, isKnown: false });
-  await learn();
+  await loadPermissions();
 };
 
 /** Fetches the user's permissions, unless they are known or already being fetched. */
-export const learn = async () => {
+export const loadPermissions = async () => {
   const { name } = account;
   if (name === null || account.isKnown) return;
   account.isKnown = true;
@@ -62,9 +62,9 @@ export const learn = async () => {
 };
 
 const permissionsOf = async (name) => {
-  const { roles = [] } = await ask("auth/user/get", { name });
+  const { roles = [] } = await call("auth/user/get", { name });
   if (roles.includes("root")) return [{ permType: "READWRITE", range: ["", LAST] }];
-  const answers = await Promise.all(roles.map((role) => ask("auth/role/get", { role })));
+  const answers = await Promise.all(roles.map((role) => call("auth/role/get", { role })));
   const all = answers.flatMap(({ perm = [] }) => perm);
   return all.map(({ permType, key = "", range_end: end = "" }) => ({ permType, range: rangeOf(atob(key), atob(end)) }));
 };

@@ -3,7 +3,7 @@
 import { columns, h, show } from "./dom.js";
 import { Mirror } from "./mirror.js";
 import { agentOf } from "./registry.js";
-import { age, holds, number, plural } from "./words.js";
+import { age, holds, number, plural } from "./format.js";
 
 const PREFIX = "/muster/status/";
 // 2,000 agents: a thousand hosts.
@@ -68,7 +68,7 @@ const head = (agent, ...facts) =>
     facts.map((fact) => fact && h("span", fact)),
   );
 
-const trouble = ({ error }) => error && h("p.trouble", error);
+const errorLine = ({ error }) => error && h("p.trouble", error);
 
 const registrator = (agent) =>
   h(
@@ -82,7 +82,7 @@ const registrator = (agent) =>
       `last change at revision ${number(agent.revision)}`,
     ),
     agent.pending > 0 && h("p.trouble", `${plural(agent.pending, "container")} waiting to be synced`),
-    trouble(agent),
+    errorLine(agent),
   );
 
 const confd = (agent) =>
@@ -90,7 +90,7 @@ const confd = (agent) =>
     "div",
     { "data-key": agent.key },
     head(agent, h("span.mono", agent.confdir), `synced to revision ${number(agent.revision)}`),
-    trouble(agent),
+    errorLine(agent),
     agent.resources.length > 0 &&
       h("table.files", columns("State", "File", "Revision", "Content", "Age"), h("tbody", agent.resources.map(file))),
     agent.left_out > 0 && h("p.muted", `and ${agent.left_out} more`),

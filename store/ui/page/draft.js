@@ -3,7 +3,7 @@
 import { account } from "./account.js";
 import { bytesOf, shown } from "./bytes.js";
 import { h } from "./dom.js";
-import { ask } from "./gateway.js";
+import { call } from "./gateway.js";
 
 let begun = 0;
 
@@ -26,11 +26,11 @@ export class Draft {
         { request_put: { key, value: btoa(bytesOf(value.value)), ...(pair && { ignore_lease: true }) } };
     this.isSaving = true;
     try {
-      const { succeeded } = await ask("kv/txn", { compare: [{ key, result: "EQUAL", ...compare }], success: [write] });
+      const { succeeded } = await call("kv/txn", { compare: [{ key, result: "EQUAL", ...compare }], success: [write] });
       if (succeeded) return bytes;
       this.problem = pair ? "the key changed after you opened it: review the new value first" : "this key already exists";
     } catch (error) {
-      this.problem = error.wantsLogin ? "not saved because your session expired: save again" : error.message;
+      this.problem = error.needsLogin ? "not saved because your session expired: save again" : error.message;
     } finally {
       this.isSaving = false;
     }

@@ -2,17 +2,17 @@
 // the current user.
 
 // 10 s: longer than the store takes to report that it has no leader.
-const PATIENCE_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
 /** An error response, or no response (status 0). */
-export class Refusal extends Error {
+export class RequestError extends Error {
   constructor(message, status = 0) {
     super(message.replace(/^etcdserver: /, ""));
     this.status = status;
   }
 
   /** Whether logging in, or logging in again, would fix the error. */
-  get wantsLogin() {
+  get needsLogin() {
     // "CommonName": the gateway does not accept a client certificate as a login.
     return /user name is empty|invalid auth token|revision of auth store is old|CommonName of client/.test(this.message);
   }
@@ -21,7 +21,7 @@ export class Refusal extends Error {
 const headers = new Headers({ "content-type": "application/json" });
 
 /** Sets the token for all later requests; null removes it. */
-export const showToken = (token) => {
+export const setToken = (token) => {
   if (token) headers.set("authorization", token);
   else headers.delete("authorization");
 };
@@ -33,27 +33,27 @@ const post = async (path, body, signal, more = {}) => {
   try {
     response = await fetch(`../v3/${path}`, { method: "POST", headers: all, body, signal, cache: "no-store" });
   } catch (error) {
-    throw new Refusal(`no response (${error.message})`);
+    throw new RequestError(`no response (${error.message})`);
   }
   if (response.ok) return response;
   const text = await response.text();
   let message = text.trim() || response.statusText;
   try {
-    const said = JSON.parse(text);
-    message = said.message ?? said.error?.message ?? said.error ?? message;
+    const parsed = JSON.parse(text);
+    message = parsed.message ?? parsed.error?.message ?? parsed.error ?? message;
   } catch {
     // A proxy's error page may not be JSON.
   }
-  throw new Refusal(message, response.status);
+  throw new RequestError(message, response.status);
 };
 
 /** Sends one unary request, without retries. */
-export const ask = async (path, request = {}, more = {}) => {
-  const response = await post(path, JSON.stringify(request), AbortSignal.timeout(PATIENCE_MS), more);
+export const call = async (path, request = {}, more = {}) => {
+  const response = await post(path, JSON.stringify(request), AbortSignal.timeout(TIMEOUT_MS), more);
   try {
     return await response.json();
   } catch (error) {
-    throw new Refusal(`incomplete response (${error.message})`);
+    throw new RequestError(`incomplete response (${error.message})`);
   }
 };
 
@@ -76,12 +76,12 @@ export async function* stream(path, requests, signal) {
       for (const line of lines) {
         if (!line) continue;
         const { result, error } = JSON.parse(line);
-        if (error) throw new Refusal(error.message ?? "the store closed the stream", error.http_code ?? 500);
+        if (error) throw new RequestError(error.message ?? "the store closed the stream", error.http_code ?? 500);
         yield result;
       }
     }
   } catch (error) {
-    throw error instanceof Refusal ? error : new Refusal(`the stream was interrupted (${error.message})`);
+    throw error instanceof RequestError ? error : new RequestError(`the stream was interrupted (${error.message})`);
   } finally {
     // Also runs when the caller stops iterating; the store would otherwise keep streaming.
     reader.cancel().catch(() => {});
@@ -102,7 +102,7 @@ export const pairOf = (kv) => ({
 export const range = async (key, end, options = {}) => {
   const request = { key: btoa(key || "\0"), ...options };
   if (end) request.range_end = btoa(end);
-  const answer = await ask("kv/range", request);
+  const answer = await call("kv/range", request);
   return {
     revision: Number(answer.header?.revision ?? 0),
     cluster: answer.header?.cluster_id,

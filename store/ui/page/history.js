@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { folded } from "./diff.js";
 import { pairOf, range, stream } from "./gateway.js";
 import { changes } from "./value.js";
-import { number, plural, size } from "./words.js";
+import { number, plural, size } from "./format.js";
 
 // 10 versions per batch; each costs one read.
 const STEPS = 10;
@@ -19,7 +19,7 @@ const LINES_MAX = 1_000;
 export class History {
   constructor(key) {
     /** `steps` has pairs (see gateway.js) and deletions { revision, isEnd, last }; `last` is the deleted pair. */
-    Object.assign(this, { key, steps: [], ends: [], wanted: STEPS, isMore: false, isForgotten: false });
+    Object.assign(this, { key, steps: [], ends: [], wanted: STEPS, isMore: false, isCompacted: false });
     /** The key's create revision when `ends` was loaded; 0 if the key did not exist. */
     this.life = null;
   }
@@ -31,7 +31,7 @@ export class History {
     if (life !== this.life) this.ends = [];
     if (pair) await this.trace(pair);
     changed();
-    if (life === this.life || (pair && (this.isMore || this.isForgotten))) return;
+    if (life === this.life || (pair && (this.isMore || this.isCompacted))) return;
     const ends = await endsOf(this.key, Math.max(1, now - PAST), signal);
     if (signal.aborted) return;
     Object.assign(this, { ends, life });
@@ -42,7 +42,7 @@ export class History {
   /** Walks back from the newest version, reusing the steps already loaded. */
   async trace(newest) {
     const steps = [];
-    let isForgotten = false;
+    let isCompacted = false;
     let next = newest;
     while (next && steps.length < this.wanted) {
       // An existing step has its diff cached.
@@ -52,11 +52,11 @@ export class History {
         next = await this.before(step);
       } catch (error) {
         if (!error.message.includes("compacted")) throw error;
-        isForgotten = true;
+        isCompacted = true;
         break;
       }
     }
-    Object.assign(this, { steps, isForgotten, isMore: !isForgotten && Boolean(next) });
+    Object.assign(this, { steps, isCompacted, isMore: !isCompacted && Boolean(next) });
   }
 
   async before({ isEnd, last, revision, created, version }) {
@@ -72,7 +72,7 @@ export class History {
       const { revision, isEnd } = step;
       const before = this.steps[at + 1];
       const isOpen = unfolded === revision;
-      if (isEnd) return h("li.change-of", { "data-key": revision }, said(revision), h("small.bad", "deleted"));
+      if (isEnd) return h("li.change-of", { "data-key": revision }, revisionLabel(revision), h("small.bad", "deleted"));
       // The predecessor of the oldest loaded step may be unknown.
       if (before && !before.isEnd) step.lines ??= changes(before.value, step.value) ?? [];
       const { lines } = step;
@@ -82,7 +82,7 @@ export class History {
         h(
           "button.row.change-of",
           { "data-do": "version", "data-name": revision, "aria-expanded": String(isOpen) },
-          said(revision),
+          revisionLabel(revision),
           h("small", summary(step)),
         ),
         isOpen && lines?.length > 0 && difference(lines),
@@ -96,13 +96,13 @@ export class History {
       { "data-key": "history" },
       h("h3", "History"),
       h("ol", rows),
-      this.isForgotten && h("p.muted", `${plural(older, "older version")} removed by compaction`),
+      this.isCompacted && h("p.muted", `${plural(older, "older version")} removed by compaction`),
       this.isMore && h("button.row.plain", { "data-do": "older" }, "older"),
     );
   }
 }
 
-const said = (revision) => h("span", `revision ${number(revision)}`);
+const revisionLabel = (revision) => h("span", `revision ${number(revision)}`);
 
 const summary = ({ version, value, lines }) => {
   if (version === 1) return "created";

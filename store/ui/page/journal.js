@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { TONES, differences, instanceOf, matches } from "./registry.js";
-import { clock } from "./words.js";
+import { clock } from "./format.js";
 
 const CHANGES_MAX = 200;
 
@@ -12,8 +12,8 @@ export class Journal {
     this.entries = [];
   }
 
-  /** Records a Mirror event. `moment.at` is its time, or an upper bound if `moment.isLatest` is set. */
-  note({ pair, gone }, before, moment) {
+  /** Records a Mirror event. `observed.at` is its time, or an upper bound if `observed.isLatest` is set. */
+  note({ pair, gone }, before, observed) {
     const was = before && instanceOf(this.prefix, before);
     const is = gone ? null : instanceOf(this.prefix, pair);
     const instance = is ?? was;
@@ -27,7 +27,7 @@ export class Journal {
     if (this.entries.some((entry) => entry.id === id)) return;
     // Only records have a timestamp; deletions do not.
     const recorded = Date.parse(is?.record?.updated_at ?? "");
-    const time = Number.isNaN(recorded) ? moment : { at: new Date(recorded) };
+    const time = Number.isNaN(recorded) ? observed : { at: new Date(recorded) };
     this.entries.unshift({ id, instance, what, revision: pair.revision, tone: is ? TONES[is.state] : "bad", ...time });
     this.entries.length = Math.min(this.entries.length, CHANGES_MAX);
   }

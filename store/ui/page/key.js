@@ -7,7 +7,7 @@ import { Draft } from "./draft.js";
 import { range } from "./gateway.js";
 import { History } from "./history.js";
 import { readable } from "./value.js";
-import { number, size } from "./words.js";
+import { number, size } from "./format.js";
 
 // 32 KiB: a few hundred lines. A button shows the rest.
 const SHOWN_BYTES = 32 * 1024;
@@ -50,7 +50,7 @@ export class Key {
   }
 
   /** Loads the key's history. */
-  async lookBack(revision, signal) {
+  async loadHistory(revision, signal) {
     await this.history.read(this.pair, revision, signal, () => {
       this.unfolded ??= this.history.steps.find(({ isEnd }) => !isEnd)?.revision ?? null;
       this.changed();
@@ -93,10 +93,10 @@ export class Key {
   /** `folder` is the target of the back link. Skips drawing if nothing has changed. */
   draw(element, folder) {
     const { pair, draft, history, unfolded, whole } = this;
-    const { steps, life, isMore, isForgotten } = history;
+    const { steps, life, isMore, isCompacted } = history;
     const revisions = steps.map(({ revision }) => revision);
     const rights = [account.name, mayWrite(this.key)];
-    const past = [life, isMore, isForgotten, unfolded, whole.size, revisions];
+    const past = [life, isMore, isCompacted, unfolded, whole.size, revisions];
     const form = draft && [draft.id, draft.problem, draft.isSaving];
     const state = JSON.stringify([folder, `${pair?.revision ?? pair}`, past, rights, form]);
     if (this.drawn === state) return;

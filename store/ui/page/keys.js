@@ -5,14 +5,14 @@ import { fromPath, shown, toPath } from "./bytes.js";
 import { h, show } from "./dom.js";
 import { Draft } from "./draft.js";
 import { Key } from "./key.js";
-import { levelOf, news } from "./level.js";
+import { levelOf, nextChange } from "./level.js";
 import { Link, sleep } from "./link.js";
-import { number, plural } from "./words.js";
+import { number, plural } from "./format.js";
 
 // 100 entries fill a few screens; a button loads more.
 const ENTRIES = 100;
 // 500 ms between a change and the next read: two refreshes per second are enough under constant churn.
-const AGAIN_MS = 500;
+const REFRESH_MS = 500;
 
 export class Keys {
   static hint = "Go to keys that begin with…";
@@ -23,7 +23,7 @@ export class Keys {
     this.list = root.appendChild(h("section.list", { "aria-label": "Keys" }));
     this.detail = root.appendChild(h("section.detail", { "aria-label": "Key" }));
     this.go(place, path);
-    this.link = new Link((signal, link) => Promise.race([this.follow(signal, link), link.pulse(signal)]), linked);
+    this.link = new Link((signal, link) => Promise.race([this.follow(signal, link), link.probe(signal)]), linked);
   }
 
   /** Navigates to a folder (`keys`), a key (`key`) or the form for a new key (`new`). */
@@ -107,10 +107,10 @@ export class Keys {
       Object.assign(this, level);
       link.live(level, true);
       this.changed();
-      if (revision) await open.lookBack(revision, signal);
+      if (revision) await open.loadHistory(revision, signal);
       const since = Math.min(level.revision, revision ?? level.revision) + 1;
-      await news(prefix, revision && open.key, since, signal);
-      await sleep(AGAIN_MS);
+      await nextChange(prefix, revision && open.key, since, signal);
+      await sleep(REFRESH_MS);
     }
   }
 

@@ -42,7 +42,7 @@ const add = (entries, { key, revision }, prefix) => {
 };
 
 /** Resolves on the first change under `prefix` or to `key` at or after revision `since`. */
-export const news = async (prefix, key, since, signal) => {
+export const nextChange = async (prefix, key, since, signal) => {
   const creates = readableBelow(prefix).map(([from, end]) => ({ key: btoa(from || "\0"), range_end: btoa(end) }));
   if (key) creates.push({ key: btoa(key) });
   const requests = creates.map((create) => ({ create_request: { ...create, start_revision: since } }));

@@ -1,14 +1,14 @@
 // Keeps a view live: runs its task and restarts it with backoff on failure. A hidden tab pauses, because a browser
 // allows six connections per host across all tabs and each watch uses one.
 
-import { ask } from "./gateway.js";
+import { call } from "./gateway.js";
 
 // Backoff doubles from 1 s to 30 s: a restarted store is back within a second, and a long outage does not draw constant
 // retries from every open page.
-const PAUSE_MS_MIN = 1_000;
-const PAUSE_MS_MAX = 30_000;
+const BACKOFF_MS_MIN = 1_000;
+const BACKOFF_MS_MAX = 30_000;
 // 5 s between health probes: a stream to a dead peer can stay silent for minutes.
-const PULSE_MS = 5_000;
+const PROBE_MS = 5_000;
 
 /** Not cancellable: callers check their abort signal afterwards. */
 export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -19,7 +19,7 @@ export class Link {
    * (the member has no leader), `lost` or `refused`.
    */
   constructor(work, linked) {
-    Object.assign(this, { work, linked, pause: PAUSE_MS_MIN, isLed: true });
+    Object.assign(this, { work, linked, pause: BACKOFF_MS_MIN, hasLeader: true });
     this.open();
   }
 
@@ -49,31 +49,31 @@ export class Link {
       running.abort();
       // Jitter keeps pages that disconnected together from retrying together.
       const wait = this.pause * (0.75 + Math.random() / 2);
-      this.pause = Math.min(this.pause * 2, PAUSE_MS_MAX);
+      this.pause = Math.min(this.pause * 2, BACKOFF_MS_MAX);
       // Retry on "permission denied", since access may be granted later. A login needs user input.
-      if (!error.wantsLogin) this.timer = setTimeout(() => this.run(), wait);
-      const isRefused = error.wantsLogin || error.status === 403;
+      if (!error.needsLogin) this.timer = setTimeout(() => this.run(), wait);
+      const isRefused = error.needsLogin || error.status === 403;
       // A member without a leader still responds, with an error status.
-      const state = isRefused ? "refused" : error.status && !this.isLed ? "alone" : "lost";
+      const state = isRefused ? "refused" : error.status && !this.hasLeader ? "alone" : "lost";
       this.linked({ state, why: error, until: Date.now() + wait });
     }
   }
 
-  /** Reports a response from the store. `isLed` is optional because only some responses name the leader. */
-  live(header, isLed = this.isLed) {
-    this.isLed = isLed;
-    this.pause = PAUSE_MS_MIN;
-    this.linked({ state: isLed ? "live" : "alone", revision: Number(header?.revision ?? 0) });
+  /** Reports a response from the store. `hasLeader` is optional because only some responses name the leader. */
+  live(header, hasLeader = this.hasLeader) {
+    this.hasLeader = hasLeader;
+    this.pause = BACKOFF_MS_MIN;
+    this.linked({ state: hasLeader ? "live" : "alone", revision: Number(header?.revision ?? 0) });
   }
 
   /** Polls the member's status alongside the task. Reports a missing leader and throws if there is no response. */
-  async pulse(signal) {
+  async probe(signal) {
     // Let the task go first: it usually gets a response or an error within this time.
-    await sleep(PAUSE_MS_MIN);
+    await sleep(BACKOFF_MS_MIN);
     while (!signal.aborted) {
-      const { header, leader } = await ask("maintenance/status");
+      const { header, leader } = await call("maintenance/status");
       if (!signal.aborted) this.live(header, Number(leader ?? 0) > 0);
-      await sleep(PULSE_MS);
+      await sleep(PROBE_MS);
     }
   }
 }

@@ -1,6 +1,6 @@
 // The account button and the login dialog.
 
-import { account, begin, learn, logIn, logOut, session } from "./account.js";
+import { account, begin, loadPermissions, logIn, logOut, session } from "./account.js";
 import { show } from "./dom.js";
 
 const [button, dialog, reason, problem] = ["account", "login", "login-why", "login-problem"].map((id) =>
@@ -12,7 +12,7 @@ const RENEWED_MS = 5_000;
 let renewed = -RENEWED_MS;
 
 /** Updates the account button. `isAsked` is true if the store requires a login. */
-export const told = (isAsked) => {
+export const showAccount = (isAsked) => {
   button.hidden = account.name === null && !isAsked;
   show(
     button,
@@ -24,7 +24,7 @@ export const told = (isAsked) => {
 export const complete = async (changed) => {
   if (account.isKnown || account.name === null) return;
   const before = account.readable;
-  await learn();
+  await loadPermissions();
   changed(JSON.stringify(account.readable) !== JSON.stringify(before));
 };
 
@@ -41,13 +41,13 @@ export const renew = async (again) => {
   }
   const had = account.name;
   logOut();
-  told(true);
+  showAccount(true);
   reason.textContent = had ? `The session of ${had} is no longer valid. Log in again.` : "This store requires a login.";
   dialog.showModal();
 };
 
-/** Installs the handlers. Calls `again` after a login and `anew` after a logout. */
-export const listen = (again, anew) => {
+/** Installs the handlers. Calls `again` after a login and `reset` after a logout. */
+export const listen = (again, reset) => {
   dialog.addEventListener("submit", async (event) => {
     event.preventDefault();
     const { name, password } = event.target.elements;
@@ -69,6 +69,6 @@ export const listen = (again, anew) => {
       return;
     }
     logOut();
-    anew();
+    reset();
   });
 };

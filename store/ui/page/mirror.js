@@ -2,7 +2,7 @@
 // revision was compacted or the store was recreated, the keys are listed again.
 
 import { endOf } from "./bytes.js";
-import { Refusal, pairOf, range, stream } from "./gateway.js";
+import { RequestError, pairOf, range, stream } from "./gateway.js";
 import { Link } from "./link.js";
 
 // 500 records are about half a megabyte, a cheap request.
@@ -13,12 +13,12 @@ export class Mirror {
    * Lists at most `keysMax` keys under `prefix` (bytes). The watch starts `history` revisions early to replay recent
    * events. Callbacks:
    * - `changed()` after changes;
-   * - `told({ pair, gone, old }, before)` for each event, where `before` is the previous pair;
+   * - `onEvent({ pair, gone, old }, before)` for each event, where `before` is the previous pair;
    * - `replaced()` when the store was recreated, which invalidates earlier events;
    * - `linked`: see Link.
    */
-  constructor({ prefix, keysMax, history = 0, changed, told, replaced, linked }) {
-    Object.assign(this, { prefix, keysMax, history, changed, told, replaced });
+  constructor({ prefix, keysMax, history = 0, changed, onEvent, replaced, linked }) {
+    Object.assign(this, { prefix, keysMax, history, changed, onEvent, replaced });
     /** Key → pair, in no order. */
     this.pairs = new Map();
     /** Revision of the listing; 0 = not listed yet. */
@@ -29,7 +29,7 @@ export class Mirror {
     this.missed = 0;
     /** Whether the listing was truncated at `keysMax`. */
     this.isCut = false;
-    this.link = new Link((signal, link) => Promise.race([this.follow(signal, link), link.pulse(signal)]), linked);
+    this.link = new Link((signal, link) => Promise.race([this.follow(signal, link), link.probe(signal)]), linked);
   }
 
   /** Reads all pages at one revision. */
@@ -69,7 +69,7 @@ export class Mirror {
       // If only revisions before the listing were compacted, replay the rest. Otherwise list again.
       if (kept > this.listed + 1) {
         this.listed = 0;
-        throw new Refusal("the next revision is no longer available");
+        throw new RequestError("the next revision is no longer available");
       }
       this.next = kept;
     }
@@ -81,7 +81,7 @@ export class Mirror {
       if (answer.canceled) {
         const kept = Number(answer.compact_revision ?? 0);
         if (kept > this.next) return kept;
-        throw new Refusal(
+        throw new RequestError(
           answer.cancel_reason || "the store ended the watch",
           /permission denied/.test(answer.cancel_reason) ? 403 : 500,
         );
@@ -95,7 +95,7 @@ export class Mirror {
       if (answer.events) this.take(answer);
       link.live(answer.header);
     }
-    throw new Refusal("the stream ended");
+    throw new RequestError("the stream ended");
   }
 
   take({ events, fragment }) {
@@ -105,7 +105,7 @@ export class Mirror {
       const old = pair.revision <= this.listed;
       if (!old && gone) this.pairs.delete(pair.key);
       else if (!old) this.pairs.set(pair.key, pair);
-      this.told?.({ pair, gone, old }, before && pairOf(before));
+      this.onEvent?.({ pair, gone, old }, before && pairOf(before));
     }
     // A fragment may end within a revision, so a resumed watch must repeat that revision.
     const last = Number(events.at(-1).kv.mod_revision);

@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import * as keyboard from "./keyboard.js";
 import { Keys } from "./keys.js";
 import * as login from "./login.js";
-import { tell, toRange } from "./notice.js";
+import { showConnection, toRange } from "./banner.js";
 import { Routes } from "./routes.js";
 import { Services } from "./services.js";
 import { Store } from "./store.js";
@@ -115,19 +115,19 @@ const linked = (now) => {
   const wasRefused = link.state === "refused";
   link = { ...link, why: undefined, ...now };
   clearInterval(countdown);
-  if (link.state === "lost") countdown = setInterval(() => tell(link), 1_000);
-  tell(link);
-  if (link.why?.wantsLogin) login.renew(again);
+  if (link.state === "lost") countdown = setInterval(() => showConnection(link), 1_000);
+  showConnection(link);
+  if (link.why?.needsLogin) login.renew(again);
   land();
-  if (link.state === "lost" || link.why?.wantsLogin) return;
+  if (link.state === "lost" || link.why?.needsLogin) return;
   // Refresh the permissions during and after a denial. A failed fetch is retried on the next call.
   if (wasRefused || link.state === "refused") account.isKnown = false;
-  login.complete(learned);
+  login.complete(onPermissions);
 };
 
-const learned = (isOther) => {
-  login.told();
-  tell(link);
+const onPermissions = (isOther) => {
+  login.showAccount();
+  showConnection(link);
   land();
   changed();
   if (isOther) view?.link.run();
@@ -136,17 +136,17 @@ const learned = (isOther) => {
 /** After a login: the same user keeps the view and any unsaved edit; a different user gets a fresh page. */
 const again = () => {
   if (account.name !== viewer) {
-    anew();
+    reset();
     return;
   }
-  login.told();
+  login.showAccount();
   view.link.run();
   changed();
 };
 
 /** Discards all views and starts over for the current user. */
-const anew = () => {
-  login.told();
+const reset = () => {
+  login.showAccount();
   view?.link.close();
   view = null;
   viewer = account.name;
@@ -198,6 +198,6 @@ setInterval(() => (account.isKnown = false), RIGHTS_MS);
 addEventListener("hashchange", open);
 document.addEventListener("visibilitychange", () => view?.link.run());
 keyboard.listen(stepOut);
-login.listen(again, anew);
+login.listen(again, reset);
 await begin();
-anew();
+reset();

@@ -2,7 +2,7 @@
 // the layouts.
 
 import { shown, textOf } from "./bytes.js";
-import { age, holds } from "./words.js";
+import { age, holds } from "./format.js";
 
 const json = (bytes) => {
   const text = textOf(bytes);
@@ -39,15 +39,15 @@ const AGENT = {
 };
 
 /** Coerces untrusted JSON to the shape of `form`. An invalid field gets its default; an invalid object becomes null. */
-const formed = (form, said) => {
+const coerce = (form, input) => {
   if (Array.isArray(form)) {
-    const items = Array.isArray(said) ? said : [];
-    return items.filter((item) => item && typeof item === typeof form[0]).map((item) => formed(form[0], item));
+    const items = Array.isArray(input) ? input : [];
+    return items.filter((item) => item && typeof item === typeof form[0]).map((item) => coerce(form[0], item));
   }
-  if (typeof form !== "object") return typeof said === typeof form ? said : form;
-  if (said === null || typeof said !== "object") return null;
-  const known = Object.entries(form).map(([name, part]) => [name, formed(part, said[name])]);
-  return { ...said, ...Object.fromEntries(known) };
+  if (typeof form !== "object") return typeof input === typeof form ? input : form;
+  if (input === null || typeof input !== "object") return null;
+  const known = Object.entries(form).map(([name, part]) => [name, coerce(part, input[name])]);
+  return { ...input, ...Object.fromEntries(known) };
 };
 
 // The address and the port of `10.0.0.5:80` or `[::1]:80`.
@@ -59,7 +59,7 @@ export const instanceOf = (prefix, { key, value, created }) => {
   const cut = path.lastIndexOf("/");
   if (cut < 1) return null;
   const [service, id] = [path.slice(0, cut), path.slice(cut + 1)];
-  const record = formed(RECORD, json(value));
+  const record = coerce(RECORD, json(value));
   if (record?.name === service && record.instance === id && record.address && record.port) {
     const host = record.address.includes(":") ? `[${record.address}]` : record.address;
     return { key, created, service, id, address: `${host}:${record.port}`, state: record.state, record };
@@ -89,8 +89,8 @@ export const differences = (before, after) => {
 
 /** Parses an agent's status; returns null for any other value. */
 export const agentOf = ({ key, value }) => {
-  const said = formed(AGENT, json(value));
-  return said?.node && /^(registrator|confd)$/.test(said.agent) ? { ...said, key } : null;
+  const input = coerce(AGENT, json(value));
+  return input?.node && /^(registrator|confd)$/.test(input.agent) ? { ...input, key } : null;
 };
 
 /** Whether an instance matches the search. */

@@ -4,7 +4,7 @@ import { columns, h, show } from "./dom.js";
 import { Mirror } from "./mirror.js";
 import { instanceOf } from "./registry.js";
 import { toService } from "./service.js";
-import { holds, plural } from "./words.js";
+import { holds, plural } from "./format.js";
 
 const PREFIX = "/services/";
 // Same limit as in the Services view.

@@ -4,7 +4,7 @@ import { toPath } from "./bytes.js";
 import { columns, h } from "./dom.js";
 import { instanceAge, matches } from "./registry.js";
 import { rank, state } from "./state.js";
-import { age } from "./words.js";
+import { age } from "./format.js";
 
 /** Returns the URL of a service's page. */
 export const toService = (prefix, name) =>

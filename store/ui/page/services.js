@@ -8,7 +8,7 @@ import { instanceAge, instanceOf, matches } from "./registry.js";
 import { routesOf } from "./routes.js";
 import { check, draw, toService } from "./service.js";
 import { STATES, rank, state } from "./state.js";
-import { number, plural } from "./words.js";
+import { number, plural } from "./format.js";
 
 // 5,000 instances are about 5 MB, more than a user would browse. The key browser shows the rest.
 const INSTANCES_MAX = 5_000;
@@ -39,7 +39,7 @@ export class Services {
       history: HISTORY,
       linked,
       changed,
-      told: (event, before) => this.journal.note(event, before, this.momentOf(event.pair)),
+      onEvent: (event, before) => this.journal.note(event, before, this.timeOf(event.pair)),
       replaced: () => (this.journal = new Journal(this.prefix)),
     });
     this.link = this.mirror.link;
@@ -67,7 +67,7 @@ export class Services {
   }
 
   /** Estimates an event's time: now for a live event, an upper bound (`isLatest`) for a replayed one. */
-  momentOf({ revision }) {
+  timeOf({ revision }) {
     const { listed, missed } = this.mirror;
     return { at: revision <= listed ? this.opened : new Date(), isLatest: revision <= Math.max(listed, missed) };
   }

@@ -3,20 +3,20 @@
 import { session } from "./account.js";
 import { shown, toPath } from "./bytes.js";
 import { columns, h, show } from "./dom.js";
-import { ask, range, stream } from "./gateway.js";
+import { call, range, stream } from "./gateway.js";
 import { Link, sleep } from "./link.js";
-import { number, size, span } from "./words.js";
+import { number, size, duration } from "./format.js";
 
 // 3 s: a leader change appears promptly, and 100 open pages cause about 30 polls per second.
-const ASKED_EVERY_MS = 3_000;
+const POLL_MS = 3_000;
 // Leases and the compact revision are fetched every fifth round.
 const SLOW_ROUNDS = 5;
 // 50 leases with their keys; each costs one request.
 const LEASES_SHOWN = 50;
 // An unused key, read only to find the compact revision.
-const NOBODYS = "\0muster ui";
+const PROBE_KEY = "\0muster ui";
 // 2 s: the compact revision is optional, so do not wait long for it.
-const PATIENCE_MS = 2_000;
+const TIMEOUT_MS = 2_000;
 // Percent of the quota from which the store itself warns.
 const FULL = 80;
 
@@ -25,20 +25,20 @@ export class Store {
     this.root = root;
     this.link = new Link(async (signal, link) => {
       for (let round = 0; !signal.aborted; round += 1) {
-        const picture = await survey(round % SLOW_ROUNDS === 0 ? {} : this.picture);
+        const overview = await fetchOverview(round % SLOW_ROUNDS === 0 ? {} : this.overview);
         if (signal.aborted) return;
-        this.picture = picture;
-        link.live(picture, Number(picture.leader ?? 0) > 0);
+        this.overview = overview;
+        link.live(overview, Number(overview.leader ?? 0) > 0);
         changed();
-        await sleep(ASKED_EVERY_MS);
+        await sleep(POLL_MS);
       }
     }, linked);
   }
 
   draw() {
-    const { picture } = this;
-    if (!picture) return;
-    const { members, leader, alarms, leases } = picture;
+    const { overview } = this;
+    if (!overview) return;
+    const { members, leader, alarms, leases } = overview;
     const leading = members.find(({ id }) => id === leader);
     show(
       this.root,
@@ -47,14 +47,14 @@ export class Store {
         figure(
           "Leader",
           leading ? leading.name || leading.id : h("span.state.bad", "none"),
-          `term ${number(picture.term)}`,
+          `term ${number(overview.term)}`,
         ),
         figure(
           "Revision",
-          number(picture.revision),
-          picture.kept === null ? "" : `history from ${number(picture.kept)}`,
+          number(overview.revision),
+          overview.kept === null ? "" : `history from ${number(overview.kept)}`,
         ),
-        room(picture),
+        quotaFigure(overview),
         figure("Alarms", alarms.length === 0 ? "none" : h("span.state.bad", alarms.join(", "))),
         figure("Leases", leases.count === null ? "–" : number(leases.count), leases.why),
       ),
@@ -64,7 +64,7 @@ export class Store {
         columns("Member", "Role", "Version", "Size", "Applied", "Address"),
         h(
           "tbody",
-          members.map((member) => row(member, picture)),
+          members.map((member) => row(member, overview)),
         ),
       ),
       leases.shown.length > 0 && [
@@ -78,7 +78,7 @@ export class Store {
 const figure = (name, value, more) =>
   h("div", { "data-key": name }, h("dt", name), h("dd", value, more && h("small", more)));
 
-const room = ({ size: used, quota }) => {
+const quotaFigure = ({ size: used, quota }) => {
   if (!quota) return figure("Size", size(used));
   const percent = Math.round((used * 100) / quota);
   return figure("Size", size(used), [
@@ -88,9 +88,9 @@ const room = ({ size: used, quota }) => {
 };
 
 const row = (member, { leader, applied }) => {
-  const { id, name, urls, isLearner, said, why } = member;
+  const { id, name, urls, isLearner, status, why } = member;
   const role = id === leader ? "leader" : isLearner ? "learner" : "follower";
-  const behind = said ? applied - said.applied : 0;
+  const behind = status ? applied - status.applied : 0;
   return h(
     "tr",
     { "data-key": id },
@@ -99,11 +99,11 @@ const row = (member, { leader, applied }) => {
       "td.status",
       h(`span.state.${why ? "bad" : id === leader ? "good" : "plain"}`, { title: why?.message }, why ? "away" : role),
     ),
-    h("td.version", said?.version),
-    h("td.size", said && size(said.size)),
-    h("td.applied", said && number(said.applied), behind > 0 && h("small", ` ${number(behind)} behind`)),
+    h("td.version", status?.version),
+    h("td.size", status && size(status.size)),
+    h("td.applied", status && number(status.applied), behind > 0 && h("small", ` ${number(behind)} behind`)),
     // Link to the web page of members that cannot be queried from here.
-    h("td.address", said || why ? urls.join(", ") : urls.map((url) => h("a.row", { href: `${url}/ui/#/store` }, url))),
+    h("td.address", status || why ? urls.join(", ") : urls.map((url) => h("a.row", { href: `${url}/ui/#/store` }, url))),
   );
 };
 
@@ -112,8 +112,8 @@ const lease = ({ id, left, granted, keys }) =>
     "tr",
     { "data-key": id },
     h("td.mono", BigInt(id).toString(16)),
-    h("td.left", h(`span.state.${left < granted / 2 ? "warn" : "plain"}`, span(left))),
-    h("td.granted", span(granted)),
+    h("td.left", h(`span.state.${left < granted / 2 ? "warn" : "plain"}`, duration(left))),
+    h("td.granted", duration(granted)),
     h(
       "td.keys",
       keys.slice(0, 3).map((key) => h("a.row", { href: `#/key/${toPath(key)}` }, shown(key))),
@@ -124,18 +124,18 @@ const lease = ({ id, left, granted, keys }) =>
 // ---- requests ----
 
 /** Polls the store. `leases` and `kept` are reused if passed in, even if they record a failure. */
-const survey = async ({ leases: leasesAsked = leasesNow(), kept: keptAsked = keptFrom().catch(() => null) }) => {
+const fetchOverview = async ({ leases: leasesAsked = leasesNow(), kept: keptAsked = compactRevision().catch(() => null) }) => {
   const [{ members: list }, alarms, leases, kept] = await Promise.all([
-    ask("cluster/member/list"),
-    ask("maintenance/alarm").catch(() => ({})),
+    call("cluster/member/list"),
+    call("maintenance/alarm").catch(() => ({})),
     leasesAsked,
     keptAsked,
   ]);
   const members = await everyStatus(list);
-  const answers = members.map(({ said }) => said).filter(Boolean);
+  const answers = members.map(({ status }) => status).filter(Boolean);
   if (answers.length === 0) throw members[0].why;
   const newest = answers.reduce((a, b) => (b.term > a.term || (b.term === a.term && b.revision > a.revision) ? b : a));
-  const most = (what) => Math.max(...answers.map((said) => said[what]));
+  const most = (what) => Math.max(...answers.map((status) => status[what]));
   const name = (id) => list.find(({ ID }) => ID === id)?.name ?? id;
   return {
     members: members.sort((a, b) => (a.name < b.name ? -1 : 1)),
@@ -153,13 +153,13 @@ const survey = async ({ leases: leasesAsked = leasesNow(), kept: keptAsked = kep
 
 // A member reports only its own status. `muster ui` can query every member; a store's own page only that member.
 const everyStatus = async (list) => {
-  const own = session.members ? null : statusOf(await ask("maintenance/status"));
+  const own = session.members ? null : statusOf(await call("maintenance/status"));
   return Promise.all(
     list.map(async ({ ID: id, name = "", clientURLs: urls = [], isLearner = false }) => {
       const member = { id, name, urls, isLearner };
-      if (own) return own.id === id ? { ...member, said: own } : member;
+      if (own) return own.id === id ? { ...member, status: own } : member;
       try {
-        return { ...member, said: statusOf(await ask("maintenance/status", {}, { "muster-member": id })) };
+        return { ...member, status: statusOf(await call("maintenance/status", {}, { "muster-member": id })) };
       } catch (why) {
         return { ...member, why };
       }
@@ -180,10 +180,10 @@ const statusOf = ({ header, version, leader, dbSize, dbSizeQuota, raftAppliedInd
 
 const leasesNow = async () => {
   try {
-    const { leases = [] } = await ask("lease/leases", {});
+    const { leases = [] } = await call("lease/leases", {});
     const asked = leases
       .slice(0, LEASES_SHOWN)
-      .map(({ ID }) => ask("lease/timetolive", { ID, keys: true }).catch(() => ({})));
+      .map(({ ID }) => call("lease/timetolive", { ID, keys: true }).catch(() => ({})));
     const answers = (await Promise.all(asked)).filter(({ TTL }) => Number(TTL ?? -1) >= 0);
     const shown = answers.map(({ ID, TTL, grantedTTL, keys = [] }) => ({
       id: ID,
@@ -198,17 +198,17 @@ const leasesNow = async () => {
 };
 
 // No API returns the compact revision, but a watch on a compacted revision is cancelled with it.
-const keptFrom = async () => {
+const compactRevision = async () => {
   try {
-    await range(NOBODYS, "", { revision: 1, count_only: true });
+    await range(PROBE_KEY, "", { revision: 1, count_only: true });
     return 1;
   } catch (error) {
     // Nothing was ever written.
     if (error.message.includes("future revision")) return 1;
     if (!error.message.includes("compacted")) throw error;
   }
-  const create = { key: btoa(NOBODYS), start_revision: 1 };
-  for await (const answer of stream("watch", [{ create_request: create }], AbortSignal.timeout(PATIENCE_MS))) {
+  const create = { key: btoa(PROBE_KEY), start_revision: 1 };
+  for await (const answer of stream("watch", [{ create_request: create }], AbortSignal.timeout(TIMEOUT_MS))) {
     if (answer.canceled) return Number(answer.compact_revision);
   }
   return null;

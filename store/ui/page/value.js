@@ -12,7 +12,7 @@ export const readable = (value, kept = value) => {
   if (text === null) return { text: hexOf(kept), kind: "Binary value, shown in hexadecimal." };
   // Truncate by characters; truncating bytes could split one.
   if (kept !== value) return { text: text.slice(0, kept.length) };
-  return isJson(text) ? { text: laidOut(text), kind: "JSON, formatted for display." } : { text };
+  return isJson(text) ? { text: indentJson(text), kind: "JSON, formatted for display." } : { text };
 };
 
 /** Returns the result of diff(), or null if a value is too large. */
@@ -31,7 +31,7 @@ const isJson = (text) => {
 };
 
 // Indents JSON textually, because a round trip through JSON.parse would round large numbers.
-const laidOut = (text) => {
+const indentJson = (text) => {
   let depth = 0;
   // At most 32 levels, or a small but deeply nested value would produce huge output.
   const line = () => `\n${"  ".repeat(Math.min(depth, 32))}`;

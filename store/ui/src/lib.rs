@@ -63,7 +63,7 @@ const FILES: &[File] = &[
     file!("link.js", SCRIPT),
     file!("login.js", SCRIPT),
     file!("mirror.js", SCRIPT),
-    file!("notice.js", SCRIPT),
+    file!("banner.js", SCRIPT),
     file!("registry.js", SCRIPT),
     file!("routes.js", SCRIPT),
     file!("service.js", SCRIPT),
@@ -71,7 +71,7 @@ const FILES: &[File] = &[
     file!("state.js", SCRIPT),
     file!("store.js", SCRIPT),
     file!("value.js", SCRIPT),
-    file!("words.js", SCRIPT),
+    file!("format.js", SCRIPT),
 ];
 
 /// Whether `path` belongs to the page.

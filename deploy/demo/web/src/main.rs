@@ -65,7 +65,7 @@ async fn main() -> ExitCode {
     match served {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
-            say(&format!("error: {reason}"));
+            log(&format!("error: {reason}"));
             ExitCode::FAILURE
         }
     }
@@ -81,7 +81,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
     if let Some(delay) = settings.crash {
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
-            say("exiting because CRASH_MS has elapsed");
+            log("exiting because CRASH_MS has elapsed");
             std::process::exit(1);
         });
     }
@@ -89,7 +89,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
     let listener = TcpListener::bind(("0.0.0.0", settings.port))
         .await
         .map_err(|cause| format!("listen on port {}: {cause}", settings.port))?;
-    say(&format!(
+    log(&format!(
         "{} listens on port {}",
         settings.instance, settings.port
     ));
@@ -122,7 +122,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
         while connections.join_next().await.is_some() {}
     })
     .await;
-    say("left");
+    log("left");
     Ok(())
 }
 
@@ -133,13 +133,13 @@ fn start_drain(
     drain: Duration,
 ) {
     if end.is_none() {
-        say(&format!("draining for {} ms", drain.as_millis()));
+        log(&format!("draining for {} ms", drain.as_millis()));
         *end = Some(tokio::time::Instant::now() + drain);
         draining.send_replace(true);
     }
 }
 
 /// Writes a line for `docker logs`, ignoring a closed stdout.
-fn say(line: &str) {
+fn log(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -9,15 +9,15 @@ use parts::wait;
 
 /// Shared flag: whether shutdown was requested.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ending(Arc<AtomicBool>);
+pub(crate) struct Shutdown(Arc<AtomicBool>);
 
-impl Ending {
+impl Shutdown {
     /// Installs the signal handlers. No signal forces an exit: all waits have deadlines, and containers must be
     /// removed.
-    pub(crate) fn hear() -> Self {
-        let ending = Self::default();
-        let asked = ending.clone();
-        let (hearing, heard) = std::sync::mpsc::channel();
+    pub(crate) fn install() -> Self {
+        let shutdown = Self::default();
+        let requested = shutdown.clone();
+        let (ready_sender, ready) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -32,7 +32,7 @@ impl Ending {
                 ) else {
                     return;
                 };
-                let _ = hearing.send(());
+                let _ = ready_sender.send(());
                 loop {
                     tokio::select! {
                         // `recv` is cancel safe.
@@ -40,7 +40,7 @@ impl Ending {
                         _ = terminate.recv() => {}
                         _ = hangup.recv() => {}
                     }
-                    if !asked.0.swap(true, Ordering::Relaxed) {
+                    if !requested.0.swap(true, Ordering::Relaxed) {
                         // Ignore write errors: stderr may have closed with the terminal.
                         use std::io::Write as _;
                         let _ = writeln!(std::io::stderr(), "\nstopping and cleaning up …");
@@ -49,17 +49,17 @@ impl Ending {
             });
         });
         // Wait for the handlers before starting anything. If they failed to install, signals kill the demo immediately.
-        let _ = heard.recv();
-        ending
+        let _ = ready.recv();
+        shutdown
     }
 
-    pub(crate) fn asked(&self) -> bool {
+    pub(crate) fn requested(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
     /// Fails if shutdown was requested.
     pub(crate) fn check(&self) -> Result<(), String> {
-        match self.asked() {
+        match self.requested() {
             true => Err("interrupted before the last step".to_owned()),
             false => Ok(()),
         }
@@ -67,7 +67,7 @@ impl Ending {
 
     /// Like [`wait::try_until`], but also fails on shutdown. An outer error from `probe` is retried until `deadline`;
     /// an inner error is returned immediately.
-    pub(crate) fn or_until<T>(
+    pub(crate) fn wait_until<T>(
         &self,
         what: &str,
         deadline: Duration,

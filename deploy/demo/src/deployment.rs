@@ -13,10 +13,10 @@ use parts::process::{Process, Signal};
 use parts::{http, wait, web};
 
 use crate::client::Client;
-use crate::ending::Ending;
+use crate::host::{self, PortLock};
 use crate::journal::{Journal, address_of, addresses};
 use crate::observers::Observers;
-use crate::place::{self, Turn};
+use crate::shutdown::Shutdown;
 
 /// Default ports, used if free because users type them by hand.
 const PROXY_PORT: u16 = 8080;
@@ -24,7 +24,7 @@ const STORE_PORT: u16 = 2379;
 /// 120 s: a step takes under a second, but up to 100 times longer on a machine that is busy compiling.
 const SETTLE: Duration = Duration::from_secs(120);
 
-pub(crate) struct Stage {
+pub(crate) struct Deployment {
     client: Option<Client>,
     observers: Option<Observers>,
     containers: Vec<Container>,
@@ -35,27 +35,27 @@ pub(crate) struct Stage {
     muster: Process,
     engine: Engine,
     journal: Journal,
-    ending: Ending,
+    shutdown: Shutdown,
     /// The service name. It includes the proxy port to avoid collisions with other containers.
     service: String,
     endpoint: String,
     work: tempfile::TempDir,
 }
 
-impl Stage {
+impl Deployment {
     /// Starts muster and the observers, and builds the image from the program `web`. Starts no container or client.
-    pub(crate) fn set(muster: &Path, web: &Path, ending: &Ending) -> Result<Self, String> {
+    pub(crate) fn start(muster: &Path, web: &Path, shutdown: &Shutdown) -> Result<Self, String> {
         let engine = Engine::try_of_machine()?;
-        let work = place::work_folder()?;
-        let turn = Turn::wait(ending)?;
-        let port = place::free_port(PROXY_PORT, "nginx")?;
+        let work = host::work_folder()?;
+        let port_lock = PortLock::wait(shutdown)?;
+        let port = host::free_port(PROXY_PORT, "nginx")?;
         let service = format!("demo-{port}");
         let proxy = SocketAddr::from(([127, 0, 0, 1], port));
-        let store_port = place::free_port(STORE_PORT, "the store")?;
+        let store_port = host::free_port(STORE_PORT, "the store")?;
         let endpoint = format!("http://127.0.0.1:{store_port}");
-        let (muster, file) = start_muster(muster, work.path(), &endpoint, proxy, ending)?;
-        drop(turn);
-        ending.check()?;
+        let (muster, file) = start_muster(muster, work.path(), &endpoint, proxy, shutdown)?;
+        drop(port_lock);
+        shutdown.check()?;
         let image = engine.own_web_image(web, &format!("muster-demo-web:{port}"))?;
         let journal = Journal::default();
         let registry = format!("/services/{service}/");
@@ -70,7 +70,7 @@ impl Stage {
             muster,
             engine,
             journal,
-            ending: ending.clone(),
+            shutdown: shutdown.clone(),
             service,
             endpoint,
             work,
@@ -88,8 +88,8 @@ impl Stage {
         &self.journal
     }
 
-    pub(crate) fn ending(&self) -> &Ending {
-        &self.ending
+    pub(crate) fn shutdown(&self) -> &Shutdown {
+        &self.shutdown
     }
 
     pub(crate) fn endpoint(&self) -> &str {
@@ -124,7 +124,7 @@ impl Stage {
             .label("SERVICE_NAME", &self.service)
             .label("muster.route", &host_name(self.proxy));
         while self.containers.len() < count {
-            self.ending.check()?;
+            self.shutdown.check()?;
             let container = self.engine.try_start(&spec)?;
             self.started.insert(container.short_id().to_owned());
             self.containers.push(container);
@@ -155,7 +155,7 @@ impl Stage {
             started.filter(|id| named(id)).cloned().collect()
         };
         let what = "registry, file and nginx to agree";
-        self.ending.or_until(what, SETTLE, || {
+        self.shutdown.wait_until(what, SETTLE, || {
             if let Some(status) = muster.exited() {
                 return Ok(Err(format!(
                     "muster up exited: {status}\n{}",
@@ -212,7 +212,7 @@ impl Stage {
     }
 
     /// Stops the client and the observers before the servers shut down.
-    pub(crate) fn end_asking(&mut self) {
+    pub(crate) fn stop_clients(&mut self) {
         self.client = None;
         self.observers = None;
     }
@@ -229,7 +229,7 @@ fn start_muster(
     work: &Path,
     endpoint: &str,
     proxy: SocketAddr,
-    ending: &Ending,
+    shutdown: &Shutdown,
 ) -> Result<(Process, PathBuf), String> {
     // An empty confdir keeps the demo from running the resources in /etc/confd.
     std::fs::create_dir_all(work.join("confd/conf.d"))
@@ -245,13 +245,13 @@ fn start_muster(
         .args(["--routes", &host_name(proxy)])
         .arg("--confdir")
         .arg(work.join("confd"));
-    if let Some(address) = place::engine_address() {
+    if let Some(address) = host::engine_address() {
         command.arg("--docker-host").arg(address);
     }
-    let mut command = place::ends_with_us(&command);
+    let mut command = host::with_parent_death_signal(&command);
     // A separate process group: the demo handles Ctrl-C and stops the client first.
     let mut process = Process::spawn("muster up", command.process_group(0));
-    let file = ending.or_until("muster up to be ready", SETTLE, || {
+    let file = shutdown.wait_until("muster up to be ready", SETTLE, || {
         if let Some(status) = process.exited() {
             return Ok(Err(format!(
                 "muster up exited: {status}\n{}",

@@ -3,16 +3,16 @@
 import { account } from "./account.js";
 import { shown, toPath } from "./bytes.js";
 import { h, show } from "./dom.js";
-import { number } from "./words.js";
+import { number } from "./format.js";
 
-const [sign, trouble] = ["link", "trouble"].map((id) => document.getElementById(id));
+const [sign, banner] = ["link", "trouble"].map((id) => document.getElementById(id));
 // Screen readers announce every change to the alert, so the countdown is a separate element.
-const [alert, more] = trouble.children;
+const [alert, more] = banner.children;
 
 /** Displays a Link state. Called every second during a retry countdown. */
-export const tell = ({ state, revision, why, until }) => {
+export const showConnection = ({ state, revision, why, until }) => {
   const at = ` · revision ${number(revision ?? 0)}`;
-  const words = {
+  const labels = {
     asking: "connecting…",
     live: `live${at}`,
     alone: `no leader${at}`,
@@ -20,15 +20,15 @@ export const tell = ({ state, revision, why, until }) => {
     refused: "refused",
   };
   sign.className = state;
-  show(sign, words[state]);
+  show(sign, labels[state]);
   const seconds = Math.max(0, Math.ceil((until - Date.now()) / 1000));
-  const said = {
+  const message = {
     alone: () => ["This member has no leader. The data shown may be out of date."],
     lost: () => ["The store is not responding. The data shown may be out of date."],
-    refused: () => (why.wantsLogin ? ["This store requires a login."] : refusal(why)),
+    refused: () => (why.needsLogin ? ["This store requires a login."] : refusal(why)),
   }[state];
-  trouble.hidden = !said;
-  if (said) show(alert, said());
+  banner.hidden = !message;
+  if (message) show(alert, message());
   show(more, state === "lost" ? `${why.message}; ${seconds > 0 ? `retrying in ${seconds} s` : "retrying…"}` : "");
 };
 

@@ -25,7 +25,7 @@ export const holds = (text, query) => {
 };
 
 /** Seconds in one unit: 90s, 15m, 30h, 5d. */
-export const span = (seconds) => {
+export const duration = (seconds) => {
   const whole = Math.max(0, Math.floor(seconds));
   if (whole < 120) return `${whole}s`;
   if (whole < 7200) return `${Math.floor(whole / 60)}m`;
@@ -36,7 +36,7 @@ export const span = (seconds) => {
 /** Time since an RFC 3339 timestamp; "" if it is invalid. */
 export const age = (instant) => {
   const at = Date.parse(instant ?? "");
-  return Number.isNaN(at) ? "" : span((Date.now() - at) / 1000);
+  return Number.isNaN(at) ? "" : duration((Date.now() - at) / 1000);
 };
 
 /** The time of day, with the date unless it is today. */

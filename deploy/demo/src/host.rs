@@ -9,7 +9,7 @@ use std::process::Command;
 
 use parts::{programs, wait};
 
-use crate::ending::Ending;
+use crate::shutdown::Shutdown;
 
 /// 100 ports from the default: far more than the number of concurrent demos.
 const PORTS: u16 = 100;
@@ -17,16 +17,16 @@ const PORTS: u16 = 100;
 const FOLDER: &str = "muster-demo-";
 
 /// A machine-wide lock held while choosing ports. The kernel releases it if the demo is killed.
-pub(crate) struct Turn {
+pub(crate) struct PortLock {
     _socket: UnixListener,
 }
 
-impl Turn {
+impl PortLock {
     /// Waits for the lock. Fails on timeout or shutdown.
-    pub(crate) fn wait(ending: &Ending) -> Result<Self, String> {
+    pub(crate) fn wait(shutdown: &Shutdown) -> Result<Self, String> {
         let name = SocketAddr::from_abstract_name("muster-demo")
             .map_err(|cause| format!("create the lock socket address: {cause}"))?;
-        ending.or_until("another demo to start", wait::LONG * 2, || {
+        shutdown.wait_until("another demo to start", wait::LONG * 2, || {
             let socket = UnixListener::bind_addr(&name).map_err(|cause| cause.to_string())?;
             Ok(Ok(Self { _socket: socket }))
         })
@@ -68,7 +68,7 @@ pub(crate) fn work_folder() -> Result<tempfile::TempDir, String> {
 }
 
 /// Wraps the command in setpriv(1), if installed, so that it gets SIGTERM when the demo is killed.
-pub(crate) fn ends_with_us(command: &Command) -> Command {
+pub(crate) fn with_parent_death_signal(command: &Command) -> Command {
     let setpriv = Path::new("/usr/bin/setpriv");
     if !setpriv.is_file() {
         let mut same = Command::new(command.get_program());
@@ -85,12 +85,12 @@ pub(crate) fn ends_with_us(command: &Command) -> Command {
 pub(crate) fn engine_address() -> Option<String> {
     let mut command = Command::new(programs::system("docker"));
     let format = "{{.Endpoints.docker.Host}}";
-    let told = command.args(["context", "inspect", "--format", format]);
-    let told = told
+    let output = command.args(["context", "inspect", "--format", format]);
+    let output = output
         .output()
         .ok()
         .filter(|output| output.status.success())?;
-    let address = String::from_utf8_lossy(&told.stdout).trim().to_owned();
+    let address = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     (!address.is_empty()).then_some(address)
 }
 
