@@ -1,4 +1,5 @@
-//! Copies of good content, taken before it goes and put back when it is wanted again.
+//! Saves copies of good content and restores them for a rollback.
+//! Also applies a resource's guard to the file on disk.
 
 use std::io;
 
@@ -10,38 +11,32 @@ use crate::deliver::disk::Disk;
 use crate::deliver::generations::Generations;
 use crate::render::hash::ContentHash;
 
-/// Whether older content may be put back for it, if only by hand. A file that no service runs on may change all the time, and
-/// a copy would be a second read and write of it for each change.
-pub(super) fn goes_back(resource: &Resource) -> bool {
-    resource.is_served()
-}
-
-/// Whether the guard of a file lets the text take the place of what stands there.
+/// Fails if the file's guard rejects replacing the current content with `text`.
 pub(super) fn guarded(
     disk: &dyn Disk,
     resource: &Resource,
     part: &Resource,
     text: &[u8],
 ) -> Result<(), Fault> {
-    // Where nothing stands, or something that is no text, nothing is lost.
+    // A missing or binary file has no servers to lose.
     let old = part.guard.and_then(|_| disk.read(&part.dest).ok());
     let old = old.and_then(|bytes| String::from_utf8(bytes).ok());
     let objection = part.guard.zip(old);
-    // As people name it, who may have written one resource for many files.
+    // For a `for_each` item, `--resource` needs the name of the parent resource.
     let owner = resource.owner_of.as_ref();
     let name = owner.map_or(&resource.name, |owner| &owner.resource);
     match objection.and_then(|(guard, old)| guard.objection(&old, &String::from_utf8_lossy(text))) {
         None => Ok(()),
         Some(objection) => Err(Fault {
-            message: format!("guard: {objection}; the old file stays in force"),
+            message: format!("guard: {objection}; keeping the old file"),
             hint: Some(format!(
-                "if that is meant: confd --onetime --accept-loss --resource {name}"
+                "if this is intended, run: confd --onetime --accept-loss --resource {name}"
             )),
         }),
     }
 }
 
-/// Keeps what stands there before anything of ours does.
+/// Saves the original file before confd first replaces it.
 pub(super) fn keep_found(
     disk: &dyn Disk,
     generations: &Generations,
@@ -52,7 +47,7 @@ pub(super) fn keep_found(
     write(generations, resource, hash, &content).then_some(hash)
 }
 
-/// Keeps what was put in place. It is not hashed once more: that is done if it is ever needed.
+/// Saves the applied content. Its hash is verified only when the copy is read.
 pub(super) fn keep(
     disk: &dyn Disk,
     generations: &Generations,
@@ -64,7 +59,7 @@ pub(super) fn keep(
     }
 }
 
-/// Without a copy there is nothing to go back to, which is no reason to stop.
+/// Returns whether the copy was saved. A failure only prevents a rollback, so it is just logged.
 fn write(
     generations: &Generations,
     resource: &Resource,
@@ -74,12 +69,12 @@ fn write(
     let written = generations.keep(hash, content);
     if let Err(error) = &written {
         let path = resource.dest.display();
-        tracing::warn!(%path, %error, "no copy kept to go back to");
+        tracing::warn!(%path, %error, "cannot save a copy for rollback");
     }
     written.is_ok()
 }
 
-/// What stands there, of a set as one text; `None` where nothing does, or something that cannot be kept.
+/// Reads the current content, bundled for a set. Returns `None` if it is missing or unreadable.
 fn in_place(disk: &dyn Disk, resource: &Resource) -> Option<Vec<u8>> {
     if !resource.is_set() {
         return disk.read(&resource.dest).ok();
@@ -100,7 +95,7 @@ fn in_place(disk: &dyn Disk, resource: &Resource) -> Option<Vec<u8>> {
     Some(bundle(dests.zip(texts)).into_bytes())
 }
 
-/// Puts a copy in place; true if it stood there already.
+/// Restores a copy. Returns true if that content was already in place.
 pub(crate) fn restore(
     disk: &dyn Disk,
     generations: &Generations,

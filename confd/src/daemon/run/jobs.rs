@@ -1,5 +1,9 @@
-//! Performs the steps of passes beside the agent's task: templates and files on the blocking threads, commands as
-//! processes. Each pass keeps the version of the resource it began with.
+//! Runs the machine's effects without blocking the agent's task, and collects their results.
+//!
+//! Templates and file operations use the blocking pool; commands and drivers are spawned as tasks. Each pass keeps the
+//! version of the resource that it started with. `steps.rs` has one method per effect.
+
+mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,77 +13,77 @@ use diagnostics::chain;
 use store_client::mirror::Snapshot;
 use tokio::sync::mpsc;
 
-use super::copies::{goes_back, guarded, keep, keep_found, restore};
-use super::preview::show_difference;
 use super::redact_output::hide;
-use super::services::{self, Outcome};
+use super::services::Outcome;
 use super::staging;
 use super::template_time::TemplateTimes;
-use super::versions::{self, Versions};
+use super::versions::Versions;
 use crate::decide::agent::{Done, Effect, Fault, Output, Replaced};
 use crate::decide::plan::Book;
-use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
-use crate::deliver::files::{self, Staged};
+use crate::deliver::files::Staged;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::deliver::supervisor::Change;
 use crate::render::engine::Globals;
 use crate::settings::confdir::{Unit, Units};
 
-/// Answers on their way. 16: twice the passes that can be under way, each with one step.
+/// Capacity of the result channel. 16 is twice the number of concurrent passes, each of which runs one step.
 const ANSWERS_MAX: usize = 16;
 
-/// A render that took less than this last time is done on the agent's own task. 200 µs: below it, waking another thread
-/// and being woken costs more than it saves, and the task is never away for longer than a file operation takes.
+/// A resource that last rendered faster than this is rendered on the agent's task. Below 200 µs a thread handoff costs
+/// more than it saves, and the task is blocked no longer than by a file operation.
 const QUICK_MAX: Duration = Duration::from_micros(200);
 
-/// A step that ended.
 pub(super) struct Answer {
     pub(super) name: String,
     pub(super) pass: u64,
     pub(super) done: Done,
-    /// What a failed command said.
+    /// Output of a failed command.
     output: String,
     staged: Vec<Staged>,
-    /// Time the step took.
     took: Duration,
 }
 
-/// A pass under way.
+/// The data of a running pass.
 struct Job {
     unit: Unit,
-    /// The keys, where differences are shown.
+    /// Kept only when diffs are printed, to redact secrets in them.
     snapshot: Option<Snapshot>,
     staged: Vec<Staged>,
 }
 
-pub(super) struct Jobs {
+/// The files and persistent state, shared with the blocking pool.
+struct Storage {
     disk: Arc<dyn Disk>,
     state: Arc<StateFile>,
-    generations: Arc<Generations>,
+    generations: Generations,
+    /// The error of the last attempt to save the book.
+    save_error: Mutex<Option<String>>,
+}
+
+pub(super) struct Jobs {
+    storage: Arc<Storage>,
     globals: Arc<Globals>,
     moments: Arc<TemplateTimes>,
-    /// Staged files that are not used stay where they are.
+    /// Unused staged files are left on disk.
     keep_staged: bool,
-    /// Guards let everything pass.
+    /// Guards are disabled.
     accepts_loss: bool,
-    /// Differences are shown, so what is secret in them must be known.
+    /// Diffs are printed instead of applied.
     shows: bool,
     versions: Versions,
     jobs: BTreeMap<String, Job>,
     tell: mpsc::Sender<Answer>,
     answers: mpsc::Receiver<Answer>,
-    /// Steps without answer.
+    /// Number of steps whose result has not been collected.
     busy: usize,
     /// Resources whose last render took less than [`QUICK_MAX`].
     quick: BTreeSet<String>,
-    /// Answers of steps performed at once.
+    /// Results of steps that ran inline.
     ready: VecDeque<Answer>,
-    /// Why the book could not be saved last.
-    unsaved: Arc<Mutex<Option<String>>>,
-    /// The way to the service that confd keeps, if it keeps one.
+    /// Channel to the supervisor of the `--exec` service.
     kept: Option<mpsc::Sender<Change>>,
 }
 
@@ -95,9 +99,12 @@ impl Jobs {
     ) -> Self {
         let (tell, answers) = mpsc::channel(ANSWERS_MAX);
         Self {
-            disk,
-            state,
-            generations: Arc::new(generations),
+            storage: Arc::new(Storage {
+                disk,
+                state,
+                generations,
+                save_error: Mutex::default(),
+            }),
             globals: Arc::new(globals),
             moments: Arc::default(),
             keep_staged,
@@ -110,44 +117,43 @@ impl Jobs {
             busy: 0,
             quick: BTreeSet::new(),
             ready: VecDeque::new(),
-            unsaved: Arc::default(),
             kept: None,
         }
     }
 
-    /// With a service that confd keeps, if there is a way to it.
     pub(super) fn keeping(self, kept: Option<mpsc::Sender<Change>>) -> Self {
         Self { kept, ..self }
     }
 
-    /// Takes over newly loaded resources. A faulty one keeps its older good version, one that is gone goes.
+    /// Adopts newly loaded resources, and recovers interrupted switches of the sets that are new.
     pub(super) fn load(&mut self, units: &Units) {
         for unit in self.versions.load(units) {
             if unit.resource.is_set() && !self.shows {
-                staging::heal(&*self.disk, &unit.resource);
+                staging::heal(&*self.storage.disk, &unit.resource);
             }
         }
     }
 
-    /// The versions that are in use, or are to be.
+    /// The active and pending versions of all resources.
     pub(super) fn units(&self) -> impl Iterator<Item = &Unit> {
         self.versions.all()
     }
 
-    /// Steps under way.
+    /// Number of running steps.
     pub(super) fn busy(&self) -> usize {
         self.busy
     }
 
-    /// What is wrong with the state file.
+    /// The last error from saving the state file.
     pub(super) fn problem(&self) -> Option<String> {
-        self.unsaved
+        self.storage
+            .save_error
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
-    /// The next step that ended. Safe to cancel.
+    /// Waits for the next finished step. Cancel safe.
     pub(super) async fn answered(&mut self) -> Option<Answer> {
         let mut answer = match self.ready.pop_front() {
             Some(answer) => answer,
@@ -173,228 +179,54 @@ impl Jobs {
         Some(answer)
     }
 
+    /// Starts an effect. [`Self::answered`] returns its result, if it has one.
     pub(super) fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Render {
                 name,
                 pass,
                 snapshot,
-            } => {
-                let Some(unit) = self.versions.newest(&name).cloned() else {
-                    return self.impossible(name, pass, "render");
-                };
-                let job = Job {
-                    unit: unit.clone(),
-                    snapshot: self.shows.then(|| snapshot.clone()),
-                    staged: Vec::new(),
-                };
-                self.jobs.insert(name.clone(), job);
-                if unit.resource.gone {
-                    // Nothing is left to be read.
-                    let output = Output {
-                        result: Ok(Arc::default()),
-                        reads: Default::default(),
-                        notes: Vec::new(),
-                        waits_for: None,
-                    };
-                    return self.here(name, pass, || (Done::Rendered(output), Vec::new()));
-                }
-                let (globals, moments) = (self.globals.clone(), self.moments.clone());
-                let older = self.versions.older(&name).cloned();
-                let disk = self.disk.clone();
-                let render = move || {
-                    let versions = (&unit, older.as_ref());
-                    let done = versions::render(&*disk, &moments, versions, &snapshot, &globals);
-                    (done, Vec::new())
-                };
-                if self.quick.contains(&name) {
-                    self.here(name, pass, render);
-                } else {
-                    self.blocking(name, pass, render);
-                }
-            }
-            Effect::Stage { name, pass, text } => {
-                let Some(resource) = self.resource(&name) else {
-                    return self.impossible(name, pass, "stage");
-                };
-                let disk = self.disk.clone();
-                let accepts = self.accepts_loss;
-                if resource.is_removed() {
-                    return self.blocking(name, pass, move || {
-                        let guarded = match accepts {
-                            true => Ok(()),
-                            false => guarded(&*disk, &resource, &resource, b""),
-                        };
-                        let gone =
-                            guarded.and_then(|()| Ok(files::is_gone(&*disk, &resource.dest)?));
-                        (Done::Staged(gone), Vec::new())
-                    });
-                }
-                self.blocking(name, pass, move || {
-                    match staging::stage(&*disk, &resource, &text, !accepts) {
-                        Ok(staged) => (Done::Staged(Ok(staged.is_empty())), staged),
-                        Err(fault) => (Done::Staged(Err(fault)), Vec::new()),
-                    }
-                });
-            }
-            Effect::Check { name, pass } => {
-                let job = self.jobs.get(&name);
-                let job = job.filter(|job| !job.staged.is_empty());
-                let found = job.map(|job| (job.unit.resource.clone(), job.staged.clone()));
-                let Some((resource, staged)) = found else {
-                    return self.impossible(name, pass, "check");
-                };
-                let check = async move { services::check(&resource, &staged).await };
-                self.beside(name, pass, Done::Checked, check);
-            }
-            Effect::Replace {
-                name, pass, book, ..
-            } if self.resource(&name).is_some_and(|found| found.is_removed()) => {
-                let Some(resource) = self.resource(&name) else {
-                    return self.impossible(name, pass, "replace");
-                };
-                let (disk, state, unsaved) =
-                    (self.disk.clone(), self.state.clone(), self.unsaved.clone());
-                self.blocking(name, pass, move || {
-                    if let Some(book) = book {
-                        save(&state, &book, &unsaved);
-                    }
-                    let removed = files::remove(&*disk, &resource.dest)
-                        .map(|()| Replaced::default())
-                        .map_err(Fault::from);
-                    (Done::Replaced(removed), Vec::new())
-                });
-            }
+            } => self.render(name, pass, snapshot),
+            Effect::Compare { name, pass, text } => self.compare(name, pass, text),
+            Effect::Stage { name, pass, text } => self.stage(name, pass, text),
+            Effect::Check { name, pass } => self.check(name, pass),
             Effect::Replace {
                 name,
                 pass,
                 book,
                 first,
-            } => {
-                let job = self.jobs.get(&name).filter(|job| !job.staged.is_empty());
-                let found = job.map(|job| (job.unit.resource.clone(), job.staged.clone()));
-                let Some((resource, staged)) = found else {
-                    return self.impossible(name, pass, "replace");
-                };
-                let (disk, state, unsaved) =
-                    (self.disk.clone(), self.state.clone(), self.unsaved.clone());
-                let keeps = first && self.goes_back(&resource);
-                let generations = keeps.then(|| self.generations.clone());
-                self.blocking(name, pass, move || {
-                    if let Some(book) = book {
-                        save(&state, &book, &unsaved);
-                    }
-                    let found = generations.and_then(|kept| keep_found(&*disk, &kept, &resource));
-                    let replaced = staging::replace(&*disk, &resource, &staged)
-                        .map(|notes| Replaced { notes, found })
-                        .map_err(Fault::from);
-                    (Done::Replaced(replaced), Vec::new())
-                });
-            }
+            } => self.replace(name, pass, book, first),
+            Effect::Reload {
+                name,
+                pass,
+                running,
+            } => self.reload(name, pass, running),
+            Effect::Verify { name, pass } => self.verify(name, pass),
             Effect::Restore {
                 name,
                 pass,
                 content,
                 book,
-            } => {
-                let Some(resource) = self.resource(&name) else {
-                    return self.impossible(name, pass, "restore");
-                };
-                let (disk, generations) = (self.disk.clone(), self.generations.clone());
-                let (state, unsaved) = (self.state.clone(), self.unsaved.clone());
-                self.blocking(name, pass, move || {
-                    let before = || {
-                        if let Some(book) = &book {
-                            save(&state, book, &unsaved);
-                        }
-                    };
-                    let restored = restore(&*disk, &generations, &resource, content, before);
-                    (Done::Restored(restored), Vec::new())
-                });
-            }
+            } => self.restore(name, pass, content, book),
             Effect::Keep {
                 name,
                 content,
                 kept,
-            } => {
-                let resource = self.resource(&name);
-                let Some(resource) = resource.filter(|resource| self.goes_back(resource)) else {
-                    return;
-                };
-                // Reads and writes one small file; nothing waits for it.
-                keep(&*self.disk, &self.generations, &resource, content);
-                self.generations.retain(&kept);
-            }
-            Effect::Verify { name, pass } => {
-                let Some(resource) = self.resource(&name) else {
-                    return self.impossible(name, pass, "verify");
-                };
-                let verify = async move { services::verify(&resource).await };
-                self.beside(name, pass, Done::Verified, verify);
-            }
-            Effect::Reload {
-                name,
-                pass,
-                running,
-            } => {
-                let Some(resource) = self.resource(&name) else {
-                    return self.impossible(name, pass, "reload");
-                };
-                if let Some(kept) = self.kept.clone().filter(|_| !resource.is_told()) {
-                    let tell = services::tell_kept(kept, resource.reload_cmd_timeout);
-                    return self.beside(name, pass, Done::Reloaded, tell);
-                }
-                let compares = resource.reload.as_ref().is_some_and(Driver::compares);
-                let running = running.filter(|_| compares);
-                // A small file; who has no copy of it is told by a whole reload.
-                let running = running.and_then(|hash| self.generations.content(hash).ok());
-                let reload = async move { services::reload(&resource, running).await };
-                self.beside(name, pass, Done::Reloaded, reload);
-            }
-            Effect::Compare { name, pass, text } => {
-                let job = self.jobs.get(&name);
-                let Some((unit, keys)) = job.map(|job| (job.unit.clone(), job.snapshot.clone()))
-                else {
-                    return self.impossible(name, pass, "compare");
-                };
-                let disk = self.disk.clone();
-                self.blocking(name, pass, move || {
-                    let shown = show_difference(&*disk, &unit, keys.as_ref(), &text);
-                    (Done::Compared(shown), Vec::new())
-                });
-            }
-            Effect::Discard { name } => {
-                let job = self.jobs.get_mut(&name);
-                for staged in job
-                    .map(|job| std::mem::take(&mut job.staged))
-                    .unwrap_or_default()
-                {
-                    if self.keep_staged {
-                        tracing::info!(resource = name, path = %staged.path.display(), "staged file kept");
-                    } else {
-                        files::discard(&*self.disk, &staged);
-                    }
-                }
-            }
-            Effect::Start => {
-                if let Some(kept) = self.kept.clone() {
-                    let start = services::tell_kept(kept, Duration::MAX);
-                    self.beside(String::new(), 0, |_| Done::Started, start);
-                }
-            }
-            // A small file that nobody syncs: as fast as handing it to a thread, and in order.
-            Effect::Save { book } => save(&self.state, &book, &self.unsaved),
+            } => self.keep_copy(&name, content, &kept),
+            Effect::Discard { name } => self.discard(&name),
+            Effect::Start => self.start_service(),
+            // The file is small and not synced: writing it inline is as fast as a thread handoff, and keeps the order.
+            Effect::Save { book } => self.storage.save(&book),
         }
     }
 
-    /// Hides secrets in what a step came to.
+    /// Redacts secrets in a step's result.
     pub(super) fn hide(&self, answer: &mut Answer, keys: Option<&Snapshot>) {
         if let Some(unit) = self.versions.newest(&answer.name) {
             hide(&mut answer.done, &mut answer.output, unit, keys);
         }
     }
 
-    /// Logs what a step came to.
     pub(super) fn log(&self, answer: &Answer) {
         let resource = &answer.name;
         let (step, fault) = match &answer.done {
@@ -441,7 +273,7 @@ impl Jobs {
             }
             Done::Restored(Ok(true)) => return,
             Done::Restored(Ok(false)) => {
-                tracing::warn!(%resource, "the service did not take the new file: the last good one is back in place");
+                tracing::warn!(%resource, "the service rejected the new file: restored the last good one");
                 return;
             }
             Done::Staged(Ok(_)) | Done::Checked(Ok(())) | Done::Compared(Ok(_)) | Done::Started => {
@@ -452,20 +284,15 @@ impl Jobs {
         tracing::error!(%resource, step, hint = fault.hint.as_deref(), output, "{}", fault.message);
     }
 
-    /// Whether older content may be put back: a service may refuse what is there, if only the one that confd keeps.
-    fn goes_back(&self, resource: &Resource) -> bool {
-        goes_back(resource) || self.kept.is_some()
-    }
-
-    /// The version that the pass under way uses.
+    /// The version that the running pass uses.
     fn resource(&self, name: &str) -> Option<Arc<Resource>> {
         let unit = self.jobs.get(name).map(|job| &job.unit);
-        // Going back may come before the first pass.
+        // A manual rollback may come before the first pass.
         let unit = unit.or_else(|| self.versions.newest(name))?;
         Some(unit.resource.clone())
     }
 
-    fn blocking(
+    fn spawn_blocking(
         &mut self,
         name: String,
         pass: u64,
@@ -474,18 +301,18 @@ impl Jobs {
         self.busy += 1;
         let tell = self.tell.clone();
         tokio::task::spawn_blocking(move || {
-            // Fails only if the agent is gone.
+            // Fails only if the agent has stopped.
             let _ = tell.blocking_send(answer(name, pass, work));
         });
     }
 
-    fn here(&mut self, name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)) {
+    fn run_inline(&mut self, name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)) {
         self.busy += 1;
         self.ready.push_back(answer(name, pass, work));
     }
 
-    /// A step that waits for others rather than for the disk.
-    fn beside(
+    /// Runs a step that waits for a process or the network.
+    fn spawn(
         &mut self,
         name: String,
         pass: u64,
@@ -496,7 +323,7 @@ impl Jobs {
         let tell = self.tell.clone();
         tokio::spawn(async move {
             let (result, output) = step.await;
-            // Fails only if the agent is gone.
+            // Fails only if the agent has stopped.
             let _ = tell
                 .send(Answer {
                     name,
@@ -508,31 +335,6 @@ impl Jobs {
                 })
                 .await;
         });
-    }
-
-    /// A step that lacks what the step before must have left: a mistake of ours, which must not leave the resource
-    /// waiting for ever.
-    fn impossible(&mut self, name: String, pass: u64, step: &'static str) {
-        let fault = Fault {
-            message: format!("{step} without a pass under way"),
-            hint: None,
-        };
-        let done = match step {
-            "stage" => Done::Staged(Err(fault)),
-            "check" => Done::Checked(Err(fault)),
-            "replace" => Done::Replaced(Err(fault)),
-            "reload" => Done::Reloaded(Err(fault)),
-            "verify" => Done::Verified(Err(fault)),
-            "restore" => Done::Restored(Err(fault)),
-            "compare" => Done::Compared(Err(fault)),
-            _ => Done::Rendered(Output {
-                result: Err(fault),
-                reads: Default::default(),
-                notes: Vec::new(),
-                waits_for: None,
-            }),
-        };
-        self.blocking(name, pass, || (done, Vec::new()));
     }
 }
 
@@ -549,16 +351,22 @@ fn answer(name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)) -
     }
 }
 
-fn save(state: &StateFile, book: &Book, unsaved: &Mutex<Option<String>>) {
-    let problem = state.save(book).err().map(|error| {
-        format!(
-            "the state of applied files cannot be saved: {}; after a crash a reload may be missed",
-            chain(&error)
-        )
-    });
-    let mut last = unsaved.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(problem) = problem.as_ref().filter(|_| *last != problem) {
-        tracing::warn!("{problem}");
+impl Storage {
+    /// Saves the book. A failure is logged once and shown in the status, but does not stop the pass.
+    fn save(&self, book: &Book) {
+        let problem = self.state.save(book).err().map(|error| {
+            format!(
+                "the state of applied files cannot be saved: {}; after a crash a reload may be missed",
+                chain(&error)
+            )
+        });
+        let mut last = self
+            .save_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(problem) = problem.as_ref().filter(|_| *last != problem) {
+            tracing::warn!("{problem}");
+        }
+        *last = problem;
     }
-    *last = problem;
 }

@@ -1,0 +1,235 @@
+//! One method per effect of the machine.
+//! Each looks up the data of the pass and starts the work inline, on the blocking pool or as a task.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use store_client::mirror::Snapshot;
+
+use super::{Job, Jobs};
+use crate::daemon::run::preview::show_difference;
+use crate::daemon::run::{copies, services, staging, versions};
+use crate::decide::agent::{Done, Fault, Output, Replaced};
+use crate::decide::plan::Book;
+use crate::decide::reload::Driver;
+use crate::decide::resource::Resource;
+use crate::deliver::disk::Disk;
+use crate::deliver::files::{self, Staged};
+use crate::render::hash::ContentHash;
+
+impl Jobs {
+    pub(super) fn render(&mut self, name: String, pass: u64, snapshot: Snapshot) {
+        let Some(unit) = self.versions.newest(&name).cloned() else {
+            return self.fail_without_pass(name, pass, rendered);
+        };
+        let job = Job {
+            unit: unit.clone(),
+            snapshot: self.shows.then(|| snapshot.clone()),
+            staged: Vec::new(),
+        };
+        self.jobs.insert(name.clone(), job);
+        if unit.resource.gone {
+            return self.run_inline(name, pass, || (rendered(Ok(Arc::default())), Vec::new()));
+        }
+        let (globals, times) = (self.globals.clone(), self.moments.clone());
+        let older = self.versions.older(&name).cloned();
+        let disk = self.storage.disk.clone();
+        let render = move || {
+            let versions = (&unit, older.as_ref());
+            let done = versions::render(&*disk, &times, versions, &snapshot, &globals);
+            (done, Vec::new())
+        };
+        if self.quick.contains(&name) {
+            self.run_inline(name, pass, render);
+        } else {
+            self.spawn_blocking(name, pass, render);
+        }
+    }
+
+    pub(super) fn compare(&mut self, name: String, pass: u64, text: Arc<[u8]>) {
+        let Some(job) = self.jobs.get(&name) else {
+            return self.fail_without_pass(name, pass, Done::Compared);
+        };
+        let (unit, keys) = (job.unit.clone(), job.snapshot.clone());
+        let disk = self.storage.disk.clone();
+        self.spawn_blocking(name, pass, move || {
+            let differs = show_difference(&*disk, &unit, keys.as_ref(), &text);
+            (Done::Compared(differs), Vec::new())
+        });
+    }
+
+    pub(super) fn stage(&mut self, name: String, pass: u64, text: Arc<[u8]>) {
+        let Some(resource) = self.resource(&name) else {
+            return self.fail_without_pass(name, pass, Done::Staged);
+        };
+        let (disk, is_guarded) = (self.storage.disk.clone(), !self.accepts_loss);
+        self.spawn_blocking(name, pass, move || {
+            if resource.is_removed() {
+                let is_gone = stage_removal(&*disk, &resource, is_guarded);
+                return (Done::Staged(is_gone), Vec::new());
+            }
+            match staging::stage(&*disk, &resource, &text, is_guarded) {
+                Ok(staged) => (Done::Staged(Ok(staged.is_empty())), staged),
+                Err(fault) => (Done::Staged(Err(fault)), Vec::new()),
+            }
+        });
+    }
+
+    pub(super) fn check(&mut self, name: String, pass: u64) {
+        let staged = self.staged(&name);
+        let Some(resource) = self.resource(&name).filter(|_| !staged.is_empty()) else {
+            return self.fail_without_pass(name, pass, Done::Checked);
+        };
+        let check = async move { services::check(&resource, &staged).await };
+        self.spawn(name, pass, Done::Checked, check);
+    }
+
+    /// Moves the staged files into place, or deletes the file of a removed `for_each` item.
+    pub(super) fn replace(
+        &mut self,
+        name: String,
+        pass: u64,
+        book: Option<Arc<Book>>,
+        first: bool,
+    ) {
+        let staged = self.staged(&name);
+        let resource = match self.resource(&name) {
+            Some(resource) if resource.is_removed() || !staged.is_empty() => resource,
+            _ => return self.fail_without_pass(name, pass, Done::Replaced),
+        };
+        let keeps_original = first && self.keeps_copies(&resource);
+        let storage = self.storage.clone();
+        self.spawn_blocking(name, pass, move || {
+            if let Some(book) = book {
+                storage.save(&book);
+            }
+            let disk = &*storage.disk;
+            let replaced = if resource.is_removed() {
+                files::remove(disk, &resource.dest).map(|()| Replaced::default())
+            } else {
+                let keep = || copies::keep_found(disk, &storage.generations, &resource);
+                let found = keeps_original.then(keep).flatten();
+                staging::replace(disk, &resource, &staged).map(|notes| Replaced { notes, found })
+            };
+            (Done::Replaced(replaced.map_err(Fault::from)), Vec::new())
+        });
+    }
+
+    pub(super) fn reload(&mut self, name: String, pass: u64, running: Option<ContentHash>) {
+        let Some(resource) = self.resource(&name) else {
+            return self.fail_without_pass(name, pass, Done::Reloaded);
+        };
+        if let Some(exec) = self.kept.clone().filter(|_| !resource.is_told()) {
+            let reload = services::tell_kept(exec, resource.reload_cmd_timeout);
+            return self.spawn(name, pass, Done::Reloaded, reload);
+        }
+        let compares = resource.reload.as_ref().is_some_and(Driver::compares);
+        let running = running.filter(|_| compares);
+        // Reads one small file inline. Without the copy, the driver does a full reload.
+        let running = running.and_then(|hash| self.storage.generations.content(hash).ok());
+        let reload = async move { services::reload(&resource, running).await };
+        self.spawn(name, pass, Done::Reloaded, reload);
+    }
+
+    pub(super) fn verify(&mut self, name: String, pass: u64) {
+        let Some(resource) = self.resource(&name) else {
+            return self.fail_without_pass(name, pass, Done::Verified);
+        };
+        let verify = async move { services::verify(&resource).await };
+        self.spawn(name, pass, Done::Verified, verify);
+    }
+
+    pub(super) fn restore(
+        &mut self,
+        name: String,
+        pass: u64,
+        content: ContentHash,
+        book: Option<Arc<Book>>,
+    ) {
+        let Some(resource) = self.resource(&name) else {
+            return self.fail_without_pass(name, pass, Done::Restored);
+        };
+        let storage = self.storage.clone();
+        self.spawn_blocking(name, pass, move || {
+            let save = || book.iter().for_each(|book| storage.save(book));
+            let (disk, generations) = (&*storage.disk, &storage.generations);
+            let restored = copies::restore(disk, generations, &resource, content, save);
+            (Done::Restored(restored), Vec::new())
+        });
+    }
+
+    /// Runs inline: it copies one small file, and no step waits for it.
+    pub(super) fn keep_copy(&self, name: &str, content: ContentHash, kept: &BTreeSet<ContentHash>) {
+        if let Some(resource) = self.resource(name)
+            && self.keeps_copies(&resource)
+        {
+            let generations = &self.storage.generations;
+            copies::keep(&*self.storage.disk, generations, &resource, content);
+            generations.retain(kept);
+        }
+    }
+
+    pub(super) fn discard(&mut self, name: &str) {
+        let Some(job) = self.jobs.get_mut(name) else {
+            return;
+        };
+        for staged in job.staged.drain(..) {
+            if self.keep_staged {
+                tracing::info!(resource = name, path = %staged.path.display(), "staged file kept");
+            } else {
+                files::discard(&*self.storage.disk, &staged);
+            }
+        }
+    }
+
+    pub(super) fn start_service(&mut self) {
+        if let Some(exec) = self.kept.clone() {
+            let start = services::tell_kept(exec, Duration::MAX);
+            self.spawn(String::new(), 0, |_| Done::Started, start);
+        }
+    }
+
+    fn staged(&self, name: &str) -> Vec<Staged> {
+        let job = self.jobs.get(name);
+        job.map(|job| job.staged.clone()).unwrap_or_default()
+    }
+
+    /// Whether copies are kept for rollback, which needs a service. A file without one may change constantly, and a copy
+    /// would add a read and a write to every change.
+    fn keeps_copies(&self, resource: &Resource) -> bool {
+        resource.is_served() || self.kept.is_some()
+    }
+
+    /// Fails a step whose pass has no data. That is a bug, but it must not leave the resource waiting forever.
+    fn fail_without_pass<T>(
+        &mut self,
+        name: String,
+        pass: u64,
+        done: fn(Result<T, Fault>) -> Done,
+    ) {
+        let done = done(Err(Fault {
+            message: "internal error: step requested without a pass in progress".to_owned(),
+            hint: None,
+        }));
+        self.spawn_blocking(name, pass, || (done, Vec::new()));
+    }
+}
+
+/// The result of a render that read no keys.
+fn rendered(result: Result<Arc<[u8]>, Fault>) -> Done {
+    Done::Rendered(Output {
+        result,
+        reads: Default::default(),
+        notes: Vec::new(),
+        waits_for: None,
+    })
+}
+
+/// Applies the guard to the deletion of a file. Returns whether the file is already gone.
+fn stage_removal(disk: &dyn Disk, resource: &Resource, is_guarded: bool) -> Result<bool, Fault> {
+    if is_guarded {
+        copies::guarded(disk, resource, resource, b"")?;
+    }
+    Ok(files::is_gone(disk, &resource.dest)?)
+}
