@@ -1,22 +1,8 @@
-//! Pure: When to do what: the confd agent as a value.
+//! Pure: The agent's state machine. It decides when to render, check, replace and reload each resource.
+//! It uses no files, processes, templates or clock: `daemon/run.rs` performs its effects.
 //!
-//! Each destination goes its own way through one pass after another; whatever fails is tried again until it holds:
-//! ```text
-//!   idle ─ change ─► quiet ─► rendering ─► staging ─► checking ─► replacing ─► reloading ─► verifying ─► idle
-//!                                │            │           │            │           │           │
-//!                                └────────────┴───────────┴── fault ───┘           └── fault ──┴─► restoring ─► reloading
-//!                                                              ▼                                                 ▼
-//!                                                   idle, retry with backoff                     idle, until something changes
-//! ```
-//! The old file stays in force until a checked new one replaces it. A pass is level-triggered: it renders from the newest
-//! snapshot, compares with what is there, and does what is missing, whatever happened before. Content that the service
-//! did not take is taken back, if there is content it was proven to run on, and is not tried again until keys or
-//! template give other content. If the service does not take the old content either, the content is not to blame: then
-//! the new one is retried until it holds.
-//!
-//! Resources that tell one service in the same way tell it once for all their files of a pass, see `groups.rs`.
-//!
-//! Knows no files, processes, templates or clock: `run.rs` performs the effects. Time is counted from any fixed instant.
+//! `reconciler.rs` runs the passes of one resource, and `groups.rs` combines the reloads of resources that share a
+//! service.
 
 mod durations;
 mod exec;
@@ -41,10 +27,9 @@ use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
 
-/// Passes under way at once. 8: a first start with hundreds of resources must not fork hundreds of checks.
+/// Most concurrent passes. 8: a first start with hundreds of resources must not fork hundreds of checks.
 const PASSES_MAX: usize = 8;
 
-/// How the agent works.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// One pass per resource, no retries.
@@ -55,221 +40,186 @@ pub struct Options {
     pub noop: bool,
     /// Write files, but run neither checks nor reloads.
     pub sync_only: bool,
-    /// Every destination is compared with its render this often even if nothing changed; zero turns that off. Heals
-    /// what nobody reported: a file edited by hand, a user that was missing.
+    /// Interval at which every destination is compared with its render even if no key changed; zero disables it. This
+    /// repairs what causes no event, such as a file edited by hand or an owner that did not exist yet.
     pub resync: Duration,
-    /// Spreads retries.
+    /// Seed for retry jitter and splay.
     pub seed: u64,
 }
 
-/// A resource with its compiled template, as the shell has loaded it.
+/// One version of a resource. The daemon holds its compiled template.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// The resource.
     pub resource: Arc<Resource>,
-    /// Hash of the resource file and all template files behind it; a new version is rendered at once.
+    /// Hash of the resource file and its templates. A new version is rendered at once.
     pub version: ContentHash,
 }
 
-/// Something that failed, in words for people.
+/// An error, formatted for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// What is wrong, one line.
+    /// One line.
     pub message: String,
-    /// What to do about it.
+    /// A suggested fix.
     pub hint: Option<String>,
 }
 
 /// The result of one render.
 #[derive(Debug, Clone)]
 pub struct Output {
-    /// The text, or why there is none.
     pub result: Result<Arc<[u8]>, Fault>,
-    /// What was read.
     pub reads: ReadSet,
-    /// What was left out, one line each.
+    /// Warnings about skipped data, one line each.
     pub notes: Vec<String>,
-    /// The key without which there is no text, where the resource then keeps the file it has.
+    /// With `missing_keys: keep`: the missing key that leaves the file unchanged.
     pub waits_for: Option<String>,
 }
 
-/// A step of a pass that the shell has performed.
+/// The result of the corresponding [`Effect`].
 #[derive(Debug, Clone)]
 pub enum Done {
-    /// Answer to [`Effect::Render`].
     Rendered(Output),
-    /// The same where the newest version of the resource does not render, for this reason, and the one in force does.
+    /// The newest version failed to render with this error; the output is from the active version.
     RenderedOlder(Output, Box<Fault>),
-    /// Answer to [`Effect::Stage`]: whether the file on disk already is the staged one in content, mode and owner
-    /// (nothing is left staged then).
+    /// True if the file on disk already has the desired content, mode and owner. Nothing is staged then.
     Staged(Result<bool, Fault>),
-    /// Answer to [`Effect::Check`].
     Checked(Result<(), Fault>),
-    /// Answer to [`Effect::Replace`].
     Replaced(Result<Replaced, Fault>),
-    /// Answer to [`Effect::Reload`].
     Reloaded(Result<(), Fault>),
-    /// Answer to [`Effect::Verify`].
     Verified(Result<(), Fault>),
-    /// Answer to [`Effect::Restore`]: whether the content stood there already.
+    /// True if the content was already in place.
     Restored(Result<bool, Fault>),
-    /// Answer to [`Effect::Compare`]: whether the file would change.
+    /// True if the file would change.
     Compared(Result<bool, Fault>),
-    /// Answer to [`Effect::Start`], which belongs to no resource and no pass.
+    /// The `--exec` service has started. This result belongs to no resource or pass.
     Started,
 }
 
 /// A file was put in place.
 #[derive(Debug, Clone, Default)]
 pub struct Replaced {
-    /// What was not done as wished, one line each.
+    /// Warnings, one line each.
     pub notes: Vec<String>,
-    /// What stood there before, if the shell has kept it to go back to.
+    /// The previous content, if a copy was saved for rollback.
     pub found: Option<ContentHash>,
 }
 
-/// What happened.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// The store's keys moved.
+    /// Keys were listed or changed.
     Store(Event),
-    /// The resources were (re)loaded: all of them, by name. A faulty one that was good before stays as it was.
+    /// All resources, by name, after a (re)load. An invalid resource keeps its last valid version.
     Resources(BTreeMap<String, Result<Loaded, Fault>>),
     /// A step ended.
     Done {
         /// Name of the resource.
         name: String,
-        /// The pass it was ordered by; steps of older passes are ignored.
+        /// The pass that requested the step. Results of older passes are ignored.
         pass: u64,
-        /// What came out.
         done: Done,
     },
-    /// The deadline of [`Machine::next_deadline`] has come.
+    /// [`Machine::next_deadline`] has passed.
     Tick,
 }
 
-/// What the shell must do. Each but `Keep`, `Save` and `Discard` is answered by [`Input::Done`] with the same name and pass.
-/// A resource without a service of its own has the one that confd keeps told by [`Effect::Reload`].
+/// An action for the caller to perform on the resource `name`. Except for `Keep`, `Save` and `Discard`, the caller
+/// reports the result as [`Input::Done`] with the same `name` and `pass`.
 #[derive(Debug, Clone)]
 pub enum Effect {
-    /// Render the resource's template from this snapshot: the newest version, or the one in force if only that renders.
+    /// Render the newest version of the resource, or the active version if only that renders.
     Render {
-        /// Name of the resource.
         name: String,
-        /// Pass to answer with.
         pass: u64,
-        /// The keys.
         snapshot: Snapshot,
     },
-    /// Compare the text with the file, and unless equal put it, durable, beside the destination.
+    /// If the text differs from the file, write it next to the destination and sync it.
     Stage {
-        /// Name of the resource.
         name: String,
-        /// Pass to answer with.
         pass: u64,
-        /// The text.
         text: Arc<[u8]>,
     },
     /// Run `check_cmd` on the staged file.
-    Check {
-        /// Name of the resource.
-        name: String,
-        /// Pass to answer with.
-        pass: u64,
-    },
-    /// Save the book if there is one here, and only then put the staged file in place.
+    Check { name: String, pass: u64 },
+    /// Move the staged file into place.
     Replace {
-        /// Name of the resource.
         name: String,
-        /// Pass to answer with.
         pass: u64,
-        /// The book to save first; `None` if there is no reload that a crash could leave undone.
+        /// The book to save first; `None` if a crash could lose neither a reload nor the file's owner.
         book: Option<Arc<Book>>,
-        /// Nothing is known yet that the service runs on: what stands there is what can be gone back to.
+        /// No rollback target exists yet, so save a copy of the current file first.
         first: bool,
     },
-    /// Make the service read its file.
+    /// Reload the resource's service, or the `--exec` service if the resource configures no reload.
     Reload {
-        /// Name of the resource.
         name: String,
-        /// Pass to answer with.
         pass: u64,
-        /// Content the service is proven to run on until now.
+        /// The content that the service was confirmed to run on before.
         running: Option<ContentHash>,
     },
-    /// Run `verify_cmd`: whether the service really runs on the new file.
-    Verify {
-        /// Name of the resource.
-        name: String,
-        /// Pass to answer with.
-        pass: u64,
-    },
-    /// Put kept content back in place.
+    /// Verify that the service runs on the file.
+    Verify { name: String, pass: u64 },
+    /// Put a saved copy back in place.
     Restore {
-        /// Name of the resource.
         name: String,
-        /// Pass to answer with.
         pass: u64,
-        /// Which content.
         content: ContentHash,
-        /// The book to save first, if that content does not stand there already: from then on nothing is proven.
+        /// The book to save before changing the file. It marks the reload as unconfirmed.
         book: Option<Arc<Book>>,
     },
-    /// Keep a copy of what is in place, to go back to.
+    /// Save a copy of the current file for rollback.
     Keep {
-        /// Name of the resource.
         name: String,
-        /// What is in place. A copy that turns out to be something else is not gone back to.
+        /// The file's expected hash. A copy that does not match it is never restored.
         content: ContentHash,
-        /// All content that may be gone back to; other copies may go.
+        /// All rollback targets; other copies may be deleted.
         kept: Arc<BTreeSet<ContentHash>>,
     },
     /// Compare the text with the file and show the difference; change nothing.
     Compare {
-        /// Name of the resource.
         name: String,
-        /// Pass to answer with.
         pass: u64,
-        /// The text.
         text: Arc<[u8]>,
     },
     /// Remove the staged file.
-    Discard {
-        /// Name of the resource.
-        name: String,
-    },
+    Discard { name: String },
     /// Save the book.
-    Save {
-        /// The book.
-        book: Arc<Book>,
-    },
-    /// Start the service that confd keeps.
+    Save { book: Arc<Book> },
+    /// Start the `--exec` service.
     Start,
 }
 
-/// See the module text.
+/// Runs passes for each resource independently, and retries failed ones. Times are offsets from any fixed instant.
+/// ```text
+///   idle ─ change ─► quiet ─► rendering ─► staging ─► checking ─► replacing ─► reloading ─► verifying ─► idle
+///                                │            │           │            │           │           │
+///                                └────────────┴───────────┴── fault ───┘           └── fault ──┴─► restoring ─► reloading
+///                                                              ▼                                                 ▼
+///                                                   idle, retry with backoff                     idle, until something changes
+/// ```
+/// The old file stays in place until a checked new one replaces it. A pass is level-triggered: it renders the newest
+/// snapshot, compares the result with the current state and performs the missing steps.
 #[derive(Debug)]
 pub struct Machine {
     options: Options,
     reconcilers: BTreeMap<String, Reconciler>,
-    /// Resources that never were good.
+    /// Resources that have never loaded successfully.
     broken: BTreeMap<String, Fault>,
     /// True once the resources were loaded.
     loaded: bool,
     snapshot: Option<Snapshot>,
-    /// The snapshot lacks keys that were not asked for before: a resource that was never rendered waits for them.
+    /// The snapshot lacks newly requested key ranges, so new and edited resources wait for the next one.
     is_partial: bool,
     book: Book,
-    /// Numbers passes; unique over all reconcilers, so that a step of a removed resource cannot be taken for another's.
+    /// The last pass number. Unique across resources, so that a removed resource's late result matches no other pass.
     passes: u64,
     groups: Groups,
     exec: Exec,
-    /// When passes were started last. What was due by then and did not start waits for another to end.
+    /// When `start_passes` last ran. Passes that were due then but did not start wait for another pass to end.
     looked: Duration,
 }
 
 impl Machine {
-    /// A machine that knows the book of its last life and nothing else.
+    /// Creates a machine from the book that the previous run saved.
     pub fn new(options: Options, book: Book) -> Self {
         Self {
             options,
@@ -286,7 +236,6 @@ impl Machine {
         }
     }
 
-    /// Takes one input.
     pub fn step(&mut self, now: Duration, input: Input, effects: &mut Vec<Effect>) {
         let known = effects.len();
         match input {
@@ -295,7 +244,7 @@ impl Machine {
                 mut changes,
                 ..
             }) => {
-                // A source that was opened anew does not know what is gone since.
+                // A reopened source does not report the keys that were deleted in the meantime.
                 changes.extend(self.gone(&snapshot));
                 self.store(now, snapshot, &changes);
             }
@@ -319,11 +268,8 @@ impl Machine {
         }
     }
 
-    /// Goes back to older content because a person says so: to the generation of this number, or the one before. What is
-    /// in place now is not applied again until keys, template or resource give other content.
-    ///
-    /// # Errors
-    /// Why that cannot be.
+    /// Starts a manual rollback to generation `to`, or to the previous one. The current content is not applied again
+    /// until the keys, the template or the resource change. The error is a message for the user.
     pub fn go_back(
         &mut self,
         name: &str,
@@ -341,7 +287,7 @@ impl Machine {
         Ok(good)
     }
 
-    /// Other keys were asked for than before: the next event of the store is the first that knows them.
+    /// Call this after requesting different key ranges; the next store event is the first to cover them.
     pub fn expect_listing(&mut self) {
         self.is_partial = true;
     }
@@ -358,14 +304,14 @@ impl Machine {
             .min()
     }
 
-    /// Whether changes have come that wait for others to come.
+    /// Whether any resource is in its quiet period.
     pub fn gathers(&self) -> bool {
         self.reconcilers
             .values()
             .any(|reconciler| reconciler.schedule.is_debouncing())
     }
 
-    /// What is known of all destinations; saved once more at the end.
+    /// The current book, which the caller saves again at shutdown.
     pub fn book(&self) -> &Book {
         &self.book
     }
@@ -380,7 +326,7 @@ impl Machine {
         self.snapshot.as_ref().map(Snapshot::revision)
     }
 
-    /// How each resource is doing, by name.
+    /// The status of each resource, by name.
     pub fn reports(&self) -> BTreeMap<String, Report> {
         let newest = self.revision();
         let reconcilers = self
@@ -394,7 +340,7 @@ impl Machine {
         reconcilers.chain(broken).collect()
     }
 
-    /// In `once` mode: whether all went well, as soon as every resource has had its pass.
+    /// In `once` mode: whether the run succeeded, once it has finished.
     pub fn finished(&self) -> Option<bool> {
         if !self.options.once
             || !self.loaded
@@ -410,7 +356,7 @@ impl Machine {
         Some(!outcomes?.contains(&Outcome::Failed) && self.broken.is_empty())
     }
 
-    /// Keys that there were and that are not in this listing.
+    /// The keys of the current snapshot that are missing from `listing`, as deletions.
     fn gone(&self, listing: &Snapshot) -> Vec<Change> {
         let before = self.snapshot.iter().flat_map(Snapshot::iter);
         let gone = before.filter(|(key, _)| listing.get(key).is_none());
@@ -549,7 +495,7 @@ impl Machine {
         }
     }
 
-    /// Others of its group.
+    /// The other members of the resource's reload group.
     fn others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Reconciler> {
         let group = self.reconcilers.get(name).and_then(Reconciler::group);
         let all = self.reconcilers.iter();
@@ -564,7 +510,7 @@ impl Machine {
             .retain(|_, reconciler| !reconciler.can_be_dropped());
     }
 
-    /// A failure ends it all.
+    /// Whether `fail_fast` has stopped the run.
     fn gave_up(&self) -> bool {
         let failed = |reconciler: &Reconciler| reconciler.outcome() == Some(Outcome::Failed);
         self.options.once
@@ -572,7 +518,7 @@ impl Machine {
             && (!self.broken.is_empty() || self.reconcilers.values().any(failed))
     }
 
-    /// Whether a pass would have company that it, or the other, must not have.
+    /// Whether a pass must wait because it, or a running pass of its group, is isolated.
     fn must_wait(&self, name: &str) -> bool {
         let is_isolated = self
             .reconcilers
@@ -582,7 +528,7 @@ impl Machine {
             .any(|other| other.is_busy() && (is_isolated || other.is_isolated()))
     }
 
-    /// Starts what is due, longest due first, within the bound.
+    /// Starts due passes, oldest first, up to [`PASSES_MAX`].
     fn start_passes(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let Some(snapshot) = &self.snapshot else {
             return;

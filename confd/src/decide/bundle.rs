@@ -1,5 +1,5 @@
-//! Pure: The content of a set of files as one text, so that what holds for the content of a file holds for that of a set:
-//! it has one hash, is kept and gone back to as one, and is good or bad as one.
+//! Pure: Encodes the files of a set as one text. The agent then treats a set like a single file: it has one hash, one
+//! saved copy and one rollback.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,23 +8,23 @@ use std::path::Path;
 use crate::decide::resource::Resource;
 use crate::render::octets;
 
-/// Texts by destination, see `octets.rs`; `None` where no file is to stand.
+/// Content by destination, encoded as in `octets.rs`; `None` means that the file must not exist.
 type Files<'a> = BTreeMap<Cow<'a, str>, Option<Cow<'a, str>>>;
 
-/// A file of a resource, and what it is to hold.
+/// One file of a resource and its content.
 pub type Part<'a> = (&'a Resource, Option<Cow<'a, [u8]>>);
 
-/// One text of those of all files.
+/// Encodes the files as one text.
 pub fn bundle<'a>(files: impl IntoIterator<Item = (&'a Path, Option<&'a [u8]>)>) -> String {
     let files: Files<'a> = files
         .into_iter()
         .map(|(dest, text)| (dest.to_string_lossy(), text.map(octets::text)))
         .collect();
-    // Maps with texts as keys are always JSON.
+    // Serializing a map with string keys cannot fail.
     serde_json::to_string(&files).unwrap_or_default()
 }
 
-/// What each file of a resource is to hold, of a text of the whole; `None` if this is no content of these files.
+/// Splits a resource's content into its files. Returns `None` if the text is not a bundle of exactly these files.
 pub fn split<'a>(resource: &'a Resource, text: &'a [u8]) -> Option<Vec<Part<'a>>> {
     if !resource.is_set() {
         return Some(vec![(resource, Some(Cow::Borrowed(text)))]);

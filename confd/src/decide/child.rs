@@ -1,60 +1,57 @@
-//! Pure: A service that confd starts itself: when all files are in place, told of each change by a signal or by a new
-//! start, started again with growing waits when it ends by itself, and ended with confd.
+//! Pure: Supervises the `--exec` child: starts it when all files are in place, signals or restarts it after a change,
+//! restarts it with backoff when it exits, and stops it with confd.
 //! ```text
 //!   waiting ─ files there ─► running ─ ended ─► resting ─ waited ─► running
 //!                             │   └─ change ─► told, or ending ─ ended ─► running
 //!                             └─ stop ─► ending ─ ended ─► over
 //! ```
-//! Level-triggered: what counts is whether the child was told of the files as they are. Knows no process and no clock.
+//! Level-triggered: it only tracks whether the child has seen the current files. It uses no processes and no clock.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use store_client::backoff::Backoff;
 
-/// 500 ms, 30 s: a service that cannot start is not tried in a loop, and one that can again waits half a minute at most.
+/// Restart backoff. 500 ms avoids a busy loop; 30 s bounds the delay once the service can start again.
 const RESTART: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
-/// Who ran this long has started well: its end is the first again.
+/// A child that runs this long resets the backoff.
 const STARTED_WELL: Duration = Duration::from_secs(10);
 
-/// How the child is kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Command for `/bin/sh`.
     pub command: String,
-    /// Signal that has it read its files, without `SIG`; `None` starts it anew.
+    /// Reload signal, without `SIG`; `None` restarts the child instead.
     pub change: Option<&'static str>,
-    /// Signal that has it end, without `SIG`.
+    /// Stop signal, without `SIG`.
     pub end: &'static str,
-    /// Time from the signal to end to the one that cannot be refused.
+    /// Time between the stop signal and `SIGKILL`.
     pub patience: Duration,
     /// File of environment variables, read at each start.
     pub env_file: Option<PathBuf>,
-    /// The only resource that it reads; `None` is all.
+    /// The only resource that the child reads; `None` means all.
     pub only: Option<String>,
 }
 
-/// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Input {
-    /// All files are in place for the first time, or some that are its own to read have changed.
+    /// All files are in place for the first time, or a file that the child reads has changed.
     Changed,
-    /// The child ended, or could not be started.
+    /// The child exited or failed to start.
     Ended,
-    /// confd is to end.
+    /// confd is shutting down.
     Stop,
-    /// The deadline has come.
+    /// [`Machine::next_deadline`] has passed.
     Tick,
 }
 
-/// What is to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Start the child; its end is told by [`Input::Ended`].
+    /// Start the child, and report its exit with [`Input::Ended`].
     Start,
-    /// Send it this signal.
+    /// Send this signal to the child.
     Signal(&'static str),
-    /// Kill it with everything that it has started.
+    /// Kill the child and all processes that it started.
     Kill,
 }
 
@@ -67,20 +64,19 @@ enum Phase {
     Over,
 }
 
-/// See the module text.
 #[derive(Debug)]
 pub struct Machine {
     settings: Settings,
     phase: Phase,
-    /// Version of the files, 0 until all are there, and the one that the child was told of or started with.
+    /// Version of the files; 0 until all are in place.
     version: u64,
+    /// The version that the child was last started with or signalled for.
     told: u64,
     stopping: bool,
     backoff: Backoff,
 }
 
 impl Machine {
-    /// A child that is not started yet.
     pub fn new(settings: Settings, seed: u64) -> Self {
         Self {
             settings,
@@ -92,17 +88,17 @@ impl Machine {
         }
     }
 
-    /// Whether all is done.
+    /// Whether the shutdown is complete.
     pub fn is_over(&self) -> bool {
         self.phase == Phase::Over
     }
 
-    /// Whether the child was told to end.
+    /// Whether the child was sent the stop signal and has not exited yet.
     pub fn is_ending(&self) -> bool {
         matches!(self.phase, Phase::Ending { .. })
     }
 
-    /// Whether the child runs, and was told of the files as they are.
+    /// Whether the child is running and has been started or signalled since the last change.
     pub fn is_told(&self) -> bool {
         matches!(self.phase, Phase::Running { .. }) && self.told == self.version
     }
@@ -119,7 +115,6 @@ impl Machine {
         }
     }
 
-    /// Takes one input.
     pub fn step(&mut self, now: Duration, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Changed => self.version += 1,
@@ -140,7 +135,7 @@ impl Machine {
                     until: now + self.backoff.delay(),
                 }
             }
-            // As wished: at once again.
+            // The exit was requested, so restart without backoff.
             Phase::Ending { .. } => Phase::Waiting,
             other => other,
         };

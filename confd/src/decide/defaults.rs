@@ -1,32 +1,29 @@
-//! Pure: What holds for every resource that does not say otherwise: the command line's word on prefix, waits and
-//! time limits.
+//! Pure: Default prefix, delays and timeouts for all resources.
+//! They come from the command line; a resource file can set its own values.
 
 use std::time::Duration;
 
-/// What a prefix for all resources does to a resource's own.
+/// How the global prefix combines with a resource's prefix.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum PrefixRule {
-    /// It stands in its place, as in confd.
+    /// The global prefix replaces it, as in confd.
     #[default]
     Replace,
-    /// It stands before it, as in confd's fork since 0.32.
+    /// The global prefix is prepended, as in confd's fork since 0.32.
     Join,
 }
 
-/// Where keys come from, as far as it matters to how a resource names them.
+/// The kind of backend, which affects how a resource's `keys` are interpreted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum KeyOrigin {
-    /// A store of keys.
     #[default]
     Store,
-    /// Variables, whose keys are in small letters and without underscores.
+    /// Environment variables. Their keys are lowercase and contain no underscores.
     Environment,
-    /// Files.
     Files,
 }
 
 impl KeyOrigin {
-    /// That of a backend.
     pub fn of(backend: &str) -> Self {
         match backend {
             "env" => Self::Environment,
@@ -36,26 +33,22 @@ impl KeyOrigin {
     }
 }
 
-/// See the module text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Defaults {
-    /// Where keys come from.
     pub origin: KeyOrigin,
     /// Prefix for all resources; empty for none.
     pub prefix: String,
-    /// What it does to their own.
     pub prefix_rule: PrefixRule,
-    /// Time that the first change after a quiet time waits.
+    /// Delay of the first change after an idle period.
     pub quiet_first: Duration,
-    /// Time to wait for more changes after a further one.
+    /// Time to wait for more changes after each later change.
     pub quiet_min: Duration,
-    /// Longest a change waits while more keep coming; `None`: four times the minimum, a second at least.
+    /// Maximum delay while changes keep arriving; `None` means four times the minimum, and at least one second.
     pub quiet_max: Option<Duration>,
-    /// A change waits up to this much longer.
+    /// Upper bound of an additional random delay.
     pub splay: Duration,
-    /// Longest `check_cmd` may run.
     pub check_cmd_timeout: Duration,
-    /// Longest `reload_cmd` and `verify_cmd` may run.
+    /// Applies to `verify_cmd` too.
     pub reload_cmd_timeout: Duration,
 }
 
@@ -66,11 +59,11 @@ impl Default for Defaults {
             prefix: String::new(),
             prefix_rule: PrefixRule::Replace,
             quiet_first: Duration::ZERO,
-            // A deploy writes its keys in bursts with gaps of a few milliseconds, and nobody notices 50.
+            // A deployment writes its keys a few milliseconds apart, and a delay of 50 ms is not noticeable.
             quiet_min: Duration::from_millis(50),
             quiet_max: None,
             splay: Duration::ZERO,
-            // A check parses a file; who needs longer hangs.
+            // A check only parses a file; one that takes longer is stuck.
             check_cmd_timeout: Duration::from_secs(30),
             // A reload may start processes and wait for them, hence twice that.
             reload_cmd_timeout: Duration::from_secs(60),
@@ -79,7 +72,7 @@ impl Default for Defaults {
 }
 
 impl Defaults {
-    /// The prefix of a resource whose own one is `own`.
+    /// Combines the global prefix with a resource's `own` prefix.
     pub fn prefix_of(&self, own: &str) -> String {
         match (self.prefix.as_str(), self.prefix_rule) {
             ("", _) => own.to_owned(),
@@ -94,8 +87,8 @@ impl Defaults {
         }
     }
 
-    /// The longest wait that goes with a resource's own shortest. 1 s at least: nginx keeps the workers of each generation
-    /// alive until their connections end, so under churn one reload per second is what it bears.
+    /// The default `quiet_max` for a `quiet_min`. At least 1 s unless configured: nginx keeps old workers until their
+    /// connections close, so it tolerates about one reload per second.
     pub fn quiet_max_for(&self, quiet_min: Duration) -> Duration {
         self.quiet_max
             .map_or(Duration::from_secs(1).max(quiet_min * 4), |max| {

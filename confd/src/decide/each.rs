@@ -1,5 +1,5 @@
-//! Pure: One resource for each name below a path: which names there are, what the resource is for one of them, and which
-//! files of earlier names are left over. The book says whose a file is, so that what a crash left behind is found.
+//! Pure: Expands a `for_each` resource into one resource per name below a path, and finds the files of deleted names.
+//! The book records the owner of each file, so leftovers are found after a crash too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,23 +12,21 @@ use crate::decide::resource::{OnMissing, Resource};
 use crate::render::hash::ContentHash;
 use crate::render::tree::{Reader, Scope};
 
-/// What stands for the name in a resource.
+/// The placeholders for the name.
 pub const NAME: [&str; 2] = ["{{name}}", "{{ name }}"];
 
-/// A file that is made for a name, or was.
+/// A current or deleted name, and its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct One {
-    /// The name.
     pub name: String,
-    /// Its file.
     pub dest: PathBuf,
-    /// Whether the name is gone.
+    /// The name was deleted, or its file has moved.
     pub gone: bool,
-    /// Whether its end is for the guard to judge: with it more names are gone than may go at once.
+    /// The guard applies to this deletion, because too many names were deleted at once.
     pub guarded: bool,
 }
 
-/// True if a name stands in the text.
+/// Whether the text contains a [`NAME`] placeholder.
 pub fn is_open(text: &str) -> bool {
     NAME.iter().any(|name| text.contains(name))
 }
@@ -38,13 +36,14 @@ fn filled(text: &str, name: &str) -> String {
         .fold(text.to_owned(), |text, open| text.replace(open, name))
 }
 
-/// A name goes into paths and commands: letters, digits and `. _ - : @ +`, and no dot in front.
+/// Names are inserted into paths and commands, so only letters, digits and `. _ - : @ +` are allowed, and no leading
+/// `.` or `-`.
 fn is_fit(name: &str) -> bool {
     let fit = |letter: char| letter.is_alphanumeric() || "._-:@+".contains(letter);
     !name.is_empty() && !name.starts_with(['.', '-']) && name.chars().all(fit)
 }
 
-/// Where the names are looked for. A prefix that holds the name itself is not in front of it.
+/// The prefix under which names are listed. A prefix that contains the placeholder is not used.
 fn prefix(base: &Resource) -> &str {
     match is_open(&base.prefix) {
         true => "",
@@ -64,7 +63,7 @@ pub fn ranges(base: &Resource) -> Vec<KeyRange> {
     Scope::within(&base.space(), prefix(base), &keys).ranges()
 }
 
-/// The names there are, and those that are not fit for a file.
+/// Lists the names; returns the valid ones and the invalid ones.
 pub fn names(base: &Resource, snapshot: &Snapshot) -> (BTreeSet<String>, Vec<String>) {
     let Some(path) = &base.for_each else {
         return (BTreeSet::new(), Vec::new());
@@ -76,7 +75,7 @@ pub fn names(base: &Resource, snapshot: &Snapshot) -> (BTreeSet<String>, Vec<Str
     (fit.into_iter().collect(), unfit)
 }
 
-/// What is to be made of a resource, by the name of its parts: a file for each name, and what is left of others.
+/// Returns the items by resource name: one per current name, and one per leftover file.
 pub fn wanted(base: &Resource, snapshot: &Snapshot, book: &Book) -> BTreeMap<String, One> {
     let mut wanted = BTreeMap::new();
     for name in names(base, snapshot).0 {
@@ -98,7 +97,7 @@ pub fn wanted(base: &Resource, snapshot: &Snapshot, book: &Book) -> BTreeMap<Str
             continue;
         }
         let mut part = format!("{}/{name}", base.name);
-        // The name is still there, and its file stands elsewhere now.
+        // The name still exists, but its destination has changed.
         let moved = wanted.contains_key(&part);
         if moved {
             part = format!("{part} at {}", dest.display());
@@ -114,12 +113,12 @@ pub fn wanted(base: &Resource, snapshot: &Snapshot, book: &Book) -> BTreeMap<Str
     wanted
 }
 
-/// Whether more files are to go than the guard lets go at once. Each is what an upstream is in a single file.
+/// Whether more files would be deleted at once than the guard allows. Each file counts as one upstream.
 fn loses_too_many(base: &Resource, dests: &BTreeSet<PathBuf>, book: &Book) -> bool {
     let Some(guard) = base.guard else {
         return false;
     };
-    // What was emptied for an earlier name is gone already.
+    // A file that was emptied earlier does not count.
     let empty = Some(ContentHash::of(b""));
     let is_full = |dest: &Path| {
         book.record(dest)
@@ -130,7 +129,7 @@ fn loses_too_many(base: &Resource, dests: &BTreeSet<PathBuf>, book: &Book) -> bo
     !guard.lets_go(gone.len(), there.len() + gone.len())
 }
 
-/// The files that there are by the book, by the name of their parts, as far as they stand where they would be made now.
+/// Returns the items recorded in the book, by resource name, whose files still match `dest`.
 pub fn made(base: &Resource, book: &Book) -> BTreeMap<String, One> {
     let pattern = base.dest.to_string_lossy();
     let owned = book.owned_by(&base.name);
@@ -147,7 +146,7 @@ pub fn made(base: &Resource, book: &Book) -> BTreeMap<String, One> {
     .collect()
 }
 
-/// The resource for a name that stands for any, to be looked at without keys.
+/// Expands the resource with a dummy name, for checks that run without keys.
 pub fn sample(base: &Resource) -> Resource {
     const ANY: &str = "any";
     let one = One {
@@ -183,7 +182,7 @@ pub fn resource(base: &Resource, part: &str, one: &One) -> Resource {
     };
     made.vars.insert("each".to_owned(), one.name.clone().into());
     if one.gone {
-        // There is nothing to read, and nothing to judge but the loss of all.
+        // A deleted item reads no keys. Its guard, if any, only rejects the loss of all servers.
         made.keys.clear();
         made.guard = one.guarded.then_some(Guard::ALL);
         made.output_format = None;

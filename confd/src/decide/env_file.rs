@@ -1,10 +1,7 @@
-//! Pure: A file of environment variables, one on each line, as `docker run --env-file` reads it: `NAME=value`, where the value
-//! is all behind the first `=`, quotes included.
+//! Pure: Parses an environment file like `docker run --env-file` does: one `NAME=value` per line. The value is
+//! everything after the first `=`, including quotes.
 
-/// The variables, in order; of one that is there twice the last counts.
-///
-/// # Errors
-/// The first line that is none.
+/// Returns the variables in file order, so the last duplicate wins. Fails at the first invalid line.
 pub(crate) fn variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
     let lines = text.lines().enumerate();
     let said = lines.filter(|(_, line)| {
@@ -16,7 +13,7 @@ pub(crate) fn variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
         let pair = pair.filter(|(name, _)| !name.is_empty() && !name.contains(char::is_whitespace));
         // The line may hold a secret, so it is not shown.
         pair.filter(|(_, value)| !value.contains('\0'))
-            .ok_or_else(|| format!("line {} is no NAME=value", at + 1))
+            .ok_or_else(|| format!("line {} is not NAME=value", at + 1))
     })
     .collect()
 }
@@ -36,7 +33,7 @@ mod tests {
         ];
         assert_eq!(variables(text).unwrap(), pairs);
         for text in ["A=1\nHOST", "A=1\n=x", "A=1\nexport B=2", "A=1\nB=\0"] {
-            assert_eq!(variables(text).unwrap_err(), "line 2 is no NAME=value");
+            assert_eq!(variables(text).unwrap_err(), "line 2 is not NAME=value");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Pure: A rendered file must at least parse: `output_format` of a resource.
+//! Pure: Checks that rendered output parses as the resource's `output_format`.
+//! The check covers syntax only and needs no external program.
 
 mod haproxy;
 mod nginx;
@@ -7,35 +8,32 @@ use std::fmt;
 
 use crate::decide::env_file;
 
-/// A format that output can be held against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// JSON, one value.
     Json,
     /// YAML, any number of documents.
     Yaml,
-    /// TOML.
     Toml,
-    /// XML: tags that match, attributes that are whole. Not held against a schema.
+    /// XML: matching tags and well-formed attributes; no schema validation.
     Xml,
-    /// Blocks and directives of nginx. Not held against what they mean.
+    /// The block and directive structure of nginx.
     Nginx,
-    /// Sections and lines of haproxy. Not held against what they mean.
+    /// The section and line structure of haproxy.
     Haproxy,
     /// `NAME=value` on each line, as for `docker run --env-file`.
     Env,
 }
 
-/// The line of a fault, and what it is.
+/// Line number and message.
 type Fault = (usize, String);
 
 impl Format {
-    /// The names resources use, the fork's spellings among them.
+    /// Valid values of `output_format`, including the spellings of confd's fork.
     pub const NAMES: &'static [&'static str] = &[
         "json", "yaml", "yml", "toml", "xml", "nginx", "haproxy", "env",
     ];
 
-    /// The format of a name.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "json" => Some(Self::Json),
@@ -49,20 +47,14 @@ impl Format {
         }
     }
 
-    /// Whether the output is text, and parses.
-    ///
-    /// # Errors
-    /// As [`Format::check`].
+    /// Like [`Format::check`], and also requires UTF-8.
     pub fn check_bytes(self, output: &[u8]) -> Result<(), String> {
         let text = std::str::from_utf8(output);
         text.map_err(|_| format!("the output is not {self}: it is not UTF-8 text"))
             .and_then(|text| self.check(text))
     }
 
-    /// Whether the text parses.
-    ///
-    /// # Errors
-    /// What is wrong and where, one line.
+    /// Parses the text. The error is one line and includes the position.
     pub fn check(self, text: &str) -> Result<(), String> {
         let fault = |cause: &dyn fmt::Display| {
             let cause = cause.to_string();
@@ -108,14 +100,14 @@ impl fmt::Display for Format {
             Self::Yaml => "YAML",
             Self::Toml => "TOML",
             Self::Xml => "XML",
-            Self::Nginx => "a configuration of nginx",
-            Self::Haproxy => "a configuration of haproxy",
-            Self::Env => "an environment",
+            Self::Nginx => "a valid nginx configuration",
+            Self::Haproxy => "a valid haproxy configuration",
+            Self::Env => "a valid environment file",
         })
     }
 }
 
-/// Reads all of it; line and cause of the first fault.
+/// Checks that the text is well-formed XML.
 fn xml(text: &str) -> Result<(), Fault> {
     use quick_xml::events::Event;
     let mut reader = quick_xml::Reader::from_str(text);
@@ -142,7 +134,7 @@ fn xml(text: &str) -> Result<(), Fault> {
             Ok(Event::Start(tag) | Event::Empty(tag))
                 if tag.attributes().any(|attribute| attribute.is_err()) =>
             {
-                return Err((line(&reader), "an attribute is not whole".to_owned()));
+                return Err((line(&reader), "malformed attribute".to_owned()));
             }
             Ok(Event::Start(_)) => {
                 roots += usize::from(depth == 0);
@@ -184,13 +176,17 @@ mod tests {
             (
                 "nginx",
                 "events {",
-                Some("is not a configuration of nginx: events is not closed in line 1"),
+                Some("is not a valid nginx configuration: events is not closed in line 1"),
             ),
             ("haproxy", "global\n", None),
             ("haproxy", "healthcheck web\n  type httpchk\n", None),
             ("env", "A=1\n", None),
-            ("env", "A=1\nexport B=2\n", Some("line 2 is no NAME=value")),
-            ("haproxy", "bind :80\n", Some("in no section in line 1")),
+            ("env", "A=1\nexport B=2\n", Some("line 2 is not NAME=value")),
+            (
+                "haproxy",
+                "bind :80\n",
+                Some("outside any section in line 1"),
+            ),
         ];
         for (name, text, expected) in table {
             let result = Format::named(name).unwrap().check(text);

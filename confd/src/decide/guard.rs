@@ -1,38 +1,38 @@
-//! Pure: Refuses a file in which a group of servers would lose all, or too many, at once: what looks like a mass death is
-//! nearly always a registry, a network or a key prefix that is gone for a moment, while the servers serve on.
+//! Pure: Rejects a file in which a group loses too many servers at once. Such a loss nearly always means that a
+//! registry, a network or a key prefix is briefly unavailable while the servers are still healthy.
 //!
-//! Groups are what nginx calls `upstream` and haproxy `backend` or `listen`; a server is a `server` line in one, unless it
-//! says that nobody is to be sent there (`down` in nginx, `disabled` in haproxy).
+//! A group is an nginx `upstream`, or a haproxy `backend` or `listen`. Each of its `server` lines counts, unless it is
+//! marked `down` (nginx) or `disabled` (haproxy).
 
 use std::collections::BTreeMap;
 
 /// How much a group may lose at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard {
-    /// Largest share that may go at once, in percent. With 100 a group may lose all but its last.
+    /// Largest share of a group's servers that may be removed at once. With 100, only `keep_min` applies.
     pub lose_max_percent: u8,
-    /// A group that shrinks keeps at least so many. At least 1.
+    /// A shrinking group must keep this many servers. At least 1.
     pub keep_min: usize,
-    /// Largest share of the groups that may go whole at once, in percent, but never all of them. `None`: a group that goes
-    /// has lost all its servers, which is refused.
+    /// Largest share of the groups that may be removed at once; removing all is never allowed. With `None`, a removed
+    /// group counts as losing all its servers, which is rejected.
     pub gone_max_percent: Option<u8>,
 }
 
 impl Guard {
-    /// Refuses the loss of all.
+    /// Rejects only the loss of all servers of a group.
     pub const ALL: Self = Self {
         lose_max_percent: 100,
         keep_min: 1,
         gone_max_percent: None,
     };
 
-    /// Whether so many of all groups may go whole at once.
+    /// Whether `gone` out of `all` groups may be removed at once.
     pub fn lets_go(&self, gone: usize, all: usize) -> bool {
         let share = self.gone_max_percent.map_or(0, usize::from);
         gone == 0 || gone < all && gone * 100 <= all * share
     }
 
-    /// What is in the way of the new text; `None` if nothing is.
+    /// Returns the reason to reject the new text, if there is one.
     pub fn objection(&self, old: &str, new: &str) -> Option<String> {
         let (then, now) = (groups(old), groups(new));
         if self.gone_max_percent.is_some() {
@@ -41,13 +41,15 @@ impl Guard {
                 then.keys().filter(|name| !now.contains_key(*name)).count(),
             );
             if !self.lets_go(gone, all) {
-                return Some(format!("{gone} of its {all} upstreams would go at once"));
+                return Some(format!(
+                    "{gone} of its {all} upstreams would be removed at once"
+                ));
             }
         }
         then.into_iter().find_map(|(group, before)| {
             let after = now.get(&group).copied().unwrap_or_default();
             if after == 0 && self.gone_max_percent.is_some() {
-                // Judged above.
+                // Removed groups were checked above.
                 return None;
             }
             let lost = before.saturating_sub(after);
@@ -197,7 +199,7 @@ mod tests {
         let objection = guard(50).objection(&file(&all, 1), "");
         assert_eq!(
             objection.as_deref(),
-            Some("4 of its 4 upstreams would go at once")
+            Some("4 of its 4 upstreams would be removed at once")
         );
         assert_eq!(guard(50).objection("", &file(&all, 1)), None);
     }

@@ -1,5 +1,5 @@
-//! Pure: One render of one resource: a window on a snapshot, its compiled template, and the format that the text must
-//! have.
+//! Pure: Renders one resource: runs its compiled template on its part of a snapshot, inserts the config hash and checks
+//! `output_format`.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use crate::render::engine::{Globals, Template};
 use crate::render::hash::{ContentHash, HASH_PLACE};
 use crate::render::tree::Reader;
 
-/// Digits of a hash in a file: 128 bits, enough that no two files have the same.
+/// Hex digits of the config hash. 128 bits rule out collisions.
 const HASH_DIGITS: usize = 32;
 
-/// Puts the hash of the text where the template wants it: whatever else changes in the file, the hash does.
+/// Replaces each `config_hash()` placeholder with the hash of the text.
 fn hashed(text: Vec<u8>) -> Vec<u8> {
-    // The place begins with a zero byte, which hardly any file has and which is quick to look for.
+    // The placeholder starts with a NUL byte, which is rare in files and fast to search for.
     if !text.contains(&0) {
         return text;
     }
@@ -40,12 +40,12 @@ fn hashed(text: Vec<u8>) -> Vec<u8> {
     out
 }
 
-/// Whether this looks like a hash in a file.
+/// Whether the text has the form of a config hash.
 pub(crate) fn is_hash(text: &str) -> bool {
     text.len() == HASH_DIGITS && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
-/// Renders a resource from a snapshot; `globals` are those of the machine, without the resource's `vars`.
+/// Renders a resource from a snapshot. `globals` describe the host; the resource's `vars` are added here.
 pub fn render(
     resource: &Resource,
     template: &dyn Template,
@@ -65,14 +65,16 @@ pub fn render(
         .iter()
         .find(|path| rendered.reads.looks_below(path))
     {
-        // Tried again like a render that asked the machine: the right may arrive without any key.
+        // Retry like a render that depends on the host: the permission may be granted without any key changing.
         rendered.reads.machine();
         result = Err(Fault {
             message: format!(
                 "template {} reads below {path}, which may not be listed",
                 resource.src
             ),
-            hint: Some("give the token the right to list it, or use --accept-partial".to_owned()),
+            hint: Some(
+                "grant the token permission to list that path, or use --accept-partial".to_owned(),
+            ),
         });
     }
     let result = result.and_then(|text| {

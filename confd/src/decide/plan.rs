@@ -1,9 +1,9 @@
-//! Pure: What stands between a destination and what it should be: desired, applied, reloaded.
+//! Pure: The book: a persistent record, per destination, of the content that was applied and reloaded.
 //!
-//! A record per destination is kept over restarts. Its rule: `applied` is written, and `reloaded` cleared, *before* the
-//! file is replaced; `reloaded` is written after the reload succeeded. So whatever step a crash falls between, the next
-//! start sees either a file that is not the desired one (replace it) or a reload that is not proven (do it again; a
-//! reload too many is harmless, one too few leaves a service on old configuration for good).
+//! `applied` is written and `reloaded` cleared *before* the file is replaced; `reloaded` is written after the reload
+//! succeeds. After a crash at any step, confd therefore finds either an outdated file, which it replaces, or an
+//! unconfirmed reload, which it repeats. An extra reload is harmless; a missed one would leave the service on its old
+//! configuration.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,69 +12,64 @@ use serde::{Deserialize, Serialize};
 
 use crate::render::hash::ContentHash;
 
-/// What is known about one destination.
+/// The persistent state of one destination.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// Content that was, or was about to be, put in place last.
     pub applied: Option<ContentHash>,
-    /// Content the service is proven to run on. `None` while that is unknown.
+    /// Content that the service is confirmed to run on; `None` while that is unknown.
     pub reloaded: Option<ContentHash>,
     /// Revision the applied content was rendered at.
     pub revision: i64,
-    /// Times content was put in place; numbers the generations.
+    /// Number of replacements so far, which is also the newest generation number.
     pub generation: u64,
-    /// Content the service was proven to run on, the newest last; what can be gone back to.
+    /// Rollback targets: content that the service was confirmed to run on, newest last.
     #[serde(default)]
     pub good: Vec<Generation>,
-    /// Content that was taken back because the service did not take it; not applied again.
+    /// Content that was rolled back and must not be applied again.
     #[serde(default)]
     pub bad: Option<ContentHash>,
-    /// The version of the resource that gave it: what another gives may be good.
+    /// The resource version that produced `bad`. Another version may try the same content again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bad_by: Option<ContentHash>,
-    /// Which resource made the file, and for which name, if it makes one for each.
+    /// Set for a file of a `for_each` resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
 }
 
-/// A resource that makes a file for each name, and the name.
+/// The `for_each` resource and the name that a file was created for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
-    /// Name of the resource.
     pub resource: String,
-    /// The name the file is for.
     pub name: String,
 }
 
-/// Passes that failed since the last good one.
+/// The failed passes since the last successful one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trials {
-    /// How many.
     pub failed: u32,
-    /// The content that they tried to apply; `None` where there was no text.
+    /// The content that they tried to apply; `None` if rendering failed.
     pub content: Option<ContentHash>,
 }
 
-/// Content that once was proven.
+/// Content that the service once ran on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Generation {
-    /// Its number; 0 for what was there before us.
+    /// 0 for the file that existed before confd first replaced it.
     pub number: u64,
-    /// The content.
     pub hash: ContentHash,
-    /// Revision it was rendered at; 0 for what was there before us.
+    /// Revision that it was rendered at; 0 for the original file.
     pub revision: i64,
 }
 
-/// Generations that can be gone back to. 10: more than anybody goes back by hand, and a copy of each is kept.
+/// Generations kept for rollback. 10 is more than a manual rollback needs, and each costs a copy on disk.
 const GENERATIONS_MAX: usize = 10;
 
 /// What to do for one destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plan {
-    /// All is as it should be.
     Nothing,
-    /// The file is right, but the service is not proven to run on it.
+    /// The file is up to date, but its reload is unconfirmed.
     Reload,
     /// Check, replace, reload.
     Replace,
@@ -83,39 +78,36 @@ pub enum Plan {
 /// Records of all destinations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Book {
-    /// Moves with every change; a writer drops older versions.
+    /// Increases with every change, so that the writer can skip outdated copies.
     #[serde(default)]
     version: u64,
     #[serde(default)]
     records: BTreeMap<PathBuf, Record>,
-    /// Of destinations that are not as they shall be. No part of the records: who was only tried has none.
+    /// Failure counts. Separate from `records`, because a failed attempt must not create a record.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     trials: BTreeMap<PathBuf, Trials>,
 }
 
 impl Book {
-    /// Reads a book; anything unreadable counts as an empty one, which costs at most a reload too few after the machine
-    /// itself crashed (then the service started anew and read the file that is there).
+    /// Parses a book; invalid input gives an empty one. That can lose a reload only after a host crash, when the
+    /// service has restarted and read the current file anyway.
     pub fn from_json(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
     }
 
-    /// The book as text.
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default()
     }
 
-    /// Version of this state of the book.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// The record of a destination.
     pub fn record(&self, dest: &Path) -> Option<&Record> {
         self.records.get(dest)
     }
 
-    /// The file is this resource's. Returns false if that was known already.
+    /// Records the file's owner. Returns whether the book changed.
     pub fn own(&mut self, dest: &Path, owner: &Owner) -> bool {
         let record = self.records.entry(dest.to_owned()).or_default();
         if record.owner.as_ref() == Some(owner) {
@@ -126,12 +118,11 @@ impl Book {
         true
     }
 
-    /// What was tried in vain.
     pub fn trials(&self, dest: &Path) -> Trials {
         self.trials.get(dest).copied().unwrap_or_default()
     }
 
-    /// So much was tried in vain. Returns false if that was known already.
+    /// Records the failure count. Returns whether the book changed.
     pub fn tried(&mut self, dest: &Path, trials: Trials) -> bool {
         if self.trials(dest) == trials {
             return false;
@@ -144,7 +135,7 @@ impl Book {
         true
     }
 
-    /// The files of a resource that makes one for each name, and their names.
+    /// The files of a `for_each` resource, with their names.
     pub fn owned_by<'a>(&'a self, resource: &'a str) -> impl Iterator<Item = (&'a Path, &'a str)> {
         self.records.iter().filter_map(move |(dest, record)| {
             let owner = record.owner.as_ref()?;
@@ -152,7 +143,7 @@ impl Book {
         })
     }
 
-    /// There is no such file any more.
+    /// Forgets a deleted file.
     pub fn forget(&mut self, dest: &Path) {
         let was_tried = self.trials.remove(dest).is_some();
         if self.records.remove(dest).is_some() || was_tried {
@@ -175,7 +166,7 @@ impl Book {
         }
     }
 
-    /// The file is about to be replaced.
+    /// Records that the file is about to be replaced.
     pub fn begin(&mut self, dest: &Path, desired: ContentHash, revision: i64) {
         self.version += 1;
         let record = self.records.entry(dest.to_owned()).or_default();
@@ -185,7 +176,7 @@ impl Book {
         record.generation += 1;
     }
 
-    /// What stood there before the first replacement counts as good: the service ran on it as far as anybody knows.
+    /// Records the file from before the first replacement as generation 0, assuming that the service ran on it.
     pub fn found(&mut self, dest: &Path, content: ContentHash) {
         let record = self.records.entry(dest.to_owned()).or_default();
         if record.good.is_empty() {
@@ -198,13 +189,13 @@ impl Book {
         }
     }
 
-    /// Whether any content is known that can be gone back to.
+    /// Whether a rollback target exists.
     pub fn has_good(&self, dest: &Path) -> bool {
         self.record(dest)
             .is_some_and(|record| !record.good.is_empty())
     }
 
-    /// The service runs on this content, or there is no service to tell. Returns false if that was known already.
+    /// Records that the service, if there is one, runs on this content. Returns whether the book changed.
     pub fn settle(&mut self, dest: &Path, content: ContentHash, revision: i64) -> bool {
         let record = self.records.entry(dest.to_owned()).or_default();
         let settled = (Some(content), Some(content), None);
@@ -225,14 +216,14 @@ impl Book {
         true
     }
 
-    /// No copy of this content is kept, so it cannot be gone back to.
+    /// Removes content from the rollback targets, because no copy of it is kept.
     pub fn has_no_copy(&mut self, dest: &Path, content: ContentHash) {
         if let Some(record) = self.records.get_mut(dest) {
             record.good.retain(|good| good.hash != content);
         }
     }
 
-    /// The newest content that the service was proven to run on, other than this.
+    /// The newest rollback target that differs from `other_than`.
     pub fn last_good(&self, dest: &Path, other_than: ContentHash) -> Option<Generation> {
         let good = &self.records.get(dest)?.good;
         good.iter()
@@ -241,11 +232,8 @@ impl Book {
             .copied()
     }
 
-    /// What is not wanted any more, and what to put in its place: the generation of this number, or the newest that does
-    /// not stand there. What was taken back before stays unwanted, for it is what the keys give.
-    ///
-    /// # Errors
-    /// Why there is none.
+    /// Plans a manual rollback to generation `to`, or to the newest one that is not in place. Returns the content to
+    /// mark bad, and the target. Content that is already bad stays bad, because the keys still produce it.
     pub fn way_back(
         &self,
         dest: &Path,
@@ -253,7 +241,7 @@ impl Book {
     ) -> Result<(ContentHash, Generation), String> {
         let record = self.records.get(dest);
         let there = record.and_then(|record| Some((record, record.applied?)));
-        let (record, there) = there.ok_or("nothing was put in place yet")?;
+        let (record, there) = there.ok_or("no generation has been applied yet")?;
         let other = |good: &&Generation| good.hash != there;
         let mut good = record.good.iter().rev();
         let found = match to {
@@ -262,7 +250,9 @@ impl Book {
         };
         match found {
             None => Err("there is no such generation".to_owned()),
-            Some(good) if good.hash == there => Err("it is in place already".to_owned()),
+            Some(good) if good.hash == there => {
+                Err("that generation is already in place".to_owned())
+            }
             Some(good) => {
                 let unwanted = record.bad.filter(|bad| *bad != good.hash);
                 Ok((unwanted.unwrap_or(there), *good))
@@ -270,15 +260,15 @@ impl Book {
         }
     }
 
-    /// The service does not run on `bad`, which it did not take or which a person took back, but on `good` again. What a
-    /// person took back can be gone back to.
+    /// Records that the service runs on `good` again instead of `bad`. If `restorable`, `bad` remains a rollback
+    /// target.
     pub fn roll_back(&mut self, dest: &Path, bad: ContentHash, good: Generation, by_hand: bool) {
         let record = self.records.entry(dest.to_owned()).or_default();
         record.applied = Some(good.hash);
         record.reloaded = Some(good.hash);
         record.revision = good.revision;
         record.bad = Some(bad);
-        // The last one is what is gone back to next.
+        // Move `good` to the end, which makes it the next rollback target.
         record
             .good
             .retain(|one| one.hash != good.hash && (by_hand || one.hash != bad));
@@ -286,7 +276,7 @@ impl Book {
         self.version += 1;
     }
 
-    /// What is unwanted came from this version of the resource.
+    /// Records the resource version that produced the bad content.
     pub fn blame(&mut self, dest: &Path, version: ContentHash) {
         if let Some(record) = self.records.get_mut(dest) {
             record.bad_by = Some(version);
@@ -294,7 +284,7 @@ impl Book {
         }
     }
 
-    /// The resource has this version now, which may have changed while nobody looked.
+    /// Clears the bad mark if another version set it; the resource may have been edited while confd was not running.
     pub fn forgive_others(&mut self, dest: &Path, version: ContentHash) {
         let blamed = self.record(dest).and_then(|record| record.bad_by);
         if blamed.is_some_and(|blamed| blamed != version) {
@@ -302,7 +292,7 @@ impl Book {
         }
     }
 
-    /// The service may run on something else than what is in place.
+    /// Marks the reload as unconfirmed: the service may not run on the file that is in place.
     pub fn doubt(&mut self, dest: &Path) {
         if let Some(record) = self.records.get_mut(dest)
             && record.reloaded.take().is_some()
@@ -311,14 +301,14 @@ impl Book {
         }
     }
 
-    /// Whether this content was taken back and nothing has changed since.
+    /// Whether this content was rolled back and is still marked bad.
     pub fn is_bad(&self, dest: &Path, content: ContentHash) -> bool {
         self.records
             .get(dest)
             .is_some_and(|record| record.bad == Some(content))
     }
 
-    /// The template or the resource changed: what was bad may be good now.
+    /// Allows the bad content to be tried again, for example after the template or resource changed.
     pub fn forgive(&mut self, dest: &Path) {
         if let Some(record) = self.records.get_mut(dest)
             && record.bad.take().is_some()
@@ -327,7 +317,7 @@ impl Book {
         }
     }
 
-    /// Everything that may be gone back to.
+    /// The rollback targets of all destinations.
     pub fn kept(&self) -> impl Iterator<Item = ContentHash> {
         self.records
             .values()

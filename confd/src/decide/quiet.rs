@@ -1,5 +1,5 @@
-//! Pure: Joins bursts of changes: the first one after a quiet time is rendered at once, what follows waits until nothing
-//! has come for a while, but never longer than a maximum.
+//! Pure: Debounces changes. The first change after an idle period is rendered at once. Later changes wait for a pause,
+//! but never longer than a maximum.
 //!
 //! ```text
 //!   changes   x xx x                 x x x x x x x x x x x x x x x x
@@ -15,17 +15,17 @@ use std::time::Duration;
 
 use store_client::backoff::Backoff;
 
-/// 1 s: changes further apart than that are no churn. A reload takes a tenth of it.
+/// Changes further apart than this do not count as churn. 1 s is about ten times the duration of a reload.
 const CHURN_MAX: Duration = Duration::from_secs(1);
 
 /// A window of changes that become one pass.
 #[derive(Debug, Clone)]
 pub(crate) struct Quiet {
-    /// Wait of the first change after a quiet time.
+    /// Delay of the first change after an idle period.
     first: Duration,
     min: Duration,
     max: Duration,
-    /// The wait in force: `first`, or between `min` and `max`.
+    /// The current delay: `first`, or between `min` and `max`.
     current: Duration,
     /// First and last change of the open window.
     open: Option<(Duration, Duration)>,
@@ -44,7 +44,7 @@ impl Quiet {
         }
     }
 
-    /// A change came.
+    /// Records a change.
     pub(crate) fn note(&mut self, now: Duration) {
         match &mut self.open {
             Some((_, last)) => *last = now,
@@ -69,7 +69,7 @@ impl Quiet {
             .map(|(first, last)| (last + self.current).min(first + self.max))
     }
 
-    /// The pass begins: the window is closed.
+    /// Closes the window when a pass starts.
     pub(crate) fn fire(&mut self, now: Duration) {
         if self.open.take().is_some() {
             self.fired = Some(now);
@@ -77,7 +77,7 @@ impl Quiet {
     }
 }
 
-/// Spreads over a span of time what many agents hear at the same moment.
+/// A random delay that keeps agents from all reacting to a change at the same time.
 #[derive(Debug, Clone)]
 pub(crate) struct Spread {
     span: Duration,
@@ -87,24 +87,22 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    /// Agents and resources with other seeds wait another time.
     pub(crate) fn new(seed: u64, span: Duration) -> Self {
         let mut spread = Self {
             span,
             wait: Duration::ZERO,
-            // Its delays lie in the upper half of a step: the span above the span.
+            // A backoff delay lies in the upper half of its step, here between `max` and twice `max`.
             chance: Backoff::new(span * 2, span * 2, seed),
         };
         spread.draw();
         spread
     }
 
-    /// Time to wait.
     pub(crate) fn wait(&self) -> Duration {
         self.wait
     }
 
-    /// Another time for the next one.
+    /// Draws a new delay.
     pub(crate) fn draw(&mut self) {
         let delay = self.chance.delay();
         self.wait = delay.saturating_sub(self.span).min(self.span);

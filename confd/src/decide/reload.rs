@@ -1,5 +1,5 @@
-//! Pure: How a service is made to read its new file, where a shell command says less than a driver knows: whom to tell,
-//! how, and what proves that it was taken. The deciding parts of nginx and haproxy stand below, the doing in `drivers.rs`.
+//! Pure: Reload drivers: built-in ways to reload a service and to confirm that it accepted the new file. The submodules
+//! hold the logic for nginx and haproxy; `deliver/drivers.rs` performs the I/O.
 
 pub mod haproxy;
 pub mod master;
@@ -11,18 +11,16 @@ use std::time::Duration;
 /// A way to make a service read its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Driver {
-    /// A signal to the process whose number stands in a file.
+    /// Sends a signal to the process named in a PID file.
     Signal {
-        /// Where its number stands.
         pid_file: PathBuf,
         /// Name without `SIG`.
         signal: String,
-        /// Whether all is well when there is no such file: a service that starts later reads the new one by itself.
+        /// A missing PID file counts as success: a service that starts later reads the new file anyway.
         may_be_absent: bool,
     },
     /// `systemctl <action> <unit>`, and the unit must be active afterwards.
     Systemd {
-        /// The unit.
         unit: String,
         /// `reload`, `restart`, `try-restart` or `reload-or-restart`.
         action: String,
@@ -31,21 +29,15 @@ pub enum Driver {
     Docker {
         /// `name` or `name=value`.
         label: String,
-        /// What becomes of them.
         action: DockerAction,
         /// The engine's socket.
         socket: PathBuf,
     },
-    /// A request that must be answered with a status of 200 to 299.
-    Http {
-        /// Where to.
-        url: String,
-        /// The method.
-        method: String,
-    },
-    /// nginx: its own check, the signal, and workers of a new generation as proof.
+    /// Sends an HTTP request, which must return a 2xx status.
+    Http { url: String, method: String },
+    /// Runs `nginx -t`, signals the master and waits for new workers.
     Nginx(NginxSettings),
-    /// haproxy in master-worker mode, told over its master socket.
+    /// Reloads haproxy in master-worker mode through its master socket.
     HaproxyMaster {
         /// The master's socket (`-S`).
         socket: PathBuf,
@@ -60,31 +52,28 @@ pub enum Driver {
     },
 }
 
-/// How to find nginx.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NginxSettings {
-    /// Where the master's number stands.
+    /// PID file of the master process.
     pub pid_file: PathBuf,
-    /// How it is called, with the flags it was started with; its check adds `-t`.
+    /// The nginx command with the flags that it was started with; the check appends `-t`.
     pub command: String,
-    /// Longest until workers of the new generation are there. nginx tells nobody that it refused: this wait does.
+    /// Time to wait for new workers. nginx does not report a rejected configuration, so this timeout detects it.
     pub proof_timeout: Duration,
     /// Whether confd retires the old workers as soon as the new ones run, 100 ms before the master would, and runs the check only
     /// if they do not appear.
     pub is_fast: bool,
 }
 
-/// What becomes of containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DockerAction {
     /// A signal, its name without `SIG`.
     Signal(String),
-    /// Stopped and started.
     Restart,
 }
 
 impl Driver {
-    /// The names resources use.
+    /// Valid values of `reload.driver`.
     pub const NAMES: &'static [&'static str] = &[
         "signal",
         "systemd",
@@ -95,7 +84,7 @@ impl Driver {
         "haproxy_runtime",
     ];
 
-    /// Whether it needs what the service runs on now, to find out what is to be told.
+    /// Whether the driver needs the running configuration to compute a diff.
     pub fn compares(&self) -> bool {
         matches!(self, Self::HaproxyRuntime { .. })
     }

@@ -31,22 +31,22 @@ use crate::render::engine::EngineName;
 use crate::render::hash::ContentHash;
 use crate::render::tree::Scope;
 
-/// One file to keep.
+/// A managed file, or a set of files.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Resource {
     /// Name of the resource file without its extension; identifies it in status and logs.
     pub name: String,
     /// Template, relative to the template directory.
     pub src: String,
-    /// Language of the template; `None` lets its extension say.
+    /// Template language; `None` derives it from the file extension.
     pub engine: Option<EngineName>,
-    /// File to write. Absolute. Of a set the first one, which also names it in the book.
+    /// Absolute path of the file to write. For a set, the first file, which also identifies the set in the book.
     pub dest: PathBuf,
-    /// The files of a set, each with what it has for itself; empty for a single file.
+    /// The files of a set, each with its own settings; empty for a single file.
     pub files: Vec<Resource>,
-    /// Where its keys come from, the later over the earlier; empty for where those of all come from.
+    /// The resource's backends; later ones override earlier ones. Empty means the global backend.
     pub layers: Vec<Layer>,
-    /// Paths (behind the prefix) that the template may read.
+    /// Paths, relative to the prefix, that the template may read.
     pub keys: Vec<String>,
     /// Prefix of all keys, stripped for the template. Empty or like `/production`.
     pub prefix: String,
@@ -58,62 +58,59 @@ pub struct Resource {
     pub group: Option<Account>,
     /// Shell command that checks the staged file before it replaces the old one.
     pub check_cmd: Option<String>,
-    /// Text of a whole configuration that takes in the staged file `{{src}}`; `check_cmd` sees it as `{{wrap}}`.
+    /// A complete configuration that includes the staged file `{{src}}`; `check_cmd` gets its path as `{{wrap}}`.
     pub check_wrap: Option<String>,
     /// Shell command that makes the service read the new file.
     pub reload_cmd: Option<String>,
-    /// How the service is made to read the new file, if not by `reload_cmd`.
+    /// Built-in alternative to `reload_cmd`.
     pub reload: Option<Driver>,
     /// Shell command that proves that the service runs on the new file.
     pub verify_cmd: Option<String>,
-    /// Address that answers with a status of 200 to 299 when the service runs on the new file.
+    /// URL that returns a 2xx status when the service runs on the new file.
     pub verify_url: Option<String>,
-    /// Address that answers with the hash that stands in the file the service runs on, see [`crate::decide::output`].
+    /// URL that returns the config hash of the file that the service runs on, see [`crate::decide::output`].
     pub verify_hash: Option<String>,
-    /// Whether content that the service did not take is taken back.
+    /// Whether rejected content is rolled back.
     pub rollback: bool,
-    /// Longest `check_cmd` may run.
     pub check_cmd_timeout: Duration,
-    /// Longest `reload_cmd` and `verify_cmd` may run, each.
+    /// Applies separately to `reload_cmd` and `verify_cmd`.
     pub reload_cmd_timeout: Duration,
-    /// Time that the first change after a quiet time waits: none, unless a `quiet_min` was given.
+    /// Delay of the first change after an idle period; zero unless `quiet_min` was set.
     pub quiet_first: Duration,
-    /// Time to wait for more changes after a further one; 0 renders at once.
+    /// Time to wait for more changes after each later change; 0 renders at once.
     pub quiet_min: Duration,
-    /// Longest a change waits. Invariant: at least `quiet_min`.
+    /// Maximum delay of a change. Invariant: at least `quiet_min`.
     pub quiet_max: Duration,
-    /// A change waits up to this much longer, each time and on each host another part of it.
+    /// Upper bound of an additional random delay, which differs per pass and per host.
     pub splay: Duration,
-    /// Shortest time between two reloads; what changes meanwhile waits for its end and goes into one.
+    /// Minimum time between two reloads. Changes during the interval are combined into one reload at its end.
     pub min_reload_interval: Duration,
-    /// The path below which each name has a file of its own; `dest` holds `{{name}}` then, see [`crate::decide::each`].
+    /// Creates one file per name below this path; `dest` must contain `{{name}}`. See [`crate::decide::each`].
     pub for_each: Option<String>,
-    /// What becomes of the file of a name that is gone.
     pub on_missing: OnMissing,
-    /// Which resource this one was made of, and for which name.
+    /// The `for_each` resource and the name that this resource was expanded from.
     pub owner_of: Option<Owner>,
-    /// The name is gone: what is left of its file is to go as well.
+    /// The `for_each` name was deleted, so `on_missing` applies to the file.
     pub gone: bool,
-    /// What a group of servers may lose at once.
+    /// Limits how many servers a group may lose at once.
     pub guard: Option<Guard>,
-    /// What becomes of a file whose template reads a key that does not exist.
     pub missing_keys: MissingKeys,
-    /// What the rendered text must parse as.
+    /// The format that the rendered text must parse as.
     pub output_format: Option<Format>,
     /// Lines that hold only block tags leave nothing in the output.
     pub trim_blocks: bool,
-    /// Free values the template sees as `vars`.
+    /// User-defined values, available to the template as `vars`.
     pub vars: Map<String, Value>,
-    /// Read from TOML, the original's form: what it lets pass is a warning here.
+    /// The resource is in confd's TOML format, so mistakes that confd tolerates are only warnings.
     pub lenient: bool,
-    /// `keys` are beginnings of keys, so that `/a` also means `/ab`: so the original reads variables and files.
+    /// `keys` are string prefixes, so `/a` also matches `/ab`, as in confd's env and file backends.
     pub by_beginning: bool,
-    /// What is accepted but probably not meant, one line each.
+    /// Settings that are accepted but probably mistakes, one line each.
     pub warnings: Vec<String>,
 }
 
 impl Resource {
-    /// Its files, each as a resource: those of a set, or itself.
+    /// The files of a set, or the resource itself if it is a single file.
     pub fn parts(&self) -> &[Self] {
         match self.files.is_empty() {
             true => std::slice::from_ref(self),
@@ -126,13 +123,13 @@ impl Resource {
         !self.files.is_empty()
     }
 
-    /// Whether something must accept what is staged.
+    /// Whether the resource or one of its files has a `check_cmd`.
     pub fn is_checked(&self) -> bool {
         let whole = std::iter::once(self);
         whole.chain(&self.files).any(|one| one.check_cmd.is_some())
     }
 
-    /// The space of keys that its backends fill, see [`Scope::within`].
+    /// The namespace that holds the keys of its backends, see [`Scope::within`].
     pub fn space(&self) -> String {
         if self.layers.is_empty() {
             return String::new();
@@ -142,7 +139,7 @@ impl Resource {
         format!("({})", names.join(","))
     }
 
-    /// What it sees.
+    /// The keys that the template may read.
     pub fn scope(&self) -> Scope {
         let space = self.space();
         match self.by_beginning {
@@ -151,18 +148,17 @@ impl Resource {
         }
     }
 
-    /// Whether there shall be no file.
+    /// Whether the file must be deleted.
     pub fn is_removed(&self) -> bool {
         self.gone && self.on_missing == OnMissing::Delete
     }
 
-    /// Whether there is a service to be told of a new file.
     pub fn is_told(&self) -> bool {
         self.reload_cmd.is_some() || self.reload.is_some()
     }
 
-    /// How its service is told, where others that tell it so are told of by the same reload. What depends on the file by
-    /// itself has no other.
+    /// Identifies the reload group: resources with the same driver or command share one reload. A reload that depends
+    /// on the individual file has no group.
     pub fn group(&self) -> Option<String> {
         match (&self.reload, &self.reload_cmd) {
             (Some(driver), _) if driver.compares() => None,
@@ -172,28 +168,27 @@ impl Resource {
         }
     }
 
-    /// Whether there is a proof that the service runs on the file, beside that it was told.
     pub fn is_verified(&self) -> bool {
         self.verify_cmd.is_some() || self.verify_url.is_some() || self.verify_hash.is_some()
     }
 
-    /// Whether there is a service whose state must be proven.
+    /// Whether the resource reloads or verifies a service.
     pub fn is_served(&self) -> bool {
         self.is_told() || self.is_verified()
     }
 }
 
-/// A backend of a resource's own.
+/// A backend that a resource selects.
 #[derive(Clone, PartialEq)]
 pub enum Layer {
-    /// One of those that `confd.toml` names.
+    /// Refers to a backend defined in `confd.toml`.
     Named(String),
-    /// One with settings of its own, as in `confd.toml`.
+    /// Inline settings, with the same keys as in `confd.toml`.
     Own(Map<String, Value>),
 }
 
 impl Layer {
-    /// A name that no other has.
+    /// A unique name for the backend.
     pub fn name(&self) -> String {
         match self {
             Self::Named(name) => name.clone(),
@@ -213,32 +208,31 @@ impl std::fmt::Debug for Layer {
     }
 }
 
-/// What becomes of the file of a name that is gone.
+/// The action for the file of a deleted `for_each` name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum OnMissing {
-    /// It goes, and the service is told.
+    /// Delete the file and reload the service.
     #[default]
     Delete,
-    /// It is emptied, and the service is told.
+    /// Empty the file and reload the service.
     Empty,
-    /// It stays.
+    /// Leave the file unchanged.
     Keep,
 }
 
-/// What a key that does not exist comes to, where the template says nothing itself.
+/// The policy for a missing key when the template gives no default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum MissingKeys {
-    /// A fault: the file stays as it is, and is told to be stale.
+    /// Fail the render: the file is unchanged and reported as stale.
     #[default]
     Fail,
-    /// No fault: the file stays as it is until the key exists.
+    /// Leave the file unchanged until the key exists, without an error.
     Keep,
-    /// This value.
+    /// Use this value.
     Default(String),
 }
 
 impl MissingKeys {
-    /// The value, if there is one.
     pub fn value(&self) -> Option<&str> {
         match self {
             Self::Default(text) => Some(text),
@@ -250,7 +244,6 @@ impl MissingKeys {
 /// A user or group, by name or number. Names are looked up when a file is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Account {
-    /// Numeric id.
     Id(u32),
     /// Name in the system's account files.
     Name(String),
@@ -262,9 +255,7 @@ pub enum Account {
 pub struct ResourceError {
     /// `file`, `file:line` or `file:line:column`.
     pub place: String,
-    /// What is wrong.
     pub message: String,
-    /// What to do about it.
     pub hint: Option<String>,
 }
 
@@ -282,7 +273,6 @@ impl ResourceError {
         self
     }
 
-    /// What to do about it.
     pub fn hint(&self) -> Option<String> {
         self.hint.clone()
     }
@@ -332,22 +322,19 @@ pub fn is_resource_file(name: &str) -> bool {
         && (is_toml(name) || [".yaml", ".yml"].iter().any(|end| name.ends_with(end)))
 }
 
-/// The original takes every name that ends so, also without the dot.
+/// confd accepts any name that ends in `toml`, even without the dot.
 fn is_toml(file: &str) -> bool {
     file.ends_with("toml")
 }
 
-/// A name without the ending that such a file has.
+/// Strips a resource file's extension.
 pub(crate) fn without_ending(name: &str) -> &str {
     let endings = [".toml", ".yaml", ".yml"];
     let short = endings.iter().find_map(|ending| name.strip_suffix(ending));
     short.unwrap_or(name)
 }
 
-/// Reads a file of one resource; what it does not say, the defaults do.
-///
-/// # Errors
-/// The first fault, with its place.
+/// Parses a file with one resource, using `defaults` for omitted settings. Stops at the first error.
 pub fn parse(file: &str, text: &str, defaults: &Defaults) -> Result<Resource, ResourceError> {
     of_document(file, text, document(file, text)?, defaults)
 }
@@ -425,12 +412,12 @@ fn template_table(file: &str, document: Value) -> Result<Map<String, Value>, Res
             .hinted("it needs at least src, dest and keys"));
     };
     if let Some(inner) = top.remove("template") {
-        // The fork's section for a backend of the resource's own.
+        // confd's fork uses this section for a per-resource backend.
         let backend = top.remove("backend");
         if let Some(other) = top.keys().next() {
             return Err(
                 ResourceError::new(file, format!("unknown section {other:?}"))
-                    .hinted("all keys of a resource stand under \"template\""),
+                    .hinted("put all keys of a resource under \"template\""),
             );
         }
         return match inner {
@@ -438,8 +425,11 @@ fn template_table(file: &str, document: Value) -> Result<Map<String, Value>, Res
                 if let Some(backend) = backend
                     && inner.insert("backends".to_owned(), backend).is_some()
                 {
-                    return Err(ResourceError::new(file, "backends stands beside [backend]")
-                        .hinted("keep one of them"));
+                    return Err(ResourceError::new(
+                        file,
+                        "backends cannot be combined with [backend]",
+                    )
+                    .hinted("keep one of them"));
                 }
                 Ok(inner)
             }
@@ -459,8 +449,8 @@ fn stem(file: &str) -> &str {
     file.rsplit_once('.').map_or(file, |(stem, _)| stem)
 }
 
-/// Resources in TOML whose destination a later one in TOML has as well, each with the name of the later one. The original
-/// writes both, and the later one's file stays.
+/// Maps each TOML resource to a later TOML resource with the same destination. confd writes both, so the later one
+/// wins.
 pub fn overwritten(resources: &[Resource]) -> BTreeMap<String, String> {
     let mut last: BTreeMap<&Path, &str> = BTreeMap::new();
     let mut lost = BTreeMap::new();
@@ -473,7 +463,7 @@ pub fn overwritten(resources: &[Resource]) -> BTreeMap<String, String> {
     lost
 }
 
-/// Finds destinations that two resources want; the later name loses, since one file cannot obey two.
+/// Finds resources with the same destination. The later one gets an error.
 pub fn duplicates(resources: &[Resource]) -> BTreeMap<String, ResourceError> {
     let mut first: BTreeMap<&Path, &str> = BTreeMap::new();
     let mut losers = BTreeMap::new();

@@ -142,7 +142,7 @@ fn faults_name_their_line_and_what_to_do() {
         ),
         (
             "uid: bob\n",
-            "resource web.yaml:4: uid is not a number | names stand under \"owner\"",
+            "resource web.yaml:4: uid is not a number | use \"owner\" to give a name",
         ),
         (
             "quiet_min: soon\n",

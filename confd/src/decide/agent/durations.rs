@@ -1,24 +1,22 @@
-//! Pure: How long something took, each time: counts by upper bound, as Prometheus' histograms are.
+//! Pure: A histogram of reload durations.
+//! The buckets are fixed, for export to Prometheus.
 
 use std::time::Duration;
 
-/// Upper bounds in milliseconds. A signal takes less than the first, a large nginx some seconds, and a minute is when a
-/// `reload_cmd` is given up unless its resource says otherwise.
+/// Upper bounds in milliseconds. A signal takes under 5 ms and a large nginx takes seconds; one minute is the default
+/// `reload_cmd_timeout`.
 pub(super) const BOUNDS_MS: [u64; 12] = [
     5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 15_000, 60_000,
 ];
 
-/// See the module text.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Durations {
-    /// One count per bound, and one for what took longer than all.
+    /// One count per bound, plus the overflow bucket.
     counts: [u64; BOUNDS_MS.len() + 1],
-    /// All of them together.
     pub sum: Duration,
 }
 
 impl Durations {
-    /// Adds one.
     pub fn note(&mut self, took: Duration) {
         let fits = |bound: &u64| took <= Duration::from_millis(*bound);
         let bucket = BOUNDS_MS.iter().position(fits);
@@ -26,7 +24,6 @@ impl Durations {
         self.sum += took;
     }
 
-    /// How many there were.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }

@@ -1,7 +1,7 @@
-//! Pure: Resources whose service is told in the same way are a group: for all their files of a pass it is told once.
+//! Pure: Reload groups. Resources with the same reload command or driver share one reload.
 //!
-//! A reload waits while others of its group are on the way to one, and then counts for all who wait. If the service does
-//! not take it, nobody knows whose file is to blame: all go back, and each comes again without the others (`reconciler.rs`).
+//! A reload waits for other members that are about to reload, then runs once for all of them. If it fails, any of their
+//! files may be the cause, so all roll back and each is retried in isolation (`reconciler/group.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use std::time::Duration;
 use super::reconciler::Reconciler;
 use super::{Effect, Machine};
 
-/// Longest a reload waits for others on their way to it. 2 s: files of one pass are milliseconds apart, and one whose
-/// check hangs must not hold up the rest.
+/// Longest wait for other members. 2 s: their files are normally milliseconds apart, and a stuck check must not block
+/// the whole group.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Reloads that wait or are under way, by group.
+/// Waiting and running reloads, by group.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     waiting: BTreeMap<String, Waiting>,
@@ -26,29 +26,26 @@ struct Waiting {
     reloads: Vec<Reload>,
 }
 
-/// A reload that wants to begin.
+/// One resource's request for a reload.
 #[derive(Debug)]
 pub(super) struct Reload {
-    /// Whose it is.
     pub(super) name: String,
-    /// The pass it belongs to.
     pub(super) pass: u64,
-    /// What performs it.
     pub(super) effect: Effect,
-    /// The service may run on content that it did not take: no interval holds it back.
+    /// Ignore `min_reload_interval`, because the service may be running on rejected content.
     pub(super) is_urgent: bool,
 }
 
 #[derive(Debug)]
 struct Telling {
-    /// Whose reload is performed.
+    /// The resource whose effect is performed.
     name: String,
-    /// For whom it counts as well.
+    /// The other resources and passes that share the result.
     others: Vec<(String, u64)>,
 }
 
 impl Groups {
-    /// A reload wants to begin.
+    /// Queues a reload.
     pub(super) fn wait(&mut self, now: Duration, group: String, reload: Reload) {
         let waiting = self.waiting.entry(group).or_insert_with(|| Waiting {
             since: now,
@@ -57,15 +54,15 @@ impl Groups {
         waiting.reloads.push(reload);
     }
 
-    /// How many passes wait here; they cost nothing meanwhile.
+    /// The number of passes that are only waiting, and so do not count towards the concurrency limit.
     pub(super) fn idle(&self) -> usize {
         let waiting = self.waiting.values().map(|waiting| waiting.reloads.len());
         let told = self.telling.values().map(|telling| telling.others.len());
         waiting.sum::<usize>() + told.sum::<usize>()
     }
 
-    /// Begins the reloads that need not wait any longer. `expects` says whether somebody of a group, other than those who
-    /// wait, is on the way to its reload, and `gate` before when a group has no other reload.
+    /// Starts the reloads that are ready. `expects` returns whether a member that is not queued yet is about to reload;
+    /// `gate` returns the earliest time of a group's next reload.
     pub(super) fn release(
         &mut self,
         now: Duration,
@@ -92,7 +89,7 @@ impl Groups {
         }
     }
 
-    /// A reload ended: for whom else it counts.
+    /// Ends the reload performed for `name`, and returns the other passes that share its result.
     pub(super) fn told(&mut self, name: &str) -> Vec<(String, u64)> {
         let mut ended = self
             .telling
@@ -102,7 +99,7 @@ impl Groups {
             .map_or_else(Vec::new, |(_, ended)| ended.others)
     }
 
-    /// When [`Groups::release`], last asked at `looked`, is due if no reload ends before.
+    /// When to call [`Groups::release`] again, given the time of the last call.
     pub(super) fn due(
         &self,
         looked: Duration,
@@ -119,14 +116,14 @@ impl Groups {
 }
 
 impl Waiting {
-    /// The gate, if it holds these back.
+    /// Returns `gate`, unless an urgent reload overrides it.
     fn gate(&self, gate: Option<Duration>) -> Option<Duration> {
         gate.filter(|_| !self.reloads.iter().any(|reload| reload.is_urgent))
     }
 }
 
 impl Machine {
-    /// Tells services for whose group nobody else is on the way.
+    /// Starts the reloads of groups that expect no further members.
     pub(super) fn tell_groups(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let reconcilers = &self.reconcilers;
         let expects = |group: &str, waits: &dyn Fn(&str) -> bool| {
@@ -138,12 +135,12 @@ impl Machine {
         self.groups.release(now, effects, expects, gate);
     }
 
-    /// Before when a group has no other reload.
+    /// The earliest time of the group's next reload.
     pub(super) fn gate(&self, group: &str) -> Option<Duration> {
         gate(&self.reconcilers, group)
     }
 
-    /// A service is being told: the longest interval of all that share the reload holds for each of them.
+    /// Records the start of a reload. The group's longest `min_reload_interval` applies to all its members.
     pub(super) fn telling(&mut self, now: Duration, name: &str) {
         let Some(reconciler) = self.reconcilers.get_mut(name) else {
             return;

@@ -1,4 +1,5 @@
-//! How one resource is doing, as status pages and metrics show it.
+//! The status of one resource.
+//! The daemon turns it into `/status` and metrics.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,22 +8,21 @@ use super::{Durations, Fault};
 use crate::decide::reload::Driver;
 use crate::render::reads::RoutesRead;
 
-/// Where a resource is in its life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// Its file cannot be used, and never could.
+    /// The resource has never loaded successfully.
     Broken,
-    /// No keys have been read yet, or the service that confd keeps was not started yet.
+    /// The keys have not been read yet, or the `--exec` service has not started.
     Waiting,
     /// Rendered, applied and reloaded.
     Current,
-    /// Something changed; it waits for more changes to join.
+    /// A pass is scheduled, usually at the end of a quiet period.
     Quiet,
-    /// A pass is under way.
+    /// A pass is running.
     Working,
-    /// The last pass failed; it waits to try again. The old file stays in force.
+    /// The last pass failed and will be retried.
     Retrying,
-    /// The service did not take the newest content and runs on older one; something must change before it is tried again.
+    /// The newest content was rolled back. It is not retried until the keys, the template or the resource change.
     RolledBack,
 }
 
@@ -48,7 +48,6 @@ pub enum Step {
 }
 
 impl Step {
-    /// The step as one word.
     pub fn word(self) -> &'static str {
         match self {
             Self::Load => "load",
@@ -64,7 +63,6 @@ impl Step {
 }
 
 impl Phase {
-    /// The phase as one word.
     pub fn word(self) -> &'static str {
         match self {
             Self::Broken => "broken",
@@ -85,22 +83,20 @@ pub struct Routing {
     pub read: RoutesRead,
     /// Whether the proxy runs on that render.
     pub is_applied: bool,
-    /// The way to the proxy.
+    /// The proxy's reload driver.
     pub driver: Option<Driver>,
 }
 
-/// How one resource is doing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// Where it is.
     pub phase: Phase,
-    /// Its file; `None` for a broken resource.
+    /// `None` for a broken resource.
     pub dest: Option<PathBuf>,
-    /// Revision up to which the file is known to be right. Equal to the newest revision while nothing it reads changes.
+    /// The newest revision at which the file is known to be up to date.
     pub revision: i64,
-    /// Why the file may be stale: step, fault, and since when. Stays until a pass succeeds.
+    /// The last failed step, its error, and the time of the first failure. Cleared when a pass succeeds.
     pub stale: Option<(Step, Fault, Duration)>,
-    /// A newer version of the resource or its templates that cannot be used; the older one is in force.
+    /// The reason why the newest version of the resource cannot be used.
     pub load_fault: Option<Fault>,
     /// Why the last pass ran.
     pub because: String,
@@ -112,13 +108,13 @@ pub struct Report {
     pub succeeded: Option<Duration>,
     /// Content in place, as a hash; `None` if never applied.
     pub applied: Option<String>,
-    /// Content the service is proven to run on.
+    /// Content that the service is confirmed to run on.
     pub reloaded: Option<String>,
-    /// Times content was put in place, over all lives.
+    /// Number of replacements, counted across restarts.
     pub generation: u64,
     /// Passes, replaced files, reloads and failed passes since the start.
     pub counts: Counts,
-    /// What the last pass left out or did not do as wished.
+    /// Warnings of the last pass.
     pub notes: Vec<String>,
     /// Present if its template reads routes.
     pub routing: Option<Routing>,
@@ -129,7 +125,7 @@ pub struct Report {
 /// Counters of one resource since the start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Passes begun.
+    /// Passes started.
     pub passes: u64,
     /// Files put in place.
     pub replaced: u64,
@@ -137,11 +133,11 @@ pub struct Counts {
     pub reloaded: u64,
     /// Passes that failed.
     pub failed: u64,
-    /// Changes that came while others waited for their pass, and so needed none of their own.
+    /// Changes merged into an already scheduled pass.
     pub joined: u64,
-    /// Times older content was put back.
+    /// Completed rollbacks.
     pub rolled_back: u64,
-    /// How long the service took to read its file, or to refuse it.
+    /// Durations of all reloads, including failed ones.
     pub reloads: Durations,
 }
 

@@ -1,6 +1,6 @@
-//! Pure: The structure of an nginx configuration: directives that end, blocks that close, quotes, and upstreams that have
-//! servers. What a directive may say, only nginx knows (`nginx -t`). Source of the rules: how nginx reads words, and what it
-//! answers to `upstream` blocks.
+//! Pure: Checks the structure of an nginx configuration: directives are terminated, blocks and quotes are closed, and
+//! upstreams have servers. Arguments are left to `nginx -t`. The rules follow nginx's tokenizer and its errors for
+//! `upstream` blocks.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -25,11 +25,10 @@ struct Reader<'a> {
 struct Block {
     words: Vec<String>,
     line: usize,
-    /// Something in it is a server, or may bring some.
+    /// The block contains a server, or a directive that may add servers.
     has_servers: bool,
 }
 
-/// Reads all of it.
 pub(super) fn check(text: &str) -> Result<(), Fault> {
     let mut reader = Reader {
         chars: text.chars().peekable(),
@@ -49,7 +48,7 @@ pub(super) fn check(text: &str) -> Result<(), Fault> {
                 words.push(word);
             }
             Token::End | Token::Open if words.is_empty() => {
-                return Err((line, "nothing stands in front of ; or {".to_owned()));
+                return Err((line, "missing directive before ; or {".to_owned()));
             }
             Token::End => {
                 if let Some(block) = open.last_mut() {
@@ -68,7 +67,7 @@ pub(super) fn check(text: &str) -> Result<(), Fault> {
             }),
             Token::Close if !words.is_empty() => return Err(unended(&words, begun)),
             Token::Close => match open.pop() {
-                None => return Err((line, "a } closes nothing".to_owned())),
+                None => return Err((line, "unmatched }".to_owned())),
                 Some(block) if block.words[0] == "upstream" && !block.has_servers => {
                     return Err((
                         block.line,
@@ -95,7 +94,7 @@ fn directive(words: &[String], block: &mut Block) -> Result<(), String> {
         [server] if is_upstream && server == "server" => {
             Err("a server without an address".to_owned())
         }
-        // Files that are taken in may have some.
+        // Included files may contain servers.
         [name, ..] => {
             block.has_servers |= matches!(name.as_str(), "server" | "include" | "state");
             Ok(())
@@ -149,7 +148,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Behind the first quote.
+    /// Reads a quoted string; the opening quote is already consumed.
     fn quoted(&mut self, quote: char) -> Result<String, Fault> {
         let (begun, mut word) = (self.line, String::new());
         loop {
@@ -161,14 +160,15 @@ impl Reader<'_> {
             }
         }
         match self.chars.peek() {
-            Some(next) if !next.is_ascii_whitespace() && !matches!(next, ';' | '{' | ')') => {
-                Err((self.line, format!("{next:?} stands right behind a quote")))
-            }
+            Some(next) if !next.is_ascii_whitespace() && !matches!(next, ';' | '{' | ')') => Err((
+                self.line,
+                format!("unexpected {next:?} after a closing quote"),
+            )),
             _ => Ok(word),
         }
     }
 
-    /// Behind the brace that opens a block of another language.
+    /// Skips a Lua block; the opening brace is already consumed.
     fn skip_block(&mut self) -> Result<(), Fault> {
         let (begun, mut depth) = (self.line, 1);
         while depth > 0 {
@@ -207,13 +207,13 @@ http {
         assert_eq!(check(good), Ok(()));
         for (text, line, part) in [
             ("events {\n", 1, "events is not closed"),
-            ("a 1;\n}\n", 2, "closes nothing"),
+            ("a 1;\n}\n", 2, "unmatched }"),
             ("a 1\n", 1, "\"a 1\" does not end in ;"),
             ("http {\n  a 1\n}\n", 2, "does not end in ;"),
-            ("a 1;;\n", 1, "nothing stands in front"),
-            ("\n{ }\n", 2, "nothing stands in front"),
+            ("a 1;;\n", 1, "missing directive"),
+            ("\n{ }\n", 2, "missing directive"),
             ("a 'b;\n", 1, "a quote is not closed"),
-            ("a \"b\"c;\n", 1, "right behind a quote"),
+            ("a \"b\"c;\n", 1, "after a closing quote"),
             ("\nupstream shop {\n}\n", 2, "upstream shop has no server"),
             ("upstream shop {\n  server ;\n}\n", 2, "without an address"),
             ("a_by_lua_block {\n {}\n", 1, "a block is not closed"),

@@ -1,15 +1,15 @@
-//! Pure: What to tell a running haproxy so that it serves as its new file says, when only server lines differ. Whatever
-//! cannot be said for certain over the runtime API is a reason to reload: the file is in place already, so that is always
-//! right. Source: haproxy's management guide, "Unix Socket commands".
+//! Pure: Computes the runtime API commands that update a running haproxy when only server lines differ. Any change that
+//! the API cannot express with certainty falls back to a reload, which is always correct because the file is already in
+//! place. Source: haproxy's management guide, "Unix Socket commands".
 
 use std::collections::BTreeMap;
 
-/// Words of a server line that may change while it serves.
+/// Server options that can change at run time.
 const WEIGHT: &str = "weight";
 const DISABLED: &str = "disabled";
-/// Names another `defaults` section than the last one.
+/// Selects a `defaults` section other than the last one.
 const FROM: &str = "from";
-/// Words that begin a section (haproxy's configuration manual up to 3.2; `healthcheck` came with 3.4).
+/// Section keywords (haproxy's configuration manual up to 3.2; `healthcheck` came with 3.4).
 const SECTIONS: &[&str] = &[
     "global",
     "defaults",
@@ -33,54 +33,39 @@ const SECTIONS: &[&str] = &[
     "healthcheck",
 ];
 
-/// What is done to one server.
+/// A change to one server. `server` is always `backend/server`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Move {
-    /// It serves under another address.
     Address {
-        /// `backend/server`.
         server: String,
         /// An IP address.
         address: String,
-        /// The port.
         port: u16,
     },
-    /// It gets another share.
     Weight {
-        /// `backend/server`.
         server: String,
         /// 0 to 256.
         weight: u16,
     },
-    /// It takes requests, or none.
-    State {
-        /// `backend/server`.
-        server: String,
-        /// It takes none.
-        disabled: bool,
-    },
-    /// It is new.
+    /// Puts the server into maintenance, or takes it out.
+    State { server: String, disabled: bool },
     Add {
-        /// `backend/server`.
         server: String,
-        /// Address and words, as the file has them.
+        /// Address and options, as in the file.
         line: String,
-        /// Its health is looked at.
+        /// The server has a health check.
         checked: bool,
-        /// It is asked how it is.
+        /// The server has an agent check.
         asked: bool,
-        /// It takes no requests yet.
+        /// The server starts in maintenance.
         disabled: bool,
     },
-    /// It goes: no new requests at once, away when those it has are done.
-    Remove {
-        /// `backend/server`.
-        server: String,
-    },
+    /// Stops new requests at once; the server is deleted when its current requests have finished.
+    Remove { server: String },
 }
 
 impl Move {
-    /// The commands, in order; each must be answered without a complaint.
+    /// The runtime API commands, in order; each must succeed.
     pub fn commands(&self) -> Vec<String> {
         match self {
             Self::Address {
@@ -109,7 +94,7 @@ impl Move {
                 if *asked {
                     commands.push(format!("enable agent {server}"));
                 }
-                // A new one waits in maintenance.
+                // haproxy adds a server in maintenance mode.
                 if !disabled {
                     commands.push(format!("enable server {server}"));
                 }
@@ -124,41 +109,35 @@ impl Move {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Line {
     address: String,
-    /// All words behind the address but those that may change.
+    /// The options after the address, except `weight` and `disabled`.
     words: Vec<String>,
     weight: Option<u16>,
     disabled: bool,
-    /// Words of the `default-server` lines that hold for it.
+    /// Options inherited from `default-server` lines.
     defaults: Vec<String>,
 }
 
-/// A file as this module sees it.
+/// A parsed configuration.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Config {
-    /// All that is no server line, in order.
+    /// All lines other than server lines, in order.
     rest: Vec<Vec<String>>,
     /// By `backend/server`.
     servers: BTreeMap<String, Line>,
 }
 
-/// A server as haproxy runs it.
+/// A server's state as reported by haproxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Running {
-    /// Its address.
     pub address: String,
-    /// Its port.
     pub port: u16,
-    /// Its weight.
     pub weight: u16,
-    /// It takes no requests because somebody said so.
+    /// The server was forced into maintenance.
     pub maintenance: bool,
 }
 
-/// The files of a set as one, as they were and as they are: haproxy, too, reads several one after the other. What is no
-/// configuration, like a certificate or a map, has no say as long as it does not change.
-///
-/// # Errors
-/// One of those has.
+/// Concatenates the old and the new files of a set, as haproxy does with several files. Other files, such as
+/// certificates and maps, are skipped; it is an error if one of them changed.
 pub fn joined<'a>(
     files: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<(String, String), String> {
@@ -168,13 +147,13 @@ pub fn joined<'a>(
             before = before + old + "\n";
             after = after + new + "\n";
         } else if old != new {
-            return Err("a file that is no configuration has changed".to_owned());
+            return Err("a file other than the configuration has changed".to_owned());
         }
     }
     Ok((before, after))
 }
 
-/// Whether it begins as one does, with a section.
+/// Whether the text starts with a section or a preprocessor directive.
 fn is_configuration(text: &str) -> bool {
     let mut lines = text.lines().map(words);
     let first = lines.find(|line| !matches!(line, Ok(words) if words.is_empty()));
@@ -182,10 +161,7 @@ fn is_configuration(text: &str) -> bool {
     first.is_some_and(|words| is_section(&words[0]) || words[0].starts_with('.'))
 }
 
-/// The commands that lead from the file haproxy runs on to the new one.
-///
-/// # Errors
-/// Why only a reload will do.
+/// Returns the changes from the running configuration to the new one, or the reason why a reload is needed.
 pub fn moves(
     old: &str,
     new: &str,
@@ -208,7 +184,9 @@ pub fn moves(
             Some(before) if before == line => {}
             Some(before) => changed(server, before, line, &mut moves)?,
             None if running.contains_key(server) => {
-                return Err(format!("{server} was removed and is not gone yet"));
+                return Err(format!(
+                    "{server} was removed earlier and is still draining"
+                ));
             }
             None => moves.push(added(server, line)?),
         }
@@ -218,11 +196,11 @@ pub fn moves(
 
 fn changed(server: &str, before: &Line, line: &Line, moves: &mut Vec<Move>) -> Result<(), String> {
     if (&before.words, &before.defaults) != (&line.words, &line.defaults) {
-        return Err(format!("the words of {server} have changed"));
+        return Err(format!("the options of {server} have changed"));
     }
     if before.address != line.address {
         let (address, port) = socket(&line.address)
-            .ok_or_else(|| format!("{} of {server} is no IP address and port", line.address))?;
+            .ok_or_else(|| format!("{} of {server} is not an IP address and port", line.address))?;
         moves.push(Move::Address {
             server: server.to_owned(),
             address,
@@ -247,11 +225,11 @@ fn changed(server: &str, before: &Line, line: &Line, moves: &mut Vec<Move>) -> R
 fn added(server: &str, line: &Line) -> Result<Move, String> {
     if socket(&line.address).is_none() {
         return Err(format!(
-            "{} of {server} is no IP address and port",
+            "{} of {server} is not an IP address and port",
             line.address
         ));
     }
-    // A server added at run time has no default words, so they are said.
+    // A server added at run time does not inherit `default-server` options, so pass them explicitly.
     let mut words = vec![line.address.clone()];
     words.extend(line.defaults.iter().chain(&line.words).cloned());
     if let Some(weight) = line.weight {
@@ -260,12 +238,14 @@ fn added(server: &str, line: &Line) -> Result<Move, String> {
     if words.iter().any(|word| word == DISABLED) {
         return Err(format!("{server} is disabled by default"));
     }
-    // What the socket would read as the end of a word or of a command.
+    // The runtime API would treat these characters as the end of an argument or a command.
     if words
         .iter()
         .any(|word| word.is_empty() || word.contains([' ', '\t', ';', '\\', '"', '\'', '<']))
     {
-        return Err(format!("a word of {server} cannot be said over the socket"));
+        return Err(format!(
+            "an option of {server} cannot be sent over the socket"
+        ));
     }
     Ok(Move::Add {
         server: server.to_owned(),
@@ -276,11 +256,8 @@ fn added(server: &str, line: &Line) -> Result<Move, String> {
     })
 }
 
-/// The servers that do not run as the file says, one line each; none when all do. Removed ones may stay in maintenance
-/// until their last connection ends.
-///
-/// # Errors
-/// The file cannot be read, as in [`moves`].
+/// Lists the differences between the running servers and the file, one line each. A removed server may stay in
+/// maintenance until its last connection closes. Fails if the file does not parse.
 pub fn amiss(new: &str, running: &BTreeMap<String, Running>) -> Result<Vec<String>, String> {
     let new = Config::read(new)?;
     let mut amiss = Vec::new();
@@ -314,7 +291,7 @@ pub fn amiss(new: &str, running: &BTreeMap<String, Running>) -> Result<Vec<Strin
     Ok(amiss)
 }
 
-/// Reads the answer to `show servers state`, version 1.
+/// Parses the response to `show servers state`, version 1.
 pub fn running(answer: &str) -> BTreeMap<String, Running> {
     let rows = answer
         .lines()
@@ -355,10 +332,10 @@ fn socket(text: &str) -> Option<(String, u16)> {
 impl Config {
     fn read(text: &str) -> Result<Self, String> {
         let mut config = Self::default();
-        // The section under way: its name if servers stand in it, and its default words.
+        // The current section's name, if it can hold servers, and its `default-server` options.
         let mut backend: Option<String> = None;
         let mut own: Vec<String> = Vec::new();
-        // Those of `defaults` sections by their names, and the name of the last.
+        // The `default-server` options of each `defaults` section, and the name of the last such section.
         let mut general: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let mut latest = String::new();
         for line in text.lines() {
@@ -392,7 +369,7 @@ impl Config {
                         let server = format!("{backend}/{name}");
                         let line = Line::new(address, rest, &own)?;
                         if config.servers.insert(server.clone(), line).is_some() {
-                            return Err(format!("{server} stands there twice"));
+                            return Err(format!("{server} is defined twice"));
                         }
                         continue;
                     }
@@ -406,7 +383,7 @@ impl Config {
 }
 
 impl Line {
-    /// Its weight, by its own word or by default; haproxy's own is 1.
+    /// The effective weight: from the line, from `default-server`, or haproxy's default of 1.
     fn share(&self) -> u16 {
         let default = || {
             let mut pairs = self.defaults.windows(2).rev();
@@ -416,7 +393,7 @@ impl Line {
         self.weight.or_else(default).unwrap_or(1)
     }
 
-    /// Whether it takes no requests, by its own word or by default.
+    /// Whether the line or `default-server` disables the server.
     fn is_disabled(&self) -> bool {
         self.disabled || self.defaults.iter().any(|word| word == DISABLED)
     }
@@ -433,7 +410,7 @@ impl Line {
         while let Some(word) = rest.next() {
             if word == WEIGHT {
                 let weight = rest.next().and_then(|text| text.parse().ok());
-                line.weight = Some(weight.ok_or("a weight is no number")?);
+                line.weight = Some(weight.ok_or("a weight is not a number")?);
             } else if word == DISABLED {
                 line.disabled = true;
             } else {
@@ -444,21 +421,17 @@ impl Line {
     }
 }
 
-/// The `defaults` section that a line says its section is made from.
+/// The `defaults` section that a section header names after `from`.
 fn named(words: &[String]) -> Option<&String> {
     let at = words.iter().position(|word| word == FROM)?;
     words.get(at + 1)
 }
 
-/// Whether a line that begins with this word begins a section.
 pub(crate) fn is_section(word: &str) -> bool {
     SECTIONS.contains(&word)
 }
 
-/// The words of a line: quotes taken away, a comment left out.
-///
-/// # Errors
-/// What is not closed.
+/// Splits a line into words, removing quotes and comments. Fails on an unclosed quote or a trailing backslash.
 pub(crate) fn words(line: &str) -> Result<Vec<String>, String> {
     let mut found = Vec::new();
     let mut word: Option<String> = None;

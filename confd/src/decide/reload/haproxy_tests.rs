@@ -88,18 +88,18 @@ fn what_the_runtime_api_can_say_and_what_only_a_reload_does() {
         (
             "10.0.0.1:80 check",
             "10.0.0.1:80",
-            Err("the words of shop/a"),
+            Err("the options of shop/a"),
         ),
-        ("10.0.0.1:80", "web.internal:80", Err("no IP address")),
+        ("10.0.0.1:80", "web.internal:80", Err("not an IP address")),
         (
             "listen admin",
             "  server c 10.0.0.3:80 id 'a b'\nlisten admin",
-            Err("cannot be said"),
+            Err("cannot be sent"),
         ),
         (
             "listen admin",
             "  server c 10.0.0.3:80 cookie a;quit\nlisten admin",
-            Err("cannot be said"),
+            Err("cannot be sent"),
         ),
         (
             "listen admin",
@@ -117,7 +117,7 @@ fn what_the_runtime_api_can_say_and_what_only_a_reload_does() {
         (
             "listen admin",
             "  server a 10.0.0.3:80\nlisten admin",
-            Err("stands there twice"),
+            Err("is defined twice"),
         ),
         ("mode http", "mode \"http", Err("not closed")),
     ];
@@ -172,7 +172,7 @@ fn what_runs_is_held_against_the_file() {
 fn a_server_that_comes_back_before_it_is_gone_is_a_reload() {
     let without = FILE.replace("  server a 10.0.0.1:80 check\n", "");
     let reason = moves(&without, FILE, &running(STATE)).unwrap_err();
-    assert_eq!(reason, "shop/a was removed and is not gone yet");
+    assert_eq!(reason, "shop/a was removed earlier and is still draining");
 }
 
 #[test]

@@ -1,18 +1,19 @@
-//! Pure: What haproxy's master says. Since 2.7 it answers `reload` when it is done; before, it hangs up, and its list of
-//! processes tells whether new workers run. Source: haproxy's management guide, "Master CLI".
+//! Pure: Parses the responses of haproxy's master. Since 2.7 it responds to `reload` when the reload has finished.
+//! Older versions close the connection, and the process list shows whether new workers run. Source: haproxy's
+//! management guide, "Master CLI".
 
-/// What an answer to `reload` means.
+/// The result of a reload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// New workers run on the new configuration.
     Taken,
-    /// The old ones go on; the line that says why, if there is one.
+    /// The old workers keep running. Holds haproxy's error line, which may be empty.
     Refused(String),
-    /// It did not say: its list of processes will.
+    /// The result is not known yet; check the process list.
     Unsaid,
 }
 
-/// Reads the answer to `reload`.
+/// Parses the response to `reload`.
 pub fn verdict(answer: &str) -> Verdict {
     let mut lines = answer.lines().map(str::trim);
     match lines.find(|line| line.starts_with("Success=")) {
@@ -29,15 +30,15 @@ pub fn verdict(answer: &str) -> Verdict {
 /// The processes of a master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Processes {
-    /// Numbers of the workers that run on the newest configuration it took.
+    /// PIDs of the workers that run the newest accepted configuration.
     pub workers: Vec<u32>,
-    /// Numbers of earlier workers, which finish their requests.
+    /// PIDs of older workers that are finishing their requests.
     pub old_workers: Vec<u32>,
-    /// Reloads that failed since the last that did not.
+    /// Failed reloads since the last successful one.
     pub failed: u64,
 }
 
-/// Reads the answer to `show proc`.
+/// Parses the response to `show proc`.
 pub fn processes(answer: &str) -> Processes {
     let mut found = Processes::default();
     let mut section = "";
@@ -65,7 +66,7 @@ pub fn processes(answer: &str) -> Processes {
     found
 }
 
-/// What two looks at the processes, before and after, say about a reload between them.
+/// Infers the result of a reload from the process lists before and after it.
 pub fn judged(before: &Processes, now: &Processes) -> Verdict {
     let fresh = |pid: &u32| !before.workers.contains(pid);
     if now.failed > before.failed {

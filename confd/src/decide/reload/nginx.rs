@@ -1,15 +1,13 @@
-//! Pure: Whether nginx took its configuration: the master starts workers of a new generation and tells the old ones to
-//! leave. When it refuses, it writes a line into its log, keeps the old workers and tells nobody (nginx documentation,
-//! "Controlling nginx", whose examples have the titles of the processes).
+//! Pure: Detects from the process list whether nginx accepted its configuration. On success the master starts new
+//! workers and shuts down the old ones. On failure it only logs an error and keeps the old workers. Source, also for
+//! the process titles: nginx documentation, "Controlling nginx".
 
 /// A child of the master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Child {
-    /// Its number.
     pub pid: u32,
-    /// When it started, in the kernel's ticks: numbers are used again.
+    /// Start time in kernel ticks; needed because PIDs are reused.
     pub started: u64,
-    /// What it calls itself.
     pub title: String,
 }
 
@@ -27,8 +25,8 @@ impl Child {
     }
 }
 
-/// Whether a new generation has taken over: a new worker is there, and each of the old ones is gone or on its way. A
-/// worker that replaces one that crashed is no such thing while others of its generation stay.
+/// Whether a new worker exists and every old worker has exited or is shutting down. The second condition excludes a
+/// worker that merely replaces a crashed one.
 pub fn took_over(before: &[Child], now: &[Child]) -> bool {
     let mut workers = now.iter().filter(|child| child.is_worker());
     let old = |child: &Child| before.iter().any(|one| one.is(child));
@@ -38,8 +36,8 @@ pub fn took_over(before: &[Child], now: &[Child]) -> bool {
     fresh && workers.all(|child| child.is_leaving() || !old(child))
 }
 
-/// The old workers that still accept connections, once each has a successor. A worker that replaces a crashed one is no successor,
-/// so all old ones must still be there.
+/// The old workers that still accept connections, once there are at least as many new workers. All old workers must
+/// still run, so that the replacement of a crashed worker does not count as new.
 pub fn superseded(before: &[Child], now: &[Child]) -> Vec<u32> {
     let accepts = |child: &&Child| child.is_worker() && !child.is_leaving();
     let (old, new): (Vec<_>, Vec<_>) = now

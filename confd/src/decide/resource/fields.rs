@@ -1,4 +1,5 @@
-//! Pure: The keys of one resource file, read one by one; each fault names its key's line.
+//! Pure: Parses and validates the keys of one resource.
+//! Each error names the line of the invalid key.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::decide::format::Format;
 use crate::render::engine::EngineName;
 use crate::render::spelling;
 
-/// Longest duration a resource may name. A day: longer is a mistaken unit.
+/// Longest accepted duration. More than a day is most likely a wrong suffix.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) struct Fields<'a> {
@@ -25,7 +26,7 @@ pub(super) struct Fields<'a> {
     pub(super) warnings: Vec<String>,
 }
 
-/// Where the keys of a resource with these backends of its own come from.
+/// The kind of backend that a resource with these `layers` reads.
 fn origin(defaults: &Defaults, layers: &[Layer]) -> KeyOrigin {
     match layers {
         [] => defaults.origin,
@@ -45,7 +46,7 @@ impl Fields<'_> {
         let lenient = is_toml(self.file);
         let mut src = self.required("src")?;
         let dest = PathBuf::from(self.required("dest")?);
-        // One that is relative in TOML is below the folder that confd was started in; `confdir.rs` knows it.
+        // TOML allows a relative path; `confdir.rs` resolves it against the working directory.
         if !(dest.is_absolute() || lenient) || dest.file_name().is_none() {
             return Err(self.fault("dest", "is not the absolute path of a file"));
         }
@@ -60,7 +61,7 @@ impl Fields<'_> {
         let given = self.quiet_min()?;
         let quiet_first = given.unwrap_or(defaults.quiet_first);
         let quiet_min = given.unwrap_or(defaults.quiet_min);
-        // Who sets only a large minimum wants the maximum to follow.
+        // The default maximum grows with the minimum.
         let quiet_max = self
             .duration("quiet_max")?
             .unwrap_or_else(|| defaults.quiet_max_for(quiet_min));
@@ -72,7 +73,7 @@ impl Fields<'_> {
         let mut keys = self.keys()?;
         let origin = origin(defaults, &layers);
         if origin == KeyOrigin::Environment {
-            // A prefix that no variable's key begins with is never taken off.
+            // If no variable's key can start with the prefix, it is never stripped, so make it part of the keys.
             if original::of_variable(&prefix) != prefix {
                 let prefix = std::mem::take(&mut prefix);
                 keys.iter_mut()
@@ -123,7 +124,7 @@ impl Fields<'_> {
         })
     }
 
-    /// In TOML every template is a Go template as in the original, but for those that have the ending of the other language.
+    /// TOML resources default to Go templates, as in confd, unless the file ends in `.tera`.
     fn engine(&self, src: &str) -> Result<Option<EngineName>, ResourceError> {
         match self.text("engine")?.as_deref() {
             None if is_toml(self.file) && !src.ends_with(".tera") => {
@@ -143,10 +144,10 @@ impl Fields<'_> {
         match (&path, each::is_open(&dest.to_string_lossy())) {
             (Some(_), false) => Err(self
                 .fault("dest", "is the same for every name of for_each")
-                .hinted("write {{name}} where the name is to stand")),
+                .hinted("add {{name}} to the path")),
             (None, true) => Err(self
-                .fault("dest", "holds {{name}}, and there is no for_each")
-                .hinted("for_each names the path below which the names stand")),
+                .fault("dest", "contains {{name}}, but for_each is not set")
+                .hinted("set for_each to the path that contains the names")),
             _ => Ok(path),
         }
     }
@@ -166,8 +167,8 @@ impl Fields<'_> {
         match self.map.contains_key("for_each") {
             true => Ok(known),
             false => Err(self
-                .fault("on_missing", "is for files of for_each")
-                .hinted("missing_keys says what a missing key comes to")),
+                .fault("on_missing", "requires for_each")
+                .hinted("use missing_keys to handle missing keys")),
         }
     }
 
@@ -185,15 +186,15 @@ impl Fields<'_> {
     }
 
     fn unknown_policy(&self) -> ResourceError {
-        self.fault("missing_keys", "is no policy")
+        self.fault("missing_keys", "is not a valid policy")
             .hinted("known: error, keep, {default: TEXT}")
     }
 
-    /// `debounce` is the fork's word for it.
+    /// confd's fork calls this setting `debounce`.
     fn quiet_min(&self) -> Result<Option<Duration>, ResourceError> {
         match (self.duration("quiet_min")?, self.duration("debounce")?) {
             (Some(_), Some(_)) => Err(self
-                .fault("debounce", "says the same as quiet_min")
+                .fault("debounce", "cannot be combined with its synonym quiet_min")
                 .hinted("keep one of them")),
             (own, fork) => Ok(own.or(fork)),
         }
@@ -222,7 +223,7 @@ impl Fields<'_> {
         })
     }
 
-    /// `file:line` of a key, found by its spelling: the parsers do not keep places of keys.
+    /// Finds the `file:line` of a key by text search, because the parsers do not keep positions.
     fn place(&self, key: &str) -> String {
         let at = self.text.lines().position(|line| {
             let line = line.trim_start().trim_start_matches(['"', '\'']);
@@ -245,7 +246,9 @@ impl Fields<'_> {
     fn text(&self, key: &str) -> Result<Option<String>, ResourceError> {
         match self.map.get(key) {
             None | Some(Value::Null) => Ok(None),
-            Some(Value::String(text)) if text.contains('\0') => Err(self.fault(key, "holds a NUL")),
+            Some(Value::String(text)) if text.contains('\0') => {
+                Err(self.fault(key, "contains a NUL byte"))
+            }
             Some(Value::String(text)) => Ok(Some(text.clone())),
             Some(_) => Err(self.fault(key, "is not text")),
         }
@@ -263,7 +266,7 @@ impl Fields<'_> {
         Ok(self.text(key)?.filter(|command| !command.trim().is_empty()))
     }
 
-    /// A text that nobody reads, or that leaves the staged file out, checks nothing.
+    /// Rejects a wrapper that would check nothing: one that omits the staged file, or that `check_cmd` does not use.
     fn check_wrap(&self) -> Result<Option<String>, ResourceError> {
         let Some(wrap) = self.command("check_wrap")? else {
             return Ok(None);
@@ -278,11 +281,11 @@ impl Fields<'_> {
         let check = self.command("check_cmd")?.unwrap_or_default();
         match () {
             () if !names(&wrap, &["src", "set"]) => Err(self
-                .fault("check_wrap", "does not take in the staged file")
-                .hinted("write {{src}} where its path is to stand")),
+                .fault("check_wrap", "does not include the staged file")
+                .hinted("use {{src}} for the path of the staged file")),
             () if !names(&check, &["wrap"]) => Err(self
-                .fault("check_wrap", "is not seen by check_cmd")
-                .hinted("write {{wrap}} there for its path, like \"nginx -t -c {{wrap}}\"")),
+                .fault("check_wrap", "is not used by check_cmd")
+                .hinted("use {{wrap}} in check_cmd, like \"nginx -t -c {{wrap}}\"")),
             () => Ok(Some(wrap)),
         }
     }
@@ -309,7 +312,7 @@ impl Fields<'_> {
         list.into_iter()
             .map(|key| match key {
                 Value::String(key) => Ok(key),
-                _ => Err(self.fault("keys", "holds something that is not text")),
+                _ => Err(self.fault("keys", "contains a value that is not text")),
             })
             .collect()
     }
@@ -327,8 +330,8 @@ impl Fields<'_> {
             }
             Value::Object(settings) => Ok(Layer::Own(settings)),
             _ => Err(self
-                .fault("backends", "is no list of backends")
-                .hinted("each is a name of [backends.NAME] in confd.toml, or a table of settings")),
+                .fault("backends", "is not a list of backends")
+                .hinted("each item must be the NAME of a [backends.NAME] in confd.toml, or a table of settings")),
         });
         layers.collect()
     }
@@ -341,9 +344,8 @@ impl Fields<'_> {
         }
     }
 
-    /// Permission bits are octal digits in quotes. confd reads "644" without the leading zero as a decimal number, which
-    /// sets 01204; nobody can mean that, so here it is 0644 with a warning. A bare number is refused: YAML, TOML and
-    /// people disagree about its base.
+    /// Parses quoted octal digits. confd reads "644" as decimal, which sets 01204. That is never intended, so it means
+    /// 0644 here, with a warning. A bare number is rejected because its base is ambiguous.
     fn mode(&mut self) -> Result<Option<u32>, ResourceError> {
         const HINT: &str = "write octal digits in quotes, like \"0644\"";
         let text = match self.map.get("mode") {
@@ -376,7 +378,7 @@ impl Fields<'_> {
                     Some(number) => Ok(Some(Account::Id(number))),
                     None => Err(self
                         .fault(id, "is not a number")
-                        .hinted(format!("names stand under {name:?}"))),
+                        .hinted(format!("use {name:?} to give a name"))),
                 };
             }
         }

@@ -1,5 +1,5 @@
-//! Pure: The `files` of a resource file: several files that are one set. Each has its own template, destination and check;
-//! what the resource says beside them holds for all.
+//! Pure: Parses `files`, which makes a resource a set. Each file has its own template, destination and check, and
+//! inherits the resource's other settings.
 
 use serde_json::{Map, Value};
 
@@ -8,7 +8,7 @@ use super::{KEYS, Resource, ResourceError};
 use crate::decide::defaults::Defaults;
 use crate::render::spelling;
 
-/// What each file of a set may say for itself.
+/// Keys that each file of a set may have.
 pub(super) const OF_ONE: &[&str] = &[
     "src",
     "dest",
@@ -28,7 +28,7 @@ pub(super) const OF_ONE: &[&str] = &[
     "vars",
 ];
 
-/// What is done once for the whole set.
+/// Keys that apply once to the whole set; its files do not inherit them.
 const OF_ALL: &[&str] = &[
     "check_cmd",
     "check_wrap",
@@ -40,7 +40,6 @@ const OF_ALL: &[&str] = &[
 ];
 
 impl Fields<'_> {
-    /// A resource of several files.
     pub(super) fn set(
         mut self,
         files: Value,
@@ -55,14 +54,14 @@ impl Fields<'_> {
         for key in ["src", "dest"] {
             if self.map.get(key).is_some_and(|value| !value.is_null()) {
                 return Err(self
-                    .fault(key, "stands beside files")
-                    .hinted("each of the files has its own"));
+                    .fault(key, "cannot be combined with files")
+                    .hinted("give each item of files its own src and dest"));
             }
         }
         if self.map.contains_key("for_each") {
             return Err(self
-                .fault("for_each", "stands beside files")
-                .hinted("a set is one set; for_each makes single files"));
+                .fault("for_each", "cannot be combined with files")
+                .hinted("for_each creates single files, not sets; remove one of the two keys"));
         }
         let mut common = self.map.clone();
         OF_ALL.iter().for_each(|key| drop(common.remove(*key)));
@@ -70,8 +69,8 @@ impl Fields<'_> {
         for file in files {
             let Value::Object(own) = file else {
                 return Err(self
-                    .fault("files", "holds something that is not a table")
-                    .hinted("each file has at least src and dest"));
+                    .fault("files", "contains an item that is not a table")
+                    .hinted("each file needs at least src and dest"));
             };
             let mut part = self.part(&common, own)?.resource(defaults)?;
             if let Some(other) = parts.iter().find(|other| other.dest == part.dest) {
@@ -82,7 +81,7 @@ impl Fields<'_> {
             part.name = format!("{}/{file}", part.name);
             parts.push(part);
         }
-        // What the set is for the agent: it reads what its files read, and stands in the book under its first file.
+        // The set reads the keys of all its files, and the book identifies it by its first file.
         let mut keys: Vec<Value> = Vec::new();
         for key in parts.iter().flat_map(|part| &part.keys) {
             if !keys.iter().any(|known| known == key) {
@@ -100,7 +99,7 @@ impl Fields<'_> {
         Ok(whole)
     }
 
-    /// One file, with what all of them have.
+    /// Merges one file's settings over the common ones.
     fn part(
         &self,
         common: &Map<String, Value>,
@@ -110,7 +109,7 @@ impl Fields<'_> {
             let error = self.fault("files", &format!("has an unknown key {unknown:?}"));
             return Err(match spelling::nearest(unknown, OF_ONE.iter().copied()) {
                 _ if KEYS.contains(&unknown.as_str()) => error.hinted(format!(
-                    "{unknown} is for the whole set: it stands beside files"
+                    "{unknown} is for the whole set: move it out of files"
                 )),
                 Some(near) => error.hinted(format!("did you mean {near:?}?")),
                 None => error.hinted(format!("known: {}", OF_ONE.join(", "))),
@@ -185,12 +184,12 @@ mod tests {
             ("files: [{src: a}]", "dest is missing", ""),
             (
                 "src: a\nfiles: [{src: a, dest: /a}]",
-                "src stands beside files",
+                "src cannot be combined with files",
                 "its own",
             ),
             (
                 "for_each: /x\nfiles: [{src: a, dest: /a}]",
-                "for_each stands beside files",
+                "for_each cannot be combined with files",
                 "",
             ),
             (

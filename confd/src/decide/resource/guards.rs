@@ -1,4 +1,5 @@
-//! Pure: The `guard` of a resource file: `true`, or a table with `lose_max`, `keep_min` and `gone_max`.
+//! Pure: Parses a resource's `guard`: `true`, or a table with `lose_max`, `keep_min` and `gone_max`.
+//! `decide/guard.rs` applies it.
 
 use serde_json::Value;
 
@@ -8,7 +9,6 @@ use crate::decide::guard::Guard;
 
 impl Fields<'_> {
     pub(super) fn guard(&self) -> Result<Option<Guard>, ResourceError> {
-        // Alone it refuses the loss of all.
         let mut guard = Guard::ALL;
         let map = match self.map.get("guard") {
             None | Some(Value::Null | Value::Bool(false)) => return Ok(None),
@@ -24,11 +24,11 @@ impl Fields<'_> {
             match key.as_str() {
                 "lose_max" => {
                     guard.lose_max_percent = share(value)
-                        .ok_or_else(|| self.fault("guard", "has a lose_max that is no share"))?;
+                        .ok_or_else(|| self.fault("guard", "needs a lose_max from 0% to 100%"))?;
                 }
                 "gone_max" => {
                     let share = share(value)
-                        .ok_or_else(|| self.fault("guard", "has a gone_max that is no share"))?;
+                        .ok_or_else(|| self.fault("guard", "needs a gone_max from 0% to 100%"))?;
                     guard.gone_max_percent = Some(share);
                 }
                 "keep_min" => {
@@ -37,7 +37,7 @@ impl Fields<'_> {
                         .and_then(|number| usize::try_from(number).ok());
                     guard.keep_min = number
                         .filter(|number| *number > 0)
-                        .ok_or_else(|| self.fault("guard", "has a keep_min that is no number"))?;
+                        .ok_or_else(|| self.fault("guard", "needs a keep_min of 1 or more"))?;
                 }
                 other => {
                     return Err(self
@@ -50,7 +50,7 @@ impl Fields<'_> {
     }
 }
 
-/// A number of hundredths.
+/// Parses a percentage from 0 to 100.
 fn share(value: &Value) -> Option<u8> {
     let percent = match value {
         Value::String(text) => text.trim_end_matches('%').trim().parse().ok(),

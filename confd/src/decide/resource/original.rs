@@ -1,15 +1,15 @@
-//! Pure: How the original confd reads a resource file: names of keys without regard to capitals, and what it does not know
-//! has no effect. Here each such key is a warning.
+//! Pure: Compatibility with the original confd's resource files: key names are case-insensitive, and unknown keys are
+//! ignored. Each ignored key produces a warning.
 
 use serde_json::{Map, Value};
 
 use super::KEYS;
 use crate::render::spelling;
 
-/// Sections that have a meaning: the resource, and its own backend as in the original's fork.
+/// Known sections: the resource, and the per-resource backend of confd's fork.
 const SECTIONS: &[&str] = &["template", "backend"];
 
-/// The document with the names that `KEYS` has and nothing else in it.
+/// Normalizes the case of known keys and drops unknown ones.
 pub(super) fn known(document: Value, warnings: &mut Vec<String>) -> Value {
     let Value::Object(top) = document else {
         return document;
@@ -17,7 +17,7 @@ pub(super) fn known(document: Value, warnings: &mut Vec<String>) -> Value {
     let mut top = renamed(top, SECTIONS, "section", warnings);
     if let Some(Value::Object(table)) = top.get_mut("template") {
         let mut keys = renamed(std::mem::take(table), KEYS, "key", warnings);
-        // What the original has for an owner that was not given.
+        // In confd, -1 means "not set".
         keys.retain(|key, value| {
             !(matches!(key.as_str(), "uid" | "gid") && value.as_i64() == Some(-1))
         });
@@ -52,8 +52,7 @@ fn renamed(
     kept
 }
 
-/// The source of a template as a path below the template directory: a slash in front counts for nothing, and `..` leads out
-/// of a folder.
+/// Normalizes `src` to a path relative to the template directory: ignores a leading slash and resolves `..`.
 pub(super) fn source(src: &str) -> String {
     let mut names: Vec<&str> = Vec::new();
     for name in src.split('/').filter(|name| !matches!(*name, "" | ".")) {
@@ -65,7 +64,7 @@ pub(super) fn source(src: &str) -> String {
     names.join("/")
 }
 
-/// A key as the original's backend env has it: `/app/name` for `APP_NAME`, however the resource writes it.
+/// Converts a key to the form of confd's env backend: lowercase, with `/` for `_`.
 pub(super) fn of_variable(key: &str) -> String {
     key.to_lowercase().replace('_', "/")
 }

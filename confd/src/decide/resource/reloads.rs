@@ -1,4 +1,5 @@
-//! Pure: The `reload` table of a resource file: one driver and what it needs to know.
+//! Pure: Parses a resource's `reload` table into a driver and its settings.
+//! Also validates the URLs used for verification.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,14 +11,13 @@ use super::fields::Fields;
 use crate::decide::reload::{self, DockerAction, Driver, NginxSettings};
 use crate::render::spelling;
 
-/// Where Debian's nginx keeps its number.
+/// Debian's default.
 const NGINX_PID: &str = "/run/nginx.pid";
-/// Where the Docker engine listens.
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
-/// Enough for nginx with thousands of certificates, and short beside the wait for a person.
+/// 10 s is enough for nginx to load thousands of certificates, and still reports a failure promptly.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The table under way: what was asked for, so that the rest can be refused.
+/// The table being parsed. It records the keys that were read, so that all others can be rejected.
 struct Table<'a> {
     fields: &'a Fields<'a>,
     map: &'a Map<String, Value>,
@@ -30,9 +30,9 @@ impl Fields<'_> {
             None | Some(Value::Null) => return Ok(None),
             Some(Value::Object(map)) => map,
             Some(_) => {
-                return Err(self
-                    .fault("reload", "is not a table")
-                    .hinted("it names a driver and its settings; a command stands in reload_cmd"));
+                return Err(self.fault("reload", "is not a table").hinted(
+                    "reload takes a driver and its settings; use reload_cmd for a command",
+                ));
             }
         };
         let mut table = Table {
@@ -46,39 +46,37 @@ impl Fields<'_> {
         let falls_back = matches!(driver, Driver::HaproxyRuntime { master: None, .. });
         match (self.command("reload_cmd")?.is_some(), falls_back) {
             (true, false) => Err(self
-                .fault("reload_cmd", "stands beside a reload driver")
+                .fault("reload_cmd", "cannot be combined with a reload driver")
                 .hinted("keep one of them")),
             (false, true) => Err(self
                 .fault(
                     "reload",
                     "has no way to reload when more than servers change",
                 )
-                .hinted("give master, the path of haproxy's master socket, or a reload_cmd")),
+                .hinted("set master to the path of haproxy's master socket, or add a reload_cmd")),
             _ => Ok(Some(driver)),
         }
     }
 
-    /// An address over HTTP.
+    /// Parses an HTTP or HTTPS URL.
     pub(super) fn url(&self, key: &str) -> Result<Option<String>, ResourceError> {
         let Some(url) = self.command(key)? else {
             return Ok(None);
         };
         match is_url(&url) {
             true => Ok(Some(url)),
-            false => Err(self.fault(key, "is no address that begins with http:// or https://")),
+            false => Err(self.fault(key, "is not a URL that begins with http:// or https://")),
         }
     }
 }
 
-/// Socket file and path of an address like `http://unix:/run/web.sock:/path`, as nginx writes it; `None` for any other.
-///
-/// # Errors
-/// It is not like that.
+/// Splits a URL in nginx's notation `http://unix:/run/web.sock:/path` into socket and path. Returns `None` for other
+/// URLs.
 pub(crate) fn socket_file(url: &str) -> Option<Result<(&str, &str), String>> {
     let rest = url.strip_prefix("http://unix:")?;
     let (socket, path) = rest.split_once(':').unwrap_or((rest, "/"));
     let is_good = socket.starts_with('/') && path.starts_with('/');
-    let bad = || format!("{url:?} is not like http://unix:/run/web.sock:/path");
+    let bad = || format!("{url:?} does not have the form http://unix:/run/web.sock:/path");
     Some(is_good.then_some((socket, path)).ok_or_else(bad))
 }
 
@@ -155,7 +153,7 @@ impl Table<'_> {
 
     fn fault(&self, key: &str, problem: &str) -> ResourceError {
         self.fields
-            .fault("reload", &format!("of the resource: {key} {problem}"))
+            .fault("reload", &format!("setting {key} {problem}"))
     }
 
     fn text(&mut self, key: &'static str) -> Result<Option<String>, ResourceError> {
@@ -176,7 +174,7 @@ impl Table<'_> {
 
     fn path(&mut self, key: &'static str) -> Result<Option<PathBuf>, ResourceError> {
         match self.text(key)?.map(PathBuf::from) {
-            Some(path) if !path.is_absolute() => Err(self.fault(key, "is no absolute path")),
+            Some(path) if !path.is_absolute() => Err(self.fault(key, "is not an absolute path")),
             path => Ok(path),
         }
     }
@@ -200,7 +198,7 @@ impl Table<'_> {
         }
     }
 
-    /// The first is the one that is meant when nothing is said.
+    /// The first value of `known` is the default.
     fn one_of(&mut self, key: &'static str, known: &[&str]) -> Result<String, ResourceError> {
         match self.text(key)? {
             None => Ok(known.first().copied().unwrap_or_default().to_owned()),
@@ -355,7 +353,7 @@ mod tests {
             ),
             (
                 "reload: {driver: signal, pid_file: x}",
-                "no absolute path",
+                "not an absolute path",
                 "",
             ),
             (
@@ -375,7 +373,7 @@ mod tests {
             ),
             (
                 "reload: {driver: nginx}\nreload_cmd: x",
-                "beside a reload driver",
+                "combined with a reload driver",
                 "keep one",
             ),
             (
@@ -395,9 +393,9 @@ mod tests {
             ),
             ("reload: {driver: systemd, unit: 5}", "unit is not text", ""),
             ("verify_url: ftp://x", "begins with http://", ""),
-            ("verify_url: 'http://unix:run/x'", "is no address", ""),
-            ("verify_hash: 'http://unix:/run/x:y'", "is no address", ""),
-            ("verify_hash: 'https://unix:/run/x'", "is no address", ""),
+            ("verify_url: 'http://unix:run/x'", "is not a URL", ""),
+            ("verify_hash: 'http://unix:/run/x:y'", "is not a URL", ""),
+            ("verify_hash: 'https://unix:/run/x'", "is not a URL", ""),
         ] {
             let error = read(text).unwrap_err();
             assert!(error.message.contains(message), "{text}: {error}");

@@ -1,5 +1,5 @@
-//! Pure: The form of a resource file as JSON Schema (draft 2020-12), from which editors complete and check while one
-//! types. What it cannot say (`quiet_max` is no less than `quiet_min`, …) the parser says.
+//! Pure: The JSON Schema (draft 2020-12) of a resource file, for completion and validation in editors. Rules that it
+//! cannot express, such as `quiet_max` >= `quiet_min`, are checked only by the parser.
 
 use serde_json::{Map, Value, json};
 
@@ -8,7 +8,7 @@ use super::files::OF_ONE;
 use crate::decide::format::Format;
 use crate::decide::reload::{Driver, SIGNALS};
 
-/// How a time is written.
+/// Pattern of a duration.
 const TIME: &str = r"^(0|([0-9]+(\.[0-9]+)?(us|µs|ms|s|m|h))+)$";
 
 fn text(says: &str, example: &str) -> Value {
@@ -32,11 +32,14 @@ fn one_of(says: &str, known: &[&str]) -> Value {
     json!({"enum": known, "description": says, "examples": [known.first()]})
 }
 
-/// What a key may be.
+/// The schema of one key.
 fn key(name: &str) -> Value {
     match name {
-        "src" => text("Template, below templates/", "web.conf.tera"),
-        "dest" => path("File to write, absolute", "/etc/nginx/conf.d/web.conf"),
+        "src" => text("Template path, relative to templates/", "web.conf.tera"),
+        "dest" => path(
+            "Absolute path of the file to write",
+            "/etc/nginx/conf.d/web.conf",
+        ),
         "files" => json!({
             "type": "array", "minItems": 1,
             "description": "Several files that are checked and switched together, in place of src and dest",
@@ -47,118 +50,115 @@ fn key(name: &str) -> Value {
             "examples": [[{"src": "a.tera", "dest": "/etc/a"}, {"src": "b.tera", "dest": "/etc/b"}]],
         }),
         "engine" => one_of(
-            "Language of the template; without it .tmpl is a Go template and anything else Tera",
+            "Template language; by default .tmpl is a Go template and anything else is Tera",
             &["tera", "gotmpl"],
         ),
         "keys" => json!({
-            "description": "Paths the template may read; with a slash at the end only what is below",
+            "description": "Paths the template may read; a trailing slash selects only the keys below the path",
             "oneOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}}],
             "examples": [["/services/web"]],
         }),
         "backends" => json!({
-            "description": "Where its keys come from, the later over the earlier: names of [backends.NAME] in confd.toml, or settings",
+            "description": "Backends to read, later ones overriding earlier ones: names of [backends.NAME] in confd.toml, or inline settings",
             "oneOf": [{"type": "string"}, {"type": "object"},
                       {"type": "array", "items": {"type": ["string", "object"]}}],
             "examples": [["base", {"backend": "redis", "nodes": ["127.0.0.1:6379"]}]],
         }),
         "prefix" => text(
-            "In front of all keys, stripped for the template",
+            "Prefix of all keys; the template sees them without it",
             "/production",
         ),
         "mode" => json!({
             "type": "string", "pattern": "^(0o)?[0-7]{0,5}$",
-            "description": "Permission bits, octal digits in quotes; without it those of the file are kept",
+            "description": "Permission bits as quoted octal digits; by default the file keeps its mode",
             "examples": ["0644"],
         }),
         "uid" | "gid" => json!({
             "type": "integer", "minimum": 0, "maximum": u32::MAX, "examples": [0],
-            "description": "Owner or group by number; without it that of the file is kept",
+            "description": "Numeric owner or group; by default the file keeps its current one",
         }),
         "owner" | "group" => text("Owner or group by name", "root"),
         "check_cmd" => text(
-            "Must accept the staged file {{src}} before it replaces {{dest}}",
+            "Command that checks the staged file {{src}} before it replaces {{dest}}",
             "nginx -t -c {{src}}",
         ),
         "check_wrap" => text(
-            "Text of a whole configuration that takes in the staged file {{src}}; check_cmd sees its path as {{wrap}}",
+            "Complete configuration that includes the staged file {{src}}; check_cmd gets its path as {{wrap}}",
             "events {} http { include {{src}}; }",
         ),
         "reload_cmd" => text(
-            "Makes the service read its file; tried again until it succeeds",
+            "Command that reloads the service; retried until it succeeds",
             "systemctl reload nginx",
         ),
         "reload" => driver(),
         "verify_cmd" => text(
-            "Proves that the service runs on the new file",
+            "Command that verifies that the service runs on the new file",
             "pgrep nginx",
         ),
         "verify_url" => json!({
             "type": "string", "pattern": "^https?://[^/]+", "examples": ["http://127.0.0.1:8080/health"],
-            "description": "Answers with a status of 200 to 299 when the service runs on the new file",
+            "description": "URL that returns a 2xx status when the service runs on the new file",
         }),
         "verify_hash" => json!({
             "type": "string", "pattern": "^https?://[^/]+", "examples": ["http://127.0.0.1:8080/config-hash"],
-            "description": "Answers with the hash that config_hash() has put into the file when the service runs on it",
+            "description": "URL that returns the config_hash() of the file that the service runs on",
         }),
-        "rollback" => flag("Content that the service did not take is taken back", true),
-        "check_cmd_timeout" => time("Longest check_cmd may run [30s]", "10s"),
-        "reload_cmd_timeout" => time(
-            "Longest reload_cmd and verify_cmd may run, each [60s]",
-            "2m",
-        ),
+        "rollback" => flag("Roll back content that the service rejects", true),
+        "check_cmd_timeout" => time("Timeout of check_cmd [30s]", "10s"),
+        "reload_cmd_timeout" => time("Timeout of reload_cmd and of verify_cmd [60s]", "2m"),
         "quiet_min" => time(
-            "Time to wait for more changes after one [50ms, and none for the first after a quiet time]",
+            "Time to wait for more changes [50ms; no wait for the first change after an idle period]",
             "200ms",
         ),
-        "quiet_max" => time("Longest a change waits [1s]", "5s"),
-        "debounce" => time("The fork's word for quiet_min", "2s"),
+        "quiet_max" => time("Maximum delay of a change [1s]", "5s"),
+        "debounce" => time("Synonym of quiet_min, from confd's fork", "2s"),
         "splay" => time(
-            "A change waits up to this much longer, on each host another time [0s]",
+            "Maximum additional random delay, different on each host [0s]",
             "30s",
         ),
         "min_reload_interval" => time("Shortest time between two reloads", "10s"),
         "guard" => json!({
-            "description": "A file is refused in which a group of servers would lose too many at once",
+            "description": "Reject a file in which a group would lose too many servers at once",
             "oneOf": [{"type": "boolean"}, {
                 "type": "object", "additionalProperties": false,
                 "properties": {
-                    "lose_max": {"type": ["string", "integer"], "description": "Largest share that may go, like 50%"},
+                    "lose_max": {"type": ["string", "integer"], "description": "Largest share of servers that may be removed, like 50%"},
                     "keep_min": {"type": "integer", "minimum": 1, "description": "Fewest servers that may be left"},
-                    "gone_max": {"type": ["string", "integer"], "description": "Largest share of the upstreams that may go whole, like 20%"},
+                    "gone_max": {"type": ["string", "integer"], "description": "Largest share of upstreams that may be removed, like 20%"},
                 },
             }],
             "examples": [{"lose_max": "50%", "keep_min": 2, "gone_max": "20%"}],
         }),
         "for_each" => text(
-            "Path below which each name has a file of its own; dest then holds {{name}}",
+            "Create one file per name below this path; dest must contain {{name}}",
             "/sites",
         ),
         "on_missing" => one_of(
-            "What becomes of the file of a name of for_each that is gone [delete]",
+            "Action for the file of a deleted for_each name [delete]",
             &["delete", "empty", "keep"],
         ),
         "missing_keys" => json!({
-            "description": "What a key that does not exist comes to, where the template says nothing itself [error]",
+            "description": "Policy for a missing key when the template gives no default [error]",
             "oneOf": [{"enum": ["error", "keep"]}, {
                 "type": "object", "additionalProperties": false, "required": ["default"],
                 "properties": {"default": {"type": "string"}},
             }],
             "examples": ["keep", {"default": ""}],
         }),
-        "output_format" => one_of("What the text must parse as", Format::NAMES),
+        "output_format" => one_of("Format that the output must parse as", Format::NAMES),
         "trim_blocks" => flag(
             "Lines with block tags only leave nothing in the output",
             true,
         ),
         "vars" => json!({
-            "type": "object", "description": "Free values, seen by the template as vars", "examples": [{"port": 80}],
+            "type": "object", "description": "User-defined values, available to the template as vars", "examples": [{"port": 80}],
         }),
-        // A key without a form is a fault of ours, which a test shows.
+        // A test checks that every key has a schema.
         _ => Value::Bool(true),
     }
 }
 
-/// What a driver takes: each key with its form, the needed ones first, and how many are needed.
+/// Returns the number of required settings of a driver, and the schemas of all its settings, required ones first.
 fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
     let signal = || one_of("Signal to send [HUP]", SIGNALS);
     let socket = || path("Socket file", "/run/haproxy/admin.sock");
@@ -166,15 +166,12 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
         "signal" => (
             1,
             vec![
-                (
-                    "pid_file",
-                    path("File with the number of the process", "/run/x.pid"),
-                ),
+                ("pid_file", path("PID file of the process", "/run/x.pid")),
                 ("signal", signal()),
                 (
                     "absent",
                     one_of(
-                        "What it is when there is no such file [fault]",
+                        "Whether a missing PID file is an error [fault]",
                         &["fault", "fine"],
                     ),
                 ),
@@ -187,7 +184,7 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
                 (
                     "action",
                     one_of(
-                        "What systemctl does [reload]",
+                        "The systemctl command to run [reload]",
                         &["reload", "restart", "try-restart", "reload-or-restart"],
                     ),
                 ),
@@ -196,15 +193,18 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
         "docker" => (
             1,
             vec![
-                ("label", text("All running containers with it", "role=lb")),
+                (
+                    "label",
+                    text("Selects all running containers with this label", "role=lb"),
+                ),
                 (
                     "action",
-                    one_of("What is done to them", &["signal", "restart"]),
+                    one_of("Action for the containers", &["signal", "restart"]),
                 ),
                 ("signal", signal()),
                 (
                     "socket",
-                    path("Where the engine listens", "/var/run/docker.sock"),
+                    path("Socket of the Docker engine", "/var/run/docker.sock"),
                 ),
             ],
         ),
@@ -213,7 +213,7 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
             vec![
                 (
                     "url",
-                    json!({"type": "string", "pattern": "^https?://[^/]+", "description": "Where it is asked",
+                    json!({"type": "string", "pattern": "^https?://[^/]+", "description": "URL to request",
                            "examples": ["http://127.0.0.1:9090/-/reload"]}),
                 ),
                 ("method", text("Method [POST]", "POST")),
@@ -223,8 +223,11 @@ fn settings(driver: &str) -> (usize, Vec<(&'static str, Value)>) {
             0,
             vec![
                 ("pid_file", path("nginx's pid file", "/run/nginx.pid")),
-                ("command", text("How nginx is called", "nginx")),
-                ("proof_timeout", time("Longest for new workers [10s]", "5s")),
+                ("command", text("Command that runs nginx", "nginx")),
+                (
+                    "proof_timeout",
+                    time("Time to wait for new workers [10s]", "5s"),
+                ),
                 (
                     "handover",
                     one_of(
@@ -259,7 +262,7 @@ fn driver() -> Value {
                 .into_iter()
                 .map(|(key, form)| (key.to_owned(), form))
                 .collect();
-            // `driver` itself is told of below.
+            // The outer schema below validates `driver` itself.
             let mut properties = properties;
             properties.insert("driver".to_owned(), Value::Bool(true));
             json!({
@@ -270,7 +273,7 @@ fn driver() -> Value {
         .collect();
     json!({
         "type": "object",
-        "description": "How the service is made to read its file, and what proves that it did",
+        "description": "Built-in driver that reloads the service and confirms the reload",
         "required": ["driver"],
         "properties": {"driver": {"enum": Driver::NAMES}},
         "allOf": forms,
@@ -278,7 +281,6 @@ fn driver() -> Value {
     })
 }
 
-/// The schema.
 pub fn schema() -> Value {
     let keys: Map<String, Value> = KEYS
         .iter()
@@ -287,7 +289,7 @@ pub fn schema() -> Value {
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "confd resource",
-        "description": "One file to keep: its template, its keys, and what to run when it changes",
+        "description": "A managed file: its template, its keys, and the commands to run when it changes",
         "if": {"type": "object", "required": ["template"]},
         "then": {
             "properties": {"template": {"anyOf": [

@@ -1,5 +1,5 @@
-//! Pure: The resources of one file: one as a rule, several where `template` is a list (`[[template]]`). Each of several is a
-//! resource by itself, with faults of its own; they share the file and its section for a backend.
+//! Pure: Parses all resources of a file: usually one, several if `template` is a list (`[[template]]`). They share the
+//! file's backend section, but an error in one does not affect the others.
 
 use std::path::Path;
 
@@ -8,24 +8,20 @@ use serde_json::Value;
 use super::{Resource, ResourceError, document, of_document, stem};
 use crate::decide::defaults::Defaults;
 
-/// Most resources in one file. Each looks at the whole text for its lines.
+/// Most resources per file. Bounded because each one scans the whole text for line numbers.
 const RESOURCES_MAX: usize = 1000;
 
 /// One of the resources of a file.
 #[derive(Debug)]
 pub struct Part {
-    /// The file without its ending; of several, followed by the name of the file each keeps, or by its number.
+    /// The file name without its extension. In a list, followed by the destination's file name or the position.
     pub name: String,
-    /// What it was read from.
+    /// The text that the resource was parsed from.
     pub said: String,
-    /// The resource, or what is wrong with it.
     pub resource: Result<Resource, ResourceError>,
 }
 
-/// Reads one resource file; what it does not say, the defaults do.
-///
-/// # Errors
-/// The file cannot be read as a list of resources at all.
+/// Parses a resource file, using `defaults` for omitted settings. Fails only if the file as a whole is invalid.
 pub fn parse_all(file: &str, text: &str, defaults: &Defaults) -> Result<Vec<Part>, ResourceError> {
     let mut document = document(file, text)?;
     let list = document
@@ -40,11 +36,11 @@ pub fn parse_all(file: &str, text: &str, defaults: &Defaults) -> Result<Vec<Part
     };
     if tables.is_empty() || tables.len() > RESOURCES_MAX {
         let problem = format!(
-            "\"template\" lists {} resources, not 1 to {RESOURCES_MAX}",
+            "\"template\" lists {} resources, expected 1 to {RESOURCES_MAX}",
             tables.len()
         );
         return Err(ResourceError::new(file, problem)
-            .hinted("for_each makes a file for each name below a path"));
+            .hinted("use for_each to create a file for each name below a path"));
     }
     let texts = sections(text, tables.len());
     let mut parts: Vec<Part> = Vec::new();
@@ -63,7 +59,7 @@ pub fn parse_all(file: &str, text: &str, defaults: &Defaults) -> Result<Vec<Part
     Ok(parts)
 }
 
-/// After the file it keeps, which is what people look for; after its place in the list if that is several files, or taken.
+/// Names a resource after its destination file, or after its position if it has several files or the name is taken.
 fn name(file: &str, table: &Value, at: usize, before: &[Part]) -> String {
     let dest = table.get("dest").and_then(Value::as_str);
     let kept = dest.filter(|dest| !dest.contains("{{"));
@@ -83,8 +79,8 @@ fn named(mut resource: Resource, name: &str) -> Resource {
     resource
 }
 
-/// The lines of each resource in its own text, at the places where they stand in the file; all lines for each where that
-/// cannot be told, as in YAML.
+/// Returns the text of each resource with its line numbers preserved. If the sections cannot be found, as in YAML, each
+/// resource gets the whole text.
 fn sections(text: &str, count: usize) -> Vec<String> {
     let begins = |line: &str| line.trim_start().starts_with("[[template]]");
     if text.lines().filter(|line| begins(line)).count() != count {
@@ -94,7 +90,7 @@ fn sections(text: &str, count: usize) -> Vec<String> {
     let mut begun = 0;
     for (at, line) in text.lines().enumerate() {
         if begins(line) {
-            // The lines of those before it.
+            // Blank lines replace the earlier sections.
             sections[begun] = "\n".repeat(at);
             begun += 1;
         }

@@ -62,12 +62,12 @@ impl Reconciler {
         book: &Book,
     ) -> Result<(Generation, Effect), String> {
         if self.is_busy() {
-            return Err("a pass is under way; ask again when it has ended".to_owned());
+            return Err("a pass is in progress; try again when it has finished".to_owned());
         }
         let (bad, good) = book.way_back(&self.resource().dest, to)?;
         self.pass = pass;
         self.schedule.retry_at = None;
-        self.status.trigger = "a person asked".to_owned();
+        self.status.trigger = "a rollback was requested".to_owned();
         self.status.stale = None;
         Ok((good, self.restore(bad, good, Cause::Manual, book)))
     }
@@ -244,7 +244,7 @@ impl Reconciler {
     fn report_rollback(&mut self, now: Duration, step: Step, mut fault: Fault, good: Generation) {
         fault.message += &format!("; rolled back to generation {}", good.number);
         fault.hint.get_or_insert_with(|| {
-            "what was rendered is not tried again until keys, template or resource change"
+            "the new content is not retried until the keys, the template or the resource change"
                 .to_owned()
         });
         self.status.counts.rolled_back += 1;
@@ -257,9 +257,12 @@ impl Reconciler {
         self.exec.file_ready = true;
         self.status.stale.get_or_insert_with(|| {
             let fault = Fault {
-                message: "the service did not take this content before, it runs on an older one"
-                    .to_owned(),
-                hint: Some("it is tried again when keys, template or resource change".to_owned()),
+                message:
+                    "this content was rolled back earlier; the service runs on an older generation"
+                        .to_owned(),
+                hint: Some(
+                    "change the keys, the template or the resource to apply new content".to_owned(),
+                ),
             };
             (Step::Reload, fault, now)
         });
@@ -270,7 +273,7 @@ impl Reconciler {
 /// The reason that the status shows for a manual rollback.
 fn manual_fault() -> Fault {
     Fault {
-        message: "taken back by hand".to_owned(),
+        message: "manual rollback".to_owned(),
         hint: None,
     }
 }

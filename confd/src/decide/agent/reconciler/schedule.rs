@@ -78,9 +78,9 @@ impl Schedule {
         match &self.first_change {
             _ if self.is_urgent() => "the resource or its template was loaded".to_owned(),
             Some((path, revision)) => format!("{path} changed at revision {revision}"),
-            None if due(self.retry_at) => "the pass before failed".to_owned(),
-            None if due(self.quiet_end()) => "keys changed during the pass before".to_owned(),
-            None => "file and keys are compared now and then".to_owned(),
+            None if due(self.retry_at) => "the previous pass failed".to_owned(),
+            None if due(self.quiet_end()) => "keys changed during the previous pass".to_owned(),
+            None => "periodic resync".to_owned(),
         }
     }
 
