@@ -1,4 +1,5 @@
-//! The running agent: its loop, and what it reports about itself.
+//! The running agent: its event loop (`run`) and its status (`status`), which it publishes over HTTP, in the store and
+//! to systemd.
 
 pub(crate) mod announce;
 pub(crate) mod api;

@@ -1,5 +1,5 @@
-//! What the agent says about itself in the store: its status in a few words, kept under a lease of its own. Which values
-//! follow from which status is pure; `store_client::announce` writes them, seldom.
+//! Publishes a summary of the agent's status in the store, under a dedicated lease. This module builds the summary;
+//! `store_client::announce` writes it at a limited rate.
 
 mod proxies;
 
@@ -14,13 +14,13 @@ use self::proxies::Proxies;
 use crate::daemon::status::{Resource, Status};
 use crate::settings::config::{BackendKind, Config};
 
-/// 12 hex digits, 48 bits: enough to tell the few versions of one file apart.
+/// 12 hex digits (48 bits) are enough to distinguish the versions of one file.
 const CONTENT_DIGITS: usize = 12;
 
-/// 250 ms between two counts of requests in flight: each reads the table of processes.
+/// Interval for counting requests in flight. 250 ms, because each count reads the process table.
 const RECOUNT: Duration = Duration::from_millis(250);
 
-/// Who speaks.
+/// Builds the summary from the agent's identity and status.
 struct Speaker {
     node: String,
     confdir: String,
@@ -28,15 +28,15 @@ struct Speaker {
     proxies: Proxies,
 }
 
-/// What keeps the key up to date.
+/// The tasks that keep the status key up to date.
 pub(crate) struct Announcement {
     announcer: Announcer,
     teller: tokio::task::JoinHandle<()>,
 }
 
 impl Announcement {
-    /// Starts it inside the current runtime; `None` for an agent that is to say nothing: it was told so, ends at once,
-    /// changes nothing, or has no store.
+    /// Spawns the tasks on the current runtime. Returns `None` if publishing is disabled, with `--onetime` or `--noop`,
+    /// or if the backend is not the store.
     pub(crate) fn start(
         config: &Config,
         hostname: String,
@@ -95,7 +95,7 @@ impl Announcement {
         })
     }
 
-    /// Takes the key away.
+    /// Deletes the status key.
     pub(crate) async fn stop(self) {
         self.announcer.stop().await;
         self.teller.abort();
@@ -106,7 +106,7 @@ impl Speaker {
     fn said(&self, status: &Status) -> Said {
         let announced = |one: &Resource| resource(one, self.proxies.all.get(&one.name).cloned());
         let mut resources: Vec<agent::Resource> = status.resources.iter().map(announced).collect();
-        // Stable: otherwise by name.
+        // Failures first, then proxies. The sort is stable, so ties keep their order by name.
         resources.sort_by_key(|resource| (resource.failure.is_none(), resource.proxy.is_none()));
         let left_out = resources.len().saturating_sub(RESOURCES_MAX);
         resources.truncate(RESOURCES_MAX);
@@ -143,7 +143,7 @@ fn resource(resource: &Resource, proxy: Option<agent::Proxy>) -> agent::Resource
         }),
         (None, None) => None,
     };
-    // What lasts for the time of a pass is no news.
+    // Hide transient phases, so that not every pass causes a write.
     let state = match resource.state {
         "quiet" | "working" if resource.stale.is_some() => "retrying",
         "quiet" | "working" if resource.succeeded_unix_ms.is_some() => "current",

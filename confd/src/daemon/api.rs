@@ -1,5 +1,5 @@
-//! A small HTTP server: `/livez`, `/readyz`, `/status` (JSON) and `/metrics` (Prometheus), and the probes of the original's
-//! fork. Shows, never changes.
+//! The read-only status API: `/livez`, `/readyz`, `/status` (JSON), `/metrics` (Prometheus), and the probes of confd's
+//! fork.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(crate) const ROUTES: [&str; 7] = [
     "/ready/detailed",
 ];
 
-/// Serves until dropped. With `stale_max` an agent is not ready while one of its files has been stale for longer.
+/// Serves until dropped. `/readyz` fails while a file has been stale for longer than `stale_max`.
 pub(crate) async fn serve(
     listener: std::net::TcpListener,
     status: watch::Receiver<Status>,
@@ -31,7 +31,7 @@ pub(crate) async fn serve(
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => {
-            tracing::error!(%error, "status cannot be served");
+            tracing::error!(%error, "cannot serve the status API");
             return;
         }
     };
@@ -78,7 +78,7 @@ fn answer(path: &str, status: &Status, stale_max: Option<Duration>) -> Response 
     }
 }
 
-/// Why the agent is not ready, one line each; nothing if it is.
+/// The reasons why the agent is not ready, one per line; `None` if it is ready.
 fn unready(status: &Status, stale_max: Option<Duration>) -> Option<String> {
     let now = unix_time();
     let overdue = status.resources.iter().filter_map(|resource| {

@@ -1,8 +1,8 @@
 //! The running agent: one task that owns the machine and performs its effects, and the handle to it.
 //!
-//! Files and commands run beside the task, each pass holding the version of the resource it began with; the task itself
-//! never waits for any of them. Task, connection and status server share one thread of their own: a change goes through
-//! three tasks, and waking another thread for each costs more than all their work.
+//! File operations and commands run in the background, so the task never waits for them. The task, the store connection
+//! and the status server share one dedicated thread: a change passes through three tasks, and waking another thread for
+//! each would cost more than their work.
 
 pub(crate) mod copies;
 mod host;
@@ -53,25 +53,20 @@ use crate::settings::confdir::{self, Units};
 use crate::settings::config::Config;
 use crate::settings::layers;
 
-/// Time that steps under way have to end when the agent stops; what runs longer is killed and done again by the next life.
+/// Time that running steps get to finish at shutdown. Slower steps are killed and repeated after the next start.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Why the agent cannot start. Everything else is waited for.
+/// An error that prevents the start. The agent retries on all other errors.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The status address cannot be used.
     #[error("listen on {address}")]
     Listen {
-        /// The address.
         address: SocketAddr,
-        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The agent's thread cannot be started.
     #[error("start the agent's thread")]
     Thread {
-        /// The cause.
         #[source]
         source: std::io::Error,
     },
@@ -81,45 +76,41 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// What to do about it.
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
-                Some("another program has the port; choose one with --listen".to_owned())
+                Some("the port is in use; choose another with --listen".to_owned())
             }
-            Self::Listen { .. } => Some("the address must be one of this machine".to_owned()),
+            Self::Listen { .. } => Some("use an address of this host".to_owned()),
             Self::Thread { .. } => Some("raise the limit on threads and open files".to_owned()),
             Self::Confdir(error) => error.hint(),
         }
     }
 }
 
-/// A running agent. [`Agent::stop`] waits for its end; dropping it ends it too, in the background.
+/// A running agent. [`Agent::stop`] waits for the shutdown; dropping the handle shuts down in the background.
 #[derive(Debug)]
 pub struct Agent {
     orders: mpsc::Sender<Order>,
     status: watch::Receiver<Status>,
     address: Option<SocketAddr>,
     ended: oneshot::Receiver<()>,
-    /// The service that it keeps by itself.
+    /// The `--exec` service, if this handle supervises it.
     service: Option<Kept>,
 }
 
-/// What the handle asks of the task.
+/// A request from the handle to the task.
 #[derive(Debug)]
 enum Order {
     Reload,
     Stop,
-    /// Answer: a sign that the task lives.
+    /// Liveness check for the systemd watchdog.
     Answer(oneshot::Sender<()>),
 }
 
 impl Agent {
-    /// Starts the agent, and the service it is to keep, if there is one. Returns as soon as its directory was read and its port
-    /// is open; the store need not be there.
-    ///
-    /// # Errors
-    /// See [`StartError`]. Faulty resources are no error: they are in the status, the others run.
+    /// Starts the agent and its `--exec` service, if any. Returns once the configuration is loaded and the port is
+    /// open, without waiting for the store. An invalid resource appears in the status and does not fail the start.
     pub async fn start(config: Config) -> Result<Self, StartError> {
         let backend = backend(&config);
         let Some(settings) = config
@@ -129,7 +120,7 @@ impl Agent {
         else {
             return Self::start_with(config, backend).await;
         };
-        // 1: a sender that finds the channel full waits; it would wait for the answer anyway.
+        // Capacity 1: a blocked sender would have to wait for the reply anyway.
         let (change, changes) = mpsc::channel(1);
         let front = config.front.clone();
         let agent = Self::start_for(config, backend, Some(change)).await?;
@@ -139,15 +130,12 @@ impl Agent {
         })
     }
 
-    /// As [`Agent::start`], with keys from any backend.
-    ///
-    /// # Errors
-    /// See [`StartError`].
+    /// Like [`Agent::start`], with the given backend and no `--exec` service.
     pub async fn start_with(config: Config, backend: Box<dyn Backend>) -> Result<Self, StartError> {
         Self::start_for(config, backend, None).await
     }
 
-    /// As [`Agent::start_with`], for a service that confd keeps and that is started and told by these changes.
+    /// Like [`Agent::start_with`], with a channel that starts and reloads the `--exec` service.
     pub(crate) async fn start_for(
         config: Config,
         backend: Box<dyn Backend>,
@@ -163,13 +151,13 @@ impl Agent {
             .as_ref()
             .and_then(|listener| listener.local_addr().ok());
         let (tell, status) = watch::channel(Status::default());
-        // Orders are rare; two fit so that a stop never waits behind a reload.
+        // Capacity 2, so that sending a stop does not wait for a queued reload.
         let (orders, receive) = mpsc::channel(2);
         let (tell_end, ended) = oneshot::channel();
         let (tell_begun, begun) = oneshot::channel();
         let live = move |runtime: Runtime| {
             runtime.block_on(async {
-                // Before the first look, so that no change falls between.
+                // Watch before loading, so that no change is missed.
                 let notice = match config.onetime {
                     true => Notice::none(),
                     false => {
@@ -178,7 +166,7 @@ impl Agent {
                 };
                 let units = match load(&config) {
                     Ok(units) => units,
-                    // Fails only if nobody waits for it.
+                    // Fails only if the caller has stopped waiting.
                     Err(error) => return drop(tell_begun.send(Err(error))),
                 };
                 let status = tell.subscribe();
@@ -188,14 +176,14 @@ impl Agent {
                 let mut effects = Vec::new();
                 runner.loaded(units, &mut effects);
                 runner.publish();
-                // Fails only if nobody waits for it.
+                // Fails only if the caller has stopped waiting.
                 let _ = tell_begun.send(Ok(()));
                 runner.run(effects, notice, listener, receive).await;
                 if let Some(said) = said {
                     said.stop().await;
                 }
             });
-            // A file operation that hangs must not hold up the end.
+            // A stuck file operation must not block the shutdown.
             runtime.shutdown_timeout(Duration::from_secs(1));
             let _ = tell_end.send(());
         };
@@ -209,7 +197,7 @@ impl Agent {
             .name("confd".to_owned())
             .spawn(move || live(runtime))
             .map_err(thread)?;
-        // Fails only if the thread has died, which the status then tells by its silence.
+        // Fails only if the thread has died, which also closes the status channel.
         if let Ok(begun) = begun.await {
             begun?;
         }
@@ -222,7 +210,7 @@ impl Agent {
         })
     }
 
-    /// How the agent is doing, updated as it changes.
+    /// Subscribes to the agent's status.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.status.clone()
     }
@@ -232,30 +220,30 @@ impl Agent {
         self.address
     }
 
-    /// Reads the configuration directory again, as it does by itself when files change.
+    /// Reloads the configuration directory. The agent also does this automatically when files change.
     pub async fn reload(&self) {
         // Fails only if the task has ended.
         let _ = self.orders.send(Order::Reload).await;
     }
 
-    /// Whether its task still takes orders; does not return while that hangs.
+    /// Whether the task still handles requests. Blocks while the task is stuck.
     pub(crate) async fn answers(&self) -> bool {
         let (answer, answered) = oneshot::channel();
         self.orders.send(Order::Answer(answer)).await.is_ok() && answered.await.is_ok()
     }
 
-    /// Lets steps under way end, for a few seconds at most, and stops.
+    /// Stops the agent, after giving running steps a few seconds to finish.
     pub async fn stop(self) {
         if let Some(service) = self.service {
             service.end().await;
         }
-        // Both fail only if it has ended already.
+        // Both fail only if the task has already ended.
         let _ = self.orders.send(Order::Stop).await;
         let _ = self.ended.await;
     }
 }
 
-/// The resources that the configuration asks for.
+/// Loads the configured resources.
 pub(crate) fn load(config: &Config) -> Result<Units, confdir::ConfdirError> {
     let mut units = confdir::load(&config.confdir, &config.defaults)?;
     kept::add_front(&mut units, config);
@@ -270,7 +258,6 @@ pub(crate) fn load(config: &Config) -> Result<Units, confdir::ConfdirError> {
     Ok(units)
 }
 
-/// The backend that the configuration asks for.
 pub(crate) fn backend(config: &Config) -> Box<dyn Backend> {
     backends::of(&config.backend)
 }
@@ -282,18 +269,18 @@ struct Runner {
     jobs: Jobs,
     instances: Instances,
     tell: watch::Sender<Status>,
-    /// When others heard last how it is doing.
+    /// When the status was last published.
     told: Instant,
-    /// More has happened than that keys changed.
+    /// The last input was not a key change, so the status is published without delay.
     is_news: bool,
     started: Instant,
     started_unix: Duration,
-    /// Ranges of the source that is open.
+    /// The key ranges that `source` watches.
     ranges: Vec<KeyRange>,
     source: Option<Box<dyn Source>>,
     source_status: watch::Receiver<FeedStatus>,
     problems: Vec<String>,
-    /// Why changed settings are not in force.
+    /// The reason why changed settings were not applied.
     unsettled: Option<String>,
 }
 
@@ -318,7 +305,7 @@ impl Runner {
             StateFile::open(None).unwrap_or_else(|_| unreachable!("opening nothing cannot fail"))
         });
         let generations = Generations::open(config.state_dir.clone()).unwrap_or_else(|_| {
-            // Told of above: it is the same directory.
+            // This is the state directory, whose error was logged above.
             Generations::open(None).unwrap_or_else(|_| unreachable!("memory cannot fail"))
         });
         let started_unix = unix_time();
@@ -387,7 +374,7 @@ impl Runner {
             for effect in effects.drain(..) {
                 self.jobs.perform(effect);
             }
-            // All but keys is news, see `event`.
+            // Only `event` clears this flag.
             let is_news = std::mem::replace(&mut self.is_news, true);
             let untold = self.publish_now_or_at(is_news);
             let deadline = self
@@ -400,26 +387,26 @@ impl Runner {
             tokio::select! {
                 // The source keeps an event until it is polled.
                 event = next_event(&mut self.source) => self.event(event, &mut effects),
-                // An answer stays in the channel until received.
+                // A result stays in the channel until received.
                 Some(answer) = self.jobs.answered() => self.answered(answer, &mut effects),
                 // Holds no state.
                 () = sleep_until(deadline) => self.step(Input::Tick, &mut effects),
-                // A notice stays pending until taken.
+                // A change stays pending until received.
                 () = notice.changed() => {
                     notice.refresh();
                     self.reload(&mut effects).await;
                 }
                 // A request stays in the channel until received.
                 asked = requests.next() => {
-                    // Fails only if nobody waits any more.
+                    // Fails only if the client has stopped waiting.
                     let _ = asked.answer.send(self.go_back(&asked.request, &mut effects));
                 }
                 // The newest value is read by `publish`.
                 Ok(()) = self.source_status.changed() => {}
-                // An order stays in the channel until received; `None` means that the handle is gone.
+                // A request stays in the channel until received; `None` means that the handle was dropped.
                 order = orders.recv() => match order {
                     Some(Order::Reload) => self.reload(&mut effects).await,
-                    // Fails only if nobody waits any more.
+                    // Fails only if the caller has stopped waiting.
                     Some(Order::Answer(answer)) => _ = answer.send(()),
                     Some(Order::Stop) | None => break,
                 },
@@ -431,7 +418,7 @@ impl Runner {
         }
     }
 
-    /// Lets steps under way end and does what must follow them at once: nothing is begun.
+    /// Waits for running steps and records their results, without starting new steps.
     async fn drain(&mut self) {
         let end = Instant::now() + DRAIN;
         while self.jobs.busy() > 0 {
@@ -472,7 +459,7 @@ impl Runner {
                 self.step(Input::Store(event), effects);
                 self.follow_names(effects);
             }
-            // Nothing will change again; asking on would spin.
+            // The source has ended; polling it again would spin.
             None => self.source = None,
         }
     }
@@ -488,7 +475,7 @@ impl Runner {
             },
             effects,
         );
-        // What was left over may be gone.
+        // The step may have removed a leftover `for_each` file.
         self.follow_names(effects);
     }
 
@@ -497,9 +484,9 @@ impl Runner {
         tracing::info!(
             resource = request.name,
             generation = good.number,
-            "going back, as asked"
+            "rolling back on request"
         );
-        Ok(format!("going back to generation {}", good.number))
+        Ok(format!("rolling back to generation {}", good.number))
     }
 
     async fn reload(&mut self, effects: &mut Vec<Effect>) {
@@ -514,10 +501,10 @@ impl Runner {
                 }
                 self.unsettled = found.problem;
                 if let Some(config) = found.config {
-                    tracing::info!("changed settings are in force");
+                    tracing::info!("applied the changed settings");
                     self.backend = Arc::from(backend(&config));
                     self.config = config;
-                    // Opened anew with the resources; the files stay as they are until it was read.
+                    // `loaded` reopens the source. Files stay unchanged until it has been read.
                     self.source = None;
                 }
                 self.loaded(found.units, effects);
@@ -535,7 +522,7 @@ impl Runner {
         self.expand(effects);
     }
 
-    /// Makes the files' resources anew if there are other names than before.
+    /// Expands the `for_each` resources again if their names have changed.
     fn follow_names(&mut self, effects: &mut Vec<Effect>) {
         let (snapshot, book) = (self.machine.snapshot(), self.machine.book());
         if self.instances.moved(snapshot, book) {
@@ -564,10 +551,10 @@ impl Runner {
             );
             if inputs.is_empty() {
                 let folder = self.config.confdir.join("conf.d");
-                tracing::warn!(folder = %folder.display(), "there is nothing to do: no resource is in this folder");
+                tracing::warn!(folder = %folder.display(), "nothing to do: this folder contains no resources");
             }
-            // The new source lists from the start; what is already known is compared away.
-            // Those in force: a faulty one has its older good version.
+            // The new source lists all keys again; unchanged output causes no write. An invalid resource is represented
+            // by its last valid version.
             let resources = self.jobs.units().map(|unit| &*unit.resource);
             let resources = resources.chain(self.instances.bases());
             let chance = seed(self.started_unix);

@@ -1,4 +1,5 @@
-//! What the running agent says about itself: to `muster up`, on `/status`, and as metrics.
+//! The agent's status, as shown by `muster up`, `/status` and `/metrics`.
+//! `run/publish.rs` builds it.
 
 mod fork;
 
@@ -11,19 +12,17 @@ use store_client::mirror::{Cause, FeedStatus};
 use crate::backends::trouble::Reason;
 use crate::decide::agent::Durations;
 
-/// The whole agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Status {
-    /// True once every resource has been applied at least once since the start. A fault after that does not take it
-    /// back: the last good files stay in force, see [`Resource::stale`].
+    /// True once every resource has been applied since the start. A later error does not reset it, because the last
+    /// good files stay in place; see [`Resource::stale`].
     pub ready: bool,
-    /// The source of keys.
     pub source: Source,
     /// All resources, by name.
     pub resources: Vec<Resource>,
-    /// What is wrong with the agent itself, one line each.
+    /// Problems of the agent itself, one line each.
     pub problems: Vec<String>,
-    /// With `onetime`: whether all went well, as soon as that is known.
+    /// With `onetime`: whether the run succeeded, once it has finished.
     pub finished: Option<bool>,
 }
 
@@ -38,20 +37,18 @@ pub struct Source {
     pub revision: i64,
     /// Why there is no connection, or why the last one ended.
     pub error: Option<String>,
-    /// What to do about it.
+    /// Suggested fix for `error`.
     pub hint: Option<String>,
-    /// The kind of trouble in one word: `unreachable`, `refused`, `hidden`, `unconfirmed`, `busy` or `invalid`.
+    /// Category of `error`: `unreachable`, `refused`, `hidden`, `unconfirmed`, `busy` or `invalid`.
     pub reason: Option<&'static str>,
-    /// Complete listings read, the first included.
+    /// Number of full listings, including the first.
     pub listings: u64,
-    /// The same by what made them necessary.
     pub listings_by_cause: BTreeMap<&'static str, u64>,
-    /// Reconnects that went on without reading again.
+    /// Reconnects that needed no new listing.
     pub resumes: u64,
 }
 
 impl Source {
-    /// As its feed tells, with what is known up to `revision`.
     pub(crate) fn of(backend: &'static str, feed: FeedStatus, revision: i64) -> Self {
         let listings = feed.stats.listings;
         let by_cause = Cause::ALL.map(|cause| {
@@ -72,22 +69,21 @@ impl Source {
     }
 }
 
-/// One resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Resource {
     /// Name of its file in `conf.d`.
     pub name: String,
     /// `broken`, `waiting`, `current`, `quiet`, `working`, `retrying` or `rolled-back`.
     pub state: &'static str,
-    /// The file it keeps; empty for a broken resource.
+    /// The destination file; empty for a broken resource.
     pub dest: String,
-    /// Revision up to which the file is known to be right.
+    /// The newest revision at which the file is known to be up to date.
     pub revision: i64,
     /// When the last pass succeeded, in milliseconds since 1970.
     pub succeeded_unix_ms: Option<u64>,
     /// Why the file may be older than the keys.
     pub stale: Option<Stale>,
-    /// A newer version of the resource or template that cannot be used.
+    /// The reason why a newer version of the resource or template cannot be used.
     pub load_fault: Option<Problem>,
     /// Why the last pass ran.
     pub because: String,
@@ -95,9 +91,9 @@ pub struct Resource {
     pub attempts: u32,
     /// SHA-256 of the content put in place last.
     pub applied: Option<String>,
-    /// SHA-256 of the content the service is proven to run on.
+    /// SHA-256 of the content that the service is confirmed to run on.
     pub reloaded: Option<String>,
-    /// Times content was put in place, over all lives.
+    /// Number of replacements, counted across restarts.
     pub generation: u64,
     /// Passes since the start.
     pub passes: u64,
@@ -107,14 +103,14 @@ pub struct Resource {
     pub reloads: u64,
     /// Failed passes since the start.
     pub failed: u64,
-    /// Changes since the start that came while others waited for their pass: passes that were saved.
+    /// Changes since the start that were merged into an already scheduled pass.
     pub joined: u64,
-    /// Times older content was put back since the start.
+    /// Rollbacks since the start.
     pub rolled_back: u64,
-    /// How long the service took to read its file, or to refuse it, each time since the start.
+    /// Durations of all reloads since the start, including failed ones.
     #[serde(skip)]
     pub reload_times: Durations,
-    /// What the last pass left out or did not do as wished.
+    /// Warnings of the last pass.
     pub notes: Vec<String>,
     /// Present if its template reads routes.
     #[serde(skip)]
@@ -128,24 +124,20 @@ pub struct Resource {
 pub struct Stale {
     /// The step that failed: `render`, `stage`, `check`, `replace`, `reload`, `verify` or `restore`.
     pub step: &'static str,
-    /// The fault.
     #[serde(flatten)]
     pub problem: Problem,
-    /// Since when, in milliseconds since 1970.
+    /// Time of the first failure, in milliseconds since 1970.
     pub since_unix_ms: u64,
 }
 
-/// A fault in words.
+/// An error message and a suggested fix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Problem {
-    /// What is wrong.
     pub message: String,
-    /// What to do about it.
     pub hint: Option<String>,
 }
 
 impl Status {
-    /// The status as JSON.
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default()
     }
@@ -177,7 +169,7 @@ impl Status {
             (
                 "confd_source_resumes_total",
                 Kind::Counter,
-                "Reconnects without reading again",
+                "Reconnects that needed no new listing",
                 source.resumes,
             ),
         ] {
@@ -186,7 +178,7 @@ impl Status {
         text.labelled(
             "confd_source_trouble",
             Kind::Gauge,
-            "1 for what keeps keys from being read, or some of them",
+            "1 for the reason why some or all keys cannot be read",
             Reason::ALL.map(|reason| {
                 let is_so = source.reason == Some(reason.word());
                 ([("reason", reason.word())], flag(is_so))
@@ -195,7 +187,7 @@ impl Status {
         text.labelled(
             "confd_source_listings_total",
             Kind::Counter,
-            "Complete listings read, by what made them necessary",
+            "Full listings of the keys, by cause",
             source
                 .listings_by_cause
                 .iter()
@@ -209,7 +201,7 @@ impl Status {
         text.labelled(
             "confd_resource_revision",
             Kind::Gauge,
-            "Revision up to which the file is right",
+            "Newest revision at which the file is up to date",
             each(|r| unsigned(r.revision)),
         );
         text.labelled(
@@ -250,7 +242,7 @@ impl Status {
         text.labelled(
             "confd_resource_passes_total",
             Kind::Counter,
-            "Passes begun",
+            "Passes started",
             each(|r| r.passes),
         );
         text.labelled(
@@ -274,17 +266,17 @@ impl Status {
         text.labelled(
             "confd_resource_joined_total",
             Kind::Counter,
-            "Changes that joined others and needed no pass of their own",
+            "Changes merged into an already scheduled pass",
             each(|r| r.joined),
         );
         text.labelled(
             "confd_resource_rolled_back_total",
             Kind::Counter,
-            "Times older content was put back",
+            "Rollbacks to older content",
             each(|r| r.rolled_back),
         );
         let name = "confd_resource_reload_duration_seconds";
-        let help = "How long the service took to read its file, or to refuse it";
+        let help = "Duration of reloads, including failed ones";
         text.metric(name, Kind::Histogram, help);
         for resource in &self.resources {
             let times = &resource.reload_times;

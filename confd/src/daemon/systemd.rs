@@ -1,4 +1,5 @@
-//! What systemd is told about the agent.
+//! Reports the agent's status and liveness to systemd.
+//! `diagnostics::systemd` implements the protocol.
 
 use crate::daemon::run::Agent;
 use crate::daemon::status::Status;
@@ -8,7 +9,7 @@ pub(crate) async fn keep(agent: &Agent) {
     diagnostics::systemd::keep(agent.status(), line, || agent.answers()).await;
 }
 
-/// The agent as one line.
+/// The line that `systemctl status` shows.
 fn line(status: &Status) -> String {
     let stale = status
         .resources

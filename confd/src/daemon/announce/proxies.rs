@@ -1,4 +1,4 @@
-//! What confd announces about the proxies that it configures: where they are reached, and which drained instances still have
+//! The published status of the proxies that confd configures: their addresses, and which drained instances still have
 //! requests in flight. `muster routes`, `muster explain` and `muster drain` read it.
 
 use std::collections::BTreeMap;
@@ -12,12 +12,11 @@ use crate::decide::agent::Routing;
 use crate::deliver::drivers;
 use crate::settings::front::{self, Front};
 
-/// The proxies of one confd.
 #[derive(Default)]
 pub(super) struct Proxies {
-    /// The one that confd has started.
+    /// The built-in proxy.
     own: Proxy,
-    /// By the name of the resource.
+    /// By resource name.
     pub(super) all: BTreeMap<String, Proxy>,
 }
 
@@ -42,7 +41,7 @@ impl Proxies {
         }
     }
 
-    /// Follows the status, and counts the requests of drained instances until each has none.
+    /// Updates the proxies. Recounts the requests of each drained instance until the count reaches zero.
     pub(super) async fn update(&mut self, routings: Vec<(String, Routing)>) {
         let mut before = std::mem::take(&mut self.all);
         for (name, routing) in routings {
@@ -62,7 +61,7 @@ impl Proxies {
             let open: Vec<SocketAddr> = drained.iter().filter(is_open).copied().collect();
             if !open.is_empty() {
                 let counts = drivers::in_flight(routing.driver.as_ref(), &open).await;
-                // A proxy that does not answer may still have a request.
+                // If the proxy does not respond, assume that a request is still in flight.
                 let counts = counts.unwrap_or_else(|_| vec![1; open.len()]);
                 proxy.drained.extend(open.into_iter().zip(counts));
             }
@@ -88,7 +87,7 @@ pub(super) fn routings(status: &Status) -> Vec<(String, Routing)> {
     .collect()
 }
 
-/// This host's address on the way to the store; `None` if the store is reached over loopback.
+/// The local address that routes to the store; `None` if it is a loopback address.
 async fn address_towards(store: &Endpoint) -> Option<IpAddr> {
     let store = tokio::net::lookup_host(store.authority())
         .await

@@ -1,4 +1,5 @@
-//! The machine that the agent runs on: what templates see of it, its name and its clock.
+//! Reads the host's environment, name and clock.
+//! The pure modules receive these as values.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,7 +9,7 @@ use crate::render::engine::Globals;
 use crate::settings::config::Config;
 use crate::system::outside;
 
-/// What templates can see of this machine.
+/// The host data that templates can read.
 pub(crate) fn globals(config: &Config) -> Globals {
     Globals {
         env: Arc::new(environment().collect()),

@@ -1,5 +1,5 @@
-//! Resources that make a file for each name, as the resources they come to: made anew whenever the names, the files that
-//! are left over, or the resources themselves change.
+//! Keeps `for_each` resources expanded to one resource per name. The expansion is repeated whenever the names, the
+//! leftover files or the resources change.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,18 @@ use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::settings::confdir::{self, Unit, Units};
 
-/// All resources as they were loaded, and what was made of them last.
+/// The loaded resources and their latest expansion.
 #[derive(Debug, Default)]
 pub(crate) struct Instances {
     loaded: Units,
-    /// The last good ones of those that make a file for each name: a bad edit takes no file away.
+    /// The last valid version of each `for_each` resource, so that a bad edit deletes no files.
     bases: BTreeMap<String, Unit>,
     wanted: BTreeMap<String, BTreeMap<String, One>>,
-    /// Names of resources that were told of as none for a file.
+    /// The invalid names that were already logged, by resource.
     unfit: BTreeMap<String, Vec<String>>,
 }
 
 impl Instances {
-    /// Takes over newly loaded resources.
     pub(crate) fn load(&mut self, units: Units) {
         self.bases.retain(|name, _| units.contains_key(name));
         for (name, unit) in &units {
@@ -40,8 +39,8 @@ impl Instances {
         self.loaded = units;
     }
 
-    /// Says what is wrong or doubtful in newly loaded resources, if it was not said before: a log that stands in the directory
-    /// would have it read again for ever.
+    /// Logs only new errors and warnings. Otherwise a log file in the watched directory would trigger reloads
+    /// endlessly.
     pub(crate) fn tell_news(&self, units: &Units) {
         for (resource, unit) in units {
             match (unit, self.loaded.get(resource)) {
@@ -73,7 +72,7 @@ impl Instances {
         self.bases
             .iter()
             .map(|(name, base)| {
-                // Where nothing was read yet, no name is gone.
+                // Keep the previous names until the backend has been read.
                 let wanted = match base.resource.scope().is_read(snapshot) {
                     true => each::wanted(&base.resource, snapshot, book),
                     false => self.wanted.get(name).cloned().unwrap_or_default(),
@@ -83,12 +82,12 @@ impl Instances {
             .collect()
     }
 
-    /// Whether something else would be made now.
+    /// Whether the expansion is out of date.
     pub(crate) fn moved(&self, snapshot: Option<&Snapshot>, book: &Book) -> bool {
         !self.bases.is_empty() && self.now(snapshot, book) != self.wanted
     }
 
-    /// The resources that there are now.
+    /// Expands the resources for the current names.
     pub(crate) fn make(&mut self, snapshot: Option<&Snapshot>, book: &Book) -> Units {
         self.wanted = self.now(snapshot, book);
         let mut units: Units = self
@@ -103,11 +102,21 @@ impl Instances {
                 let known = self.unfit.insert(name.clone(), unfit.clone());
                 let known = known.unwrap_or_default();
                 for unfit in unfit.iter().filter(|unfit| !known.contains(unfit)) {
-                    tracing::warn!(resource = name, "{unfit:?} is no name for a file: left out");
+                    tracing::warn!(resource = name, "skipping {unfit:?}: not a valid file name");
                 }
             }
             for (part, one) in self.wanted.get(name).into_iter().flatten() {
-                let version = format!("{:?} {one:?}", String::from(base.version));
+                // The hash of this text is stored in the state file, so the format must not change.
+                let One {
+                    name,
+                    dest,
+                    gone,
+                    guarded,
+                } = one;
+                let version = format!(
+                    "{:?} One {{ name: {name:?}, dest: {dest:?}, gone: {gone}, guarded: {guarded} }}",
+                    String::from(base.version)
+                );
                 let unit = Unit {
                     resource: each::resource(&base.resource, part, one).into(),
                     template: base.template.clone(),
@@ -121,12 +130,12 @@ impl Instances {
         units
     }
 
-    /// Those that make a file for each name.
+    /// The unexpanded `for_each` resources.
     pub(crate) fn bases(&self) -> impl Iterator<Item = &Resource> {
         self.bases.values().map(|unit| &*unit.resource)
     }
 
-    /// What has to be read to know the names.
+    /// The key ranges needed to list the names.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = KeyRange> {
         self.bases
             .values()

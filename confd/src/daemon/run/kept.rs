@@ -1,4 +1,5 @@
-//! A service that an agent keeps by itself, where no program around it does, and the resource of a proxy of confd's own.
+//! Supervises the `--exec` service of an embedded agent, as in `muster up`.
+//! Also adds the resource of the built-in proxy.
 
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -12,7 +13,7 @@ use crate::settings::front::certificates::{Certificates, gather};
 use crate::settings::front::place::clear;
 use crate::settings::front::{Front, NAME};
 
-/// A service that runs beside the agent, and the way to its keeper.
+/// Handle to the task that supervises the service.
 #[derive(Debug)]
 pub(super) struct Kept {
     orders: mpsc::Sender<Order>,
@@ -21,13 +22,13 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    /// Has it started when all files are in place.
+    /// Spawns the supervisor, which starts the service once all files are in place.
     pub(super) fn start(
         settings: Settings,
         changes: mpsc::Receiver<Change>,
         front: Option<Front>,
     ) -> Self {
-        // 1: there is one order, to end.
+        // Capacity 1: the only message is the request to stop.
         let (tell, orders) = mpsc::channel(1);
         Self {
             orders: tell,
@@ -36,9 +37,9 @@ impl Kept {
         }
     }
 
-    /// Ends it, and waits for that.
+    /// Stops the service and waits for it to exit.
     pub(super) async fn end(self) {
-        // Both fail only if it has ended already.
+        // Both fail only if the supervisor has already ended.
         let _ = self.orders.send(Order::Stop).await;
         let _ = self.keeper.await;
         if let Some(front) = &self.front {
@@ -47,19 +48,19 @@ impl Kept {
     }
 }
 
-/// The certificates of the folder that was named, if one was.
+/// Loads the certificates of `--proxy-certs`, if it is set.
 fn certificates(front: &Front) -> std::io::Result<Option<Certificates>> {
     let Some((_, folder)) = &front.tls else {
         return Ok(None);
     };
     let found = gather(folder, &front.folder)?;
     for fault in &found.faults {
-        tracing::warn!("certificate left out: {fault}");
+        tracing::warn!("skipping certificate: {fault}");
     }
     Ok(Some(found))
 }
 
-/// Adds the resource of the proxy that confd keeps, if it keeps one.
+/// Adds the resource of the built-in proxy, if it is enabled.
 pub(super) fn add_front(units: &mut Units, config: &Config) {
     let Some(front) = &config.front else {
         return;
@@ -80,6 +81,8 @@ pub(super) fn add_front(units: &mut Units, config: &Config) {
     let unit = built_in(NAME, &text, &sources, &config.defaults);
     if units.insert(NAME.to_owned(), unit).is_some() {
         let folder = config.confdir.display();
-        tracing::warn!("resource {NAME} of {folder} is left out: --proxy has one of this name");
+        tracing::warn!(
+            "ignoring resource {NAME} in {folder}: --proxy uses this name; rename the resource"
+        );
     }
 }

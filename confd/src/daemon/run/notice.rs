@@ -1,4 +1,5 @@
-//! Notices that files of the configuration directory changed, and joins the bursts in which editors write them.
+//! Watches the configuration directory.
+//! A burst of file events, such as an editor produces, is reported as one change.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,26 +10,25 @@ use tokio::time::Instant;
 
 use crate::system::file_watch::{self, FileWatcher};
 
-/// Time without a further change before files are read. 100 ms: an editor writes, moves and sets attributes in one go, a
-/// deployment copies many files.
+/// Time without events before the files are read. 100 ms covers an editor's write, rename and chmod, and the gaps
+/// between the files of a deployment.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// A directory that never comes to rest is read this often all the same.
+/// A directory that changes continuously is still read at this interval.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 
-/// Changes below a directory.
 pub(super) struct Notice {
     bursts: mpsc::Receiver<()>,
     directory: PathBuf,
-    /// The folder in which the directory, or one above it, is still to appear.
+    /// The nearest existing ancestor, watched while the directory does not exist.
     waits_in: Option<PathBuf>,
-    /// Ends the joining task by closing its channel; `None` if nothing is watched.
+    /// Dropping it ends the debounce task; `None` if nothing is watched.
     watcher: Option<FileWatcher>,
     problem: Option<String>,
 }
 
 impl Notice {
-    /// Never notices anything.
+    /// A watcher that never reports a change.
     pub(super) fn none() -> Self {
         let (_, bursts) = mpsc::channel(1);
         Self {
@@ -40,15 +40,14 @@ impl Notice {
         }
     }
 
-    /// Watches a configuration directory. If that cannot be done, or only by looking now and then, there is a problem to show.
-    /// `settings` is a configuration file that may stand elsewhere.
-    /// What changes below `more` is noticed as well.
+    /// Watches `directory`, the `settings` file, which may be elsewhere, and everything below `more`. If watching fails
+    /// or falls back to polling, [`Self::problem`] returns the reason.
     pub(super) fn watch(directory: &Path, settings: Option<&Path>, more: Option<&Path>) -> Self {
-        // One notice that was not taken yet says all: look again.
+        // Capacity 1: one pending event is enough to trigger a reload.
         let (tell, changes) = mpsc::channel(1);
         let (tell_burst, bursts) = mpsc::channel(1);
         let settings = settings.and_then(|file| std::path::absolute(file).ok());
-        // Its folder, since editors put another file in its place; what else changes there is nobody's business.
+        // Watch the file's folder, because editors replace the file. Other files in that folder are ignored.
         let aside = settings
             .as_deref()
             .and_then(Path::parent)
@@ -56,7 +55,7 @@ impl Notice {
             .map(Path::to_owned);
         let folder = aside.clone();
         let told = move |event: notify::Result<notify::Event>| {
-            // Reading files is what we do ourselves.
+            // Ignore access events, which confd's own reads cause.
             let matters = |event: notify::Event| {
                 let elsewhere = |path: &PathBuf| {
                     folder.is_some()
@@ -95,10 +94,7 @@ impl Notice {
                 }
             }
             Err(error) => {
-                let problem = format!(
-                    "changes of {} are not noticed: {error}",
-                    directory.display()
-                );
+                let problem = format!("cannot watch {} for changes: {error}", directory.display());
                 tracing::warn!("{problem}");
                 Self {
                     problem: Some(problem),
@@ -108,27 +104,27 @@ impl Notice {
         }
     }
 
-    /// Watches also what has been created since; before the files are read, so that no change falls between.
+    /// Adds watches for new folders. Call this before reading the files, so that no change is missed.
     pub(super) fn refresh(&mut self) {
         let Some(watcher) = &mut self.watcher else {
             return;
         };
         match watch_all(watcher.as_mut(), &self.directory) {
-            // What else changes there is nobody's business.
+            // Stop watching an ancestor that is no longer needed.
             Ok(waits_in) if waits_in != self.waits_in => {
                 if let Some(folder) = std::mem::replace(&mut self.waits_in, waits_in) {
-                    // Fails only if it is gone.
+                    // Fails only if the folder was deleted.
                     let _ = watcher.unwatch(&folder);
                 }
             }
             Ok(_) => {}
             Err(error) => {
-                tracing::warn!(%error, "changes of {} may not be noticed", self.directory.display());
+                tracing::warn!(%error, "changes in {} may be missed", self.directory.display());
             }
         }
     }
 
-    /// Why changes are noticed late or not at all.
+    /// The reason why changes are detected late or not at all.
     pub(super) fn problem(&self) -> Option<String> {
         self.problem.clone()
     }
@@ -141,9 +137,8 @@ impl Notice {
     }
 }
 
-/// The directory itself for its two folders to appear, these with all that is below. Not everything below the directory:
-/// some set-ups have their output there, and every file written would be noticed. While there is no such directory, the
-/// nearest folder above it is watched, and returned.
+/// Watches the directory itself, and `conf.d` and `templates` recursively. Other subfolders are skipped because some
+/// setups write their output there. If the directory is missing, watches and returns its nearest existing ancestor.
 fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<Option<PathBuf>> {
     if !directory.exists() {
         let absolute = std::path::absolute(directory)?;
@@ -161,7 +156,7 @@ fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<Opti
     Ok(None)
 }
 
-/// Turns bursts of notices into one each; ends with the watcher or the agent.
+/// Sends one message per burst of events. Ends when either channel closes.
 async fn join(mut changes: mpsc::Receiver<()>, tell: mpsc::Sender<()>) {
     while changes.recv().await.is_some() {
         let end = Instant::now() + SETTLE_MAX;

@@ -1,4 +1,5 @@
-//! What would change in a file, shown to people instead of done: with `--noop` and for `confd dev`.
+//! Prints the diff of a file instead of changing it, for `--noop` and `confd dev`.
+//! Secrets are redacted.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use crate::render::redact::Secrets;
 use crate::settings::confdir::Unit;
 use crate::system::keyring;
 
-/// Shows the difference to what stands there, without the secrets among the keys; whether there is one.
+/// Prints the redacted diff against the file on disk. Returns whether they differ.
 pub(super) fn show_difference(
     disk: &dyn Disk,
     unit: &Unit,
@@ -40,25 +41,25 @@ pub(crate) fn secrets(unit: &Unit, snapshot: &Snapshot) -> Secrets {
         let value = std::str::from_utf8(&entry.value).ok()?;
         Some((scope.path(key)?, value))
     });
-    // What was opened is secret whatever it is called.
+    // Decrypted values are secret regardless of their key.
     Secrets::of(pairs).and(keyring::secrets())
 }
 
-/// Writes a difference in one piece, so that those of several resources do not mix.
+/// Writes a diff in one call, so that diffs of several resources do not interleave.
 fn print_whole(dest: &Path, difference: &str) {
     use std::io::Write as _;
     if let Err(error) = std::io::stdout().lock().write_all(difference.as_bytes()) {
-        tracing::warn!(dest = %dest.display(), %error, "difference could not be shown");
+        tracing::warn!(dest = %dest.display(), %error, "cannot print the diff");
     }
 }
 
-/// Colours are for a terminal whose owner has not said no (no-color.org).
+/// Whether stdout is a terminal and `NO_COLOR` is unset or empty (no-color.org).
 pub(crate) fn has_colours() -> bool {
     use std::io::IsTerminal as _;
     std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty())
 }
 
-/// Removed lines in red, added ones in green, places in cyan.
+/// Colours removed lines red, added lines green and hunk headers cyan.
 pub(crate) fn coloured(difference: &str, colours: bool) -> String {
     if !colours {
         return difference.to_owned();

@@ -1,4 +1,5 @@
-//! What others see of the running agent: its status, made anew now and then.
+//! Builds the agent's [`Status`] and sends it to subscribers.
+//! Updates caused only by key changes are rate-limited.
 
 use std::time::Duration;
 
@@ -9,12 +10,12 @@ use crate::daemon::status::{self, Status};
 use crate::decide::agent::{Fault, Phase, Report};
 use crate::decide::resource::Resource;
 
-/// Of changed keys alone others hear at most so often while all is well. 50 ms: at once for a person, and with a thousand
-/// changes per second it is one in fifty of them, each of which cost more to tell of than to take in.
+/// Minimum interval between such updates once the agent is ready. 50 ms looks immediate, and at a thousand changes per
+/// second it skips 49 of 50 updates, each of which costs more than handling the change.
 const TELL_EVERY: Duration = Duration::from_millis(50);
 
 impl Runner {
-    /// Tells how the agent is doing, or when it will be time to.
+    /// Publishes the status now, or returns the time when it is due.
     pub(super) fn publish_now_or_at(&mut self, is_news: bool) -> Option<Instant> {
         let due = self.told + TELL_EVERY;
         let is_waited_for = is_news || !self.tell.borrow().ready || self.finished().is_some();
@@ -25,17 +26,17 @@ impl Runner {
         Some(due)
     }
 
-    /// As the machine says, but never before the names are known that resources are made for.
+    /// The machine's result, withheld until all `for_each` names are known.
     fn finished(&self) -> Option<bool> {
         self.machine.finished().filter(|_| self.is_named())
     }
 
-    /// Whether it is known for which names there are resources.
+    /// Whether the names of all `for_each` resources have been read.
     pub(super) fn is_named(&self) -> bool {
         self.unnamed().next().is_none()
     }
 
-    /// Resources that make a file for each name, whose names were not read yet.
+    /// The `for_each` resources whose names have not been read yet.
     fn unnamed(&self) -> impl Iterator<Item = &Resource> {
         let snapshot = self.machine.snapshot();
         let is_read =

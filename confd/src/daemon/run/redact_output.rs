@@ -1,4 +1,5 @@
-//! Keeps secrets out of what is told of faults: a template's message may show a value, and a command may say whatever it read.
+//! Redacts secrets in errors.
+//! A template error may quote a value, and a command may print anything that it read.
 
 use store_client::mirror::Snapshot;
 
@@ -22,7 +23,7 @@ fn fault(done: &mut Done) -> Option<&mut Fault> {
     }
 }
 
-/// Hides what is secret among the keys of a resource, as they are now, in a fault and in what its command said.
+/// Redacts the resource's current secrets in a failed step's error and command output.
 pub(super) fn hide(done: &mut Done, said: &mut String, unit: &Unit, keys: Option<&Snapshot>) {
     let Some(fault) = fault(done) else { return };
     let Some(keys) = keys else { return };
@@ -30,7 +31,7 @@ pub(super) fn hide(done: &mut Done, said: &mut String, unit: &Unit, keys: Option
     *said = secrets(unit, keys).hide_values(said);
 }
 
-/// The same in a fault alone.
+/// Redacts the resource's current secrets in an error.
 pub(crate) fn hide_in(fault: &mut Fault, unit: &Unit, keys: &Snapshot) {
     let secrets = secrets(unit, keys);
     fault.message = secrets.hide_values(&fault.message);

@@ -1,5 +1,5 @@
-//! What people ask of the running agent, over a socket file in its state directory that only its own user can open: one
-//! line in, one line out.
+//! The agent's control socket, used by `confd rollback`. It lives in the state directory and only the agent's user can
+//! open it. Request and response are one line each.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -9,30 +9,28 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 
-/// Longest line either way. 4 KiB: a word, a name and a number.
+/// Limit for a request or response. 4 KiB is ample for a command, a name and a number.
 const LINE_BYTES_MAX: u64 = 4 << 10;
-/// Who does not say what is wanted by then is hung up on.
+/// Time limit for one exchange, on both sides.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Go back to older content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GoBack {
-    /// Name of the resource.
     pub(crate) name: String,
-    /// Generation; `None` is the one before.
+    /// Target generation; `None` means the previous one.
     pub(crate) to: Option<u64>,
 }
 
-/// A request and where its answer goes.
+/// A request and the channel for its response.
 pub(super) struct Asked {
     pub(super) request: GoBack,
     pub(super) answer: oneshot::Sender<Result<String, String>>,
 }
 
-/// Requests that come in.
+/// The server side of the socket.
 pub(super) struct Requests {
     asked: mpsc::Receiver<Asked>,
-    /// Taken away at the end.
+    /// The socket file, removed on drop.
     path: Option<PathBuf>,
 }
 
@@ -41,7 +39,7 @@ fn path_in(state: &Path) -> PathBuf {
 }
 
 impl Requests {
-    /// Takes none.
+    /// Never yields a request.
     pub(super) fn none() -> Self {
         Self {
             asked: mpsc::channel(1).1,
@@ -49,14 +47,14 @@ impl Requests {
         }
     }
 
-    /// Listens in a directory; where that cannot be, requests are not taken, and the log says why.
+    /// Listens in the state directory. On failure, logs the reason and accepts no requests.
     pub(super) async fn listen(state: &Path) -> Self {
         let path = path_in(state);
         if UnixStream::connect(&path).await.is_ok() {
-            tracing::warn!(path = %path.display(), "another agent has this state directory");
+            tracing::warn!(path = %path.display(), "another agent is using this state directory");
             return Self::none();
         }
-        // Left behind by a life that was killed.
+        // Remove a stale socket left by a killed process.
         let _ = std::fs::remove_file(&path);
         let listener = UnixListener::bind(&path).and_then(|listener| {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
@@ -65,17 +63,17 @@ impl Requests {
         let listener = match listener {
             Ok(listener) => listener,
             Err(error) => {
-                tracing::debug!(path = %path.display(), %error, "requests are not taken");
+                tracing::debug!(path = %path.display(), %error, "cannot open the control socket");
                 return Self::none();
             }
         };
-        // One at a time: people ask.
+        // Requests are manual and rare, so handle one at a time.
         let (tell, asked) = mpsc::channel(1);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let talk = talk(stream, &tell);
                 if !matches!(tokio::time::timeout(PATIENCE, talk).await, Ok(Ok(()))) {
-                    tracing::debug!("a request was not heard to its end");
+                    tracing::debug!("control request failed or timed out");
                 }
                 if tell.is_closed() {
                     return;
@@ -88,7 +86,7 @@ impl Requests {
         }
     }
 
-    /// The next one. Safe to cancel.
+    /// Cancel safe.
     pub(super) async fn next(&mut self) -> Asked {
         match self.asked.recv().await {
             Some(asked) => asked,
@@ -100,7 +98,7 @@ impl Requests {
 impl Drop for Requests {
     fn drop(&mut self) {
         if let Some(path) = &self.path {
-            // What stays is taken for left behind.
+            // If this fails, the next start removes the file.
             let _ = std::fs::remove_file(path);
         }
     }
@@ -113,15 +111,15 @@ async fn talk(stream: UnixStream, tell: &mpsc::Sender<Asked>) -> std::io::Result
         .read_line(&mut line)
         .await?;
     let reply = match parse(&line) {
-        None => "error not understood".to_owned(),
+        None => "error invalid request".to_owned(),
         Some(request) => {
             let (answer, heard) = oneshot::channel();
-            // Both fail only if the agent ends.
+            // Both fail only during shutdown.
             let _ = tell.send(Asked { request, answer }).await;
             match heard.await {
                 Ok(Ok(text)) => format!("ok {text}"),
                 Ok(Err(text)) => format!("error {text}"),
-                Err(_) => "error the agent ends".to_owned(),
+                Err(_) => "error the agent is shutting down".to_owned(),
             }
         }
     };
@@ -143,10 +141,7 @@ fn parse(line: &str) -> Option<GoBack> {
     })
 }
 
-/// Asks the agent that has this state directory; `None` if there is none.
-///
-/// # Errors
-/// What it answered.
+/// Sends the request to the agent that uses this state directory. Returns `None` if no agent is running.
 pub(crate) async fn ask(state: &Path, request: &GoBack) -> Option<Result<String, String>> {
     let stream = UnixStream::connect(path_in(state)).await.ok()?;
     let talk = async {
@@ -161,13 +156,13 @@ pub(crate) async fn ask(state: &Path, request: &GoBack) -> Option<Result<String,
     let reply = match tokio::time::timeout(PATIENCE, talk).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(error)) => return Some(Err(error.to_string())),
-        Err(_) => return Some(Err("the agent does not answer".to_owned())),
+        Err(_) => return Some(Err("timed out waiting for the agent".to_owned())),
     };
     let reply = reply.trim_end();
     Some(match reply.split_once(' ') {
         Some(("ok", text)) => Ok(text.to_owned()),
         Some(("error", text)) => Err(text.to_owned()),
-        _ => Err(format!("the agent answered {reply:?}")),
+        _ => Err(format!("unexpected response from the agent: {reply:?}")),
     })
 }
 

@@ -1,4 +1,5 @@
-//! What a pass has to do with the service behind a file: check the staged file, tell it of the new one, see that it took it.
+//! The steps of a pass that involve the service: check the staged file, reload, and verify.
+//! Each runs a command or a driver from `deliver`.
 
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -17,7 +18,7 @@ use crate::deliver::files::Staged;
 use crate::deliver::supervisor::Change;
 use crate::deliver::switch;
 
-/// What a step came to, and what a failed command said.
+/// A step's result, and the output of its command if that failed.
 pub(crate) type Outcome = (Result<(), Fault>, String);
 
 async fn run(what: &'static str, command: &str, limit: Duration) -> Outcome {
@@ -29,7 +30,7 @@ async fn run(what: &'static str, command: &str, limit: Duration) -> Outcome {
 
 const DONE: Outcome = (Ok(()), String::new());
 
-/// Runs `check_cmd` on what is staged: that of each file, and that of the set.
+/// Runs the `check_cmd` of each staged file, then that of the set.
 pub(crate) async fn check(resource: &Resource, staged: &[Staged]) -> Outcome {
     if !resource.is_set() {
         let staged = staged.first().map(|one| one.path.as_path());
@@ -46,7 +47,7 @@ pub(crate) async fn check(resource: &Resource, staged: &[Staged]) -> Outcome {
             (Err(fault), String::new())
         }
     };
-    // What stays is taken away before the next check.
+    // If this fails, the next check removes the folder.
     let _ = std::fs::remove_dir_all(&folder);
     outcome
 }
@@ -73,17 +74,17 @@ async fn check_one(resource: &Resource, staged: &Path, set: Option<&Path>) -> Ou
     run("check_cmd", &command, resource.check_cmd_timeout).await
 }
 
-/// A file for a check; goes with the value.
+/// The temporary `check_wrap` file, removed on drop.
 struct Wrap(PathBuf);
 
 impl Drop for Wrap {
     fn drop(&mut self) {
-        // What stays is written over by the next check.
+        // If this fails, the next check replaces the file.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-/// Writes the configuration that takes in a staged file, beside the destination: what it names relative to itself is found.
+/// Writes the `check_wrap` file next to the destination, so that relative paths in it resolve.
 fn wrap(dest: &Path, text: &str) -> Result<Wrap, Fault> {
     let name = dest.file_name().unwrap_or_default().to_string_lossy();
     let path = dest.with_file_name(format!(".{name}.wrap"));
@@ -92,7 +93,7 @@ fn wrap(dest: &Path, text: &str) -> Result<Wrap, Fault> {
             ErrorKind::NotFound => Ok(()),
             _ => Err(error),
         })
-        // It may hold what the file holds, and must not be a link that somebody has put there.
+        // The file may contain secrets, and an existing symlink must not be followed.
         .and_then(|()| {
             let mut options = std::fs::OpenOptions::new();
             options.write(true).create_new(true).mode(0o600).open(&path)
@@ -117,13 +118,13 @@ async fn check_set(resource: &Resource, staged: &[Staged], folder: &Path) -> Out
     DONE
 }
 
-/// The staged file, or the one in place if that is as it shall be.
+/// The staged file, or the destination if that is already up to date.
 fn wanted<'a>(part: &'a Resource, staged: &'a [Staged]) -> &'a Path {
     let found = staged.iter().find(|one| one.dest == part.dest);
     found.map_or(&part.dest, |one| &one.path)
 }
 
-/// Makes a folder in which each file of a set stands where it will stand below the root, as a link to what it will be.
+/// Mirrors the set's destination paths below `folder`, as symlinks to the new content.
 fn lay_out(resource: &Resource, staged: &[Staged], folder: &Path) -> std::io::Result<()> {
     match std::fs::remove_dir_all(folder) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -137,7 +138,7 @@ fn lay_out(resource: &Resource, staged: &[Staged], folder: &Path) -> std::io::Re
     Ok(())
 }
 
-/// Tells the service; `running` is the content it is proven to run on.
+/// Reloads the service; `running` is the content that it is confirmed to run on.
 pub(crate) async fn reload(resource: &Resource, running: Option<Arc<[u8]>>) -> Outcome {
     match (&resource.reload, &resource.reload_cmd) {
         (Some(driver), _) => {
@@ -153,31 +154,31 @@ pub(crate) async fn reload(resource: &Resource, running: Option<Arc<[u8]>>) -> O
     }
 }
 
-/// Has the service that confd keeps started, or told of what is in place.
+/// Asks the supervisor to start or reload the `--exec` service.
 pub(crate) async fn tell_kept(kept: mpsc::Sender<Change>, limit: Duration) -> Outcome {
     let (answer, told) = oneshot::channel();
     let telling = async {
-        // Fails only if nobody keeps it any more, which then nobody answers either.
+        // Fails only if the supervisor has ended, and then the receiver fails too.
         let _ = kept.send(answer).await;
         told.await
     };
     match tokio::time::timeout(limit, telling).await {
         Ok(Ok(Ok(()))) => DONE,
         Ok(Ok(Err(message))) => {
-            let hint = Some("see the file that --exec-env names".to_owned());
+            let hint = Some("check the --exec-env file".to_owned());
             (Err(Fault { message, hint }), String::new())
         }
         _ => {
             let fault = Fault {
-                message: "the service of --exec does not run".to_owned(),
-                hint: Some("it ends by itself: see what it says".to_owned()),
+                message: "the --exec service is not running".to_owned(),
+                hint: Some("check the service's output to see why it exits".to_owned()),
             };
             (Err(fault), String::new())
         }
     }
 }
 
-/// Whether what a service says of its configuration stands in a file of the resource.
+/// Whether the service's response is a config hash that occurs in one of the resource's files.
 fn stands_there(resource: &Resource, answer: &str) -> bool {
     let hash = answer.trim();
     is_hash(hash)
@@ -187,7 +188,7 @@ fn stands_there(resource: &Resource, answer: &str) -> bool {
         })
 }
 
-/// Sees that the service runs on what is in place.
+/// Verifies that the service runs on the current file.
 pub(crate) async fn verify(resource: &Resource) -> Outcome {
     if let Some(command) = &resource.verify_cmd {
         let command = command::expand(command, &resource.dest, &resource.dest);

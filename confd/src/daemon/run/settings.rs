@@ -1,5 +1,5 @@
-//! Takes changed settings (`confd.toml`, and files it names) over while the agent runs. In two phases: they are read and
-//! everything is loaded with them; only if no resource breaks by them do they count. Otherwise those before stay.
+//! Applies changed settings (`confd.toml` and the files that it names) at run time. All resources are first loaded with
+//! the new settings. If that breaks a valid resource, the old settings stay active.
 
 use std::time::Duration;
 
@@ -9,17 +9,16 @@ use super::load;
 use crate::settings::confdir::{ConfdirError, Units};
 use crate::settings::config::{Config, ConfigError};
 
-/// What was found on a reload.
 pub(super) struct Reloaded {
-    /// Other settings than before.
+    /// The new settings, if they changed and are valid.
     pub(super) config: Option<Config>,
-    /// The resources, under the settings that count.
+    /// The resources, loaded with the active settings.
     pub(super) units: Units,
-    /// Why changed settings do not count, or not yet.
+    /// The reason why changed settings were rejected or need a restart.
     pub(super) problem: Option<String>,
 }
 
-/// Reads everything again.
+/// Reloads settings and resources.
 pub(super) fn reload(old: &Config) -> Result<Reloaded, ConfdirError> {
     let units = load(old)?;
     let kept = |units, problem| {
@@ -35,7 +34,7 @@ pub(super) fn reload(old: &Config) -> Result<Reloaded, ConfdirError> {
         Some(Ok(new)) if new.said == old.said => return kept(units, waits(old, &new)),
         Some(Ok(new)) => new,
     };
-    // At a start, a name that nobody knows has no effect, as in the original. In an edit it may be a slip.
+    // An unknown key is ignored at startup, as in the original confd. A newly added one is probably a typo.
     if let Some(note) = new.notes.iter().find(|note| !old.notes.contains(note)) {
         return kept(units, Some(stay(note)));
     }
@@ -61,10 +60,10 @@ fn refused(error: &ConfigError) -> String {
 }
 
 fn stay(why: &str) -> String {
-    format!("changed settings do not count, those before stay in force: {why}")
+    format!("changed settings rejected, keeping the previous ones: {why}")
 }
 
-/// Settings that count from the next start on.
+/// Reports changed settings that take effect only after a restart.
 fn waits(old: &Config, new: &Config) -> Option<String> {
     let time = |time: Duration| format!("{time:?}");
     let fixed = |config: &Config| {
@@ -88,5 +87,5 @@ fn waits(old: &Config, new: &Config) -> Option<String> {
         .map(|(old, _)| old.0)
         .collect();
     (!changed.is_empty())
-        .then(|| format!("changed settings take a restart: {}", changed.join(", ")))
+        .then(|| format!("changed settings need a restart: {}", changed.join(", ")))
 }

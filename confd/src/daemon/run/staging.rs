@@ -1,5 +1,5 @@
-//! What a pass does with the text of a resource until its files are in place: of a single file, or of a set, whose files
-//! are rendered, staged and put in place together.
+//! Renders, stages, replaces and restores the files of a resource.
+//! The files of a set go through each step together.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::deliver::switch::{self, Found};
 use crate::render::engine::Globals;
 use crate::settings::confdir::Unit;
 
-/// Renders all files from one snapshot. There is no text unless there is one of each.
+/// Renders all files from one snapshot. Fails if any file fails.
 pub(crate) fn render_all(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
     if unit.files.is_empty() {
         return render(&unit.resource, &*unit.template, snapshot.clone(), globals);
@@ -31,7 +31,7 @@ pub(crate) fn render_all(unit: &Unit, snapshot: &Snapshot, globals: &Globals) ->
     let mut texts: Vec<Arc<[u8]>> = Vec::new();
     for part in &unit.files {
         let output = render(&part.resource, &*part.template, snapshot.clone(), globals);
-        // All of it, whether or not there is a text: what one file has read wakes the set.
+        // Merge the reads even on failure: a change to any of them must render the set again.
         whole.reads.join(output.reads);
         whole.notes.extend(output.notes);
         whole.waits_for = whole.waits_for.or(output.waits_for);
@@ -49,8 +49,8 @@ pub(crate) fn render_all(unit: &Unit, snapshot: &Snapshot, globals: &Globals) ->
     whole
 }
 
-/// A file that is to stay as it is until a key exists must stand there. Without one the missing key is a fault, which is
-/// looked at again by itself: somebody else may put the file there.
+/// `missing_keys: keep` needs an existing file to keep. Without one, the missing key is an error. The render is then
+/// retried, because another program may create the file.
 pub(super) fn keeping(disk: &dyn Disk, resource: &Resource, mut output: Output) -> Output {
     let is_missing = |part: &Resource| matches!(files::is_gone(disk, &part.dest), Ok(true));
     if output.waits_for.is_some() && resource.parts().iter().any(is_missing) {
@@ -60,36 +60,35 @@ pub(super) fn keeping(disk: &dyn Disk, resource: &Resource, mut output: Output) 
     output
 }
 
-/// Makes up for a life that ended while it put the files of a set in place: a few small files, once.
+/// Recovers from a crash in the middle of switching a set. Blocks, but runs once and touches only a few small files.
 pub(super) fn heal(disk: &dyn Disk, resource: &Resource) {
     let resource_name = &resource.name;
     match switch::heal(disk, resource) {
         Ok(Found::Nothing) => {}
         Ok(Found::New) => tracing::warn!(
             resource = resource_name,
-            "an earlier life ended between two files of the set: all new ones are in place now"
+            "completed an interrupted switch of the set: all new files are in place"
         ),
         Ok(Found::Old) => tracing::warn!(
             resource = resource_name,
-            "an earlier life ended between two files of the set: all old ones are in place again"
+            "reverted an interrupted switch of the set: all old files are in place"
         ),
         Err(error) => tracing::error!(
             resource = resource_name,
             error = %chain(&error),
-            "the files of the set may be of different times"
+            "recovery failed: the set may contain both old and new files"
         ),
     }
 }
 
 fn no_content() -> Fault {
     Fault {
-        message: "this is the content of other files".to_owned(),
+        message: "the content does not match the files of this set".to_owned(),
         hint: None,
     }
 }
 
-/// Stages the files that are not as they shall be; none of them if one cannot be. A guard is asked first, unless what is
-/// lost was accepted.
+/// Stages all outdated files, or none if one fails. If `is_guarded`, applies each file's guard first.
 pub(crate) fn stage(
     disk: &dyn Disk,
     resource: &Resource,
@@ -102,7 +101,7 @@ pub(crate) fn stage(
     }
     let mut staged = Vec::new();
     for (part, text) in parts {
-        // What is not to stand there is only ever gone back to, see `restore`.
+        // Absent files occur only in saved copies, see `restore`.
         let text = text.unwrap_or_default();
         let one = match is_guarded {
             true => guarded(disk, resource, part, &text),
@@ -121,10 +120,7 @@ pub(crate) fn stage(
     Ok(staged)
 }
 
-/// Puts what was staged in place: all of it, or nothing.
-///
-/// # Errors
-/// As [`files::replace`] and [`switch::all`].
+/// Moves the staged files into place, all or none.
 pub(crate) fn replace(
     disk: &dyn Disk,
     resource: &Resource,
@@ -137,7 +133,7 @@ pub(crate) fn replace(
     }
 }
 
-/// Puts older content in place, of a text of the whole; true if all of it stood there already.
+/// Restores older content, and calls `before` ahead of replacing any file. Returns true if it was already in place.
 pub(crate) fn restore(
     disk: &dyn Disk,
     resource: &Resource,

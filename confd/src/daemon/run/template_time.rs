@@ -1,6 +1,5 @@
-//! The time that templates show. It moves only when something else in the text does: a file that tells when it was made
-//! would otherwise be a new one in every pass, with a reload each time, and content that the service has refused would never
-//! be the same again.
+//! The time that templates see. It advances only when other output changes. Otherwise a file with a timestamp would
+//! change and reload in every pass, and rejected content would never be recognized again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,10 +12,10 @@ use crate::decide::agent::Output;
 use crate::render::engine::Globals;
 use crate::settings::confdir::Unit;
 
-/// When each resource was rendered last, and to what.
+/// Timestamp and output of the last render, by resource.
 type Texts = BTreeMap<String, (ZonedDateTime, Arc<[u8]>)>;
 
-/// The last text of each resource that shows the time, and its time.
+/// Remembers the last render of each resource that reads the time.
 #[derive(Debug, Default)]
 pub(super) struct TemplateTimes(Mutex<Texts>);
 

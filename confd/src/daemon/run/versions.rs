@@ -1,4 +1,5 @@
-//! Which version of a resource makes its file: the newest, as soon as it renders or the one before does not either.
+//! Holds the compiled versions of each resource. The newest is used as soon as it renders, or when the previous one
+//! fails to render too.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +16,13 @@ use crate::settings::confdir::{Unit, Units};
 #[derive(Default)]
 pub(super) struct Versions {
     newest: BTreeMap<String, Unit>,
-    /// Those that rendered last.
+    /// The versions that last rendered successfully.
     in_force: BTreeMap<String, Unit>,
 }
 
 impl Versions {
-    /// Takes over newly loaded resources: those that were not there before. A faulty one keeps its older good version,
-    /// one that is gone goes.
+    /// Updates the versions and returns the resources that are new. An invalid resource keeps its last valid version,
+    /// and a deleted one is dropped.
     pub(super) fn load<'a>(&mut self, units: &'a Units) -> Vec<&'a Unit> {
         self.newest.retain(|name, _| units.contains_key(name));
         self.in_force.retain(|name, _| units.contains_key(name));
@@ -36,25 +37,24 @@ impl Versions {
         .collect()
     }
 
-    /// The newest version.
     pub(super) fn newest(&self, name: &str) -> Option<&Unit> {
         self.newest.get(name)
     }
 
-    /// The one in force, if a newer one is to be tried.
+    /// The active version, if it is not the newest.
     pub(super) fn older(&self, name: &str) -> Option<&Unit> {
         let newest = self.newest.get(name).map(|unit| unit.version);
         let in_force = self.in_force.get(name);
         in_force.filter(|unit| newest != Some(unit.version))
     }
 
-    /// All whose keys are needed.
+    /// All versions whose keys must be watched.
     pub(super) fn all(&self) -> impl Iterator<Item = &Unit> {
         let older = self.newest.keys().filter_map(|name| self.older(name));
         self.newest.values().chain(older)
     }
 
-    /// A render by `tried` came to this: `tried` becomes the version that the text is of.
+    /// Records the result of rendering `tried`, and sets `tried` to the version that produced the output.
     pub(super) fn rendered(&mut self, name: &str, done: &Done, tried: &mut Unit) {
         match (done, self.in_force.get(name)) {
             (Done::Rendered(output), _) if output.result.is_ok() => {
@@ -66,7 +66,7 @@ impl Versions {
     }
 }
 
-/// Renders by the newest version, or by the older one if only that works.
+/// Renders the newest version, falling back to the older one if only that succeeds.
 pub(super) fn render(
     disk: &dyn Disk,
     moments: &TemplateTimes,
@@ -87,7 +87,7 @@ pub(super) fn render(
         return Done::Rendered(output);
     }
     let fault = Box::new(fault.clone());
-    // What the newer one lacks wakes it as well.
+    // Also watch the keys of the newer version, since a change may fix it.
     in_force.reads.join(output.reads);
     Done::RenderedOlder(in_force, fault)
 }

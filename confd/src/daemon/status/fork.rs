@@ -1,5 +1,5 @@
-//! Pure: What probes and scrapers of the original's fork (abtreece/confd 0.41, `--metrics-addr`) ask for: its pages about the
-//! backend, and those of its metrics that mean something here, under its names.
+//! Pure: Compatibility with the monitoring endpoints of confd's fork (abtreece/confd 0.41, `--metrics-addr`): its
+//! readiness pages, and those of its metrics that apply here.
 
 use diagnostics::metrics::{Exposition, Kind};
 use serde_json::json;
@@ -7,10 +7,7 @@ use serde_json::json;
 use super::Status;
 
 impl Status {
-    /// `/ready`: whether the backend can be reached, or why not.
-    ///
-    /// # Errors
-    /// The reason.
+    /// `/ready`: fails with the reason if the backend is unreachable.
     pub(crate) fn backend(&self) -> Result<(), String> {
         match &self.source.endpoint {
             Some(_) => Ok(()),
@@ -35,7 +32,6 @@ impl Status {
         .to_string()
     }
 
-    /// Its metrics.
     pub(super) fn add_fork_metrics(&self, text: &mut Exposition) {
         let usable = self.resources.iter().filter(|one| one.state != "broken");
         text.labelled(
@@ -83,7 +79,7 @@ impl Status {
         text.single(
             "confd_file_changed_total",
             Kind::Counter,
-            "Files put in place, all of them",
+            "Files put in place, in total",
             replaced,
         );
     }
