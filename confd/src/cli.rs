@@ -1,4 +1,5 @@
-//! The entry points: the program, its verbs, and the list of what it accepts.
+//! The command-line entry points: the program (`program`), its subcommands (`verb`), and the list of everything that it
+//! accepts (`reference`).
 
 pub(crate) mod program;
 pub mod reference;

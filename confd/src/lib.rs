@@ -1,11 +1,11 @@
-//! confd: keeps configuration files equal to what the store says, and services running on them.
+//! confd: renders configuration files from keys, keeps them up to date and reloads the services that read them.
 //!
 //! Each module imports only from those before it: `render`, `decide`, `system`, `backends`, `deliver`, `settings`, `daemon`, `cli`.
 //!
 //! ```text
 //!   store ─► backends ─► agent ─► engine (one snapshot) ─► files: stage ─► check_cmd ─► replace ─► reload_cmd
 //!                          ▲                                                                          │
-//!                          └── retry until it holds ◄─────────────────────────────────────────────────┘
+//!                          └── retry after an error ◄─────────────────────────────────────────────────┘
 //! ```
 
 pub mod backends;

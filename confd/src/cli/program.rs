@@ -1,4 +1,5 @@
-//! confd as a program: start, report, wait for signals, end with an exit code.
+//! Runs confd as a program: starts the agent, handles signals and returns an exit code.
+//! Subcommands are passed on to `verb.rs`.
 
 use std::process::ExitCode;
 use std::task::Poll;
@@ -21,16 +22,16 @@ use crate::settings::config::Verb;
 use crate::settings::config::{Args, Config};
 use crate::settings::front::place::{clear, with_front};
 
-/// It could not start.
+/// Exit code for a failed start or check.
 const FAILED: u8 = 1;
-/// The settings cannot be; clap's status for the same.
+/// Exit code for invalid settings, the same as clap's.
 const MISUSED: u8 = 2;
 
-/// Runs confd until a signal, or with `--onetime` until every resource has had its pass. Must be called inside a tokio
-/// runtime; logging is the caller's (see [`Config::log_level`]).
+/// Runs confd until a signal arrives or, with `--onetime`, until every resource has had its pass. Requires a tokio
+/// runtime; the caller sets up logging (see [`Config::log_level`]).
 ///
-/// Exit codes: 0 when asked to end or when `--onetime` did everything; 1 when it could not start or a resource failed
-/// with `--onetime`; 2 when the settings cannot be; 130 when a second signal forced the end.
+/// Exit codes: 0 after a requested shutdown or a successful `--onetime` run; 1 if the start or a `--onetime` resource
+/// failed; 2 for invalid settings; 130 if a second signal forced the exit.
 pub async fn main(args: Args) -> ExitCode {
     let config = match args.resolve() {
         Ok(config) => config,
@@ -39,7 +40,7 @@ pub async fn main(args: Args) -> ExitCode {
     run(config).await
 }
 
-/// As [`main`], with a configuration already checked.
+/// Like [`main`], with a validated configuration.
 pub async fn run(config: Config) -> ExitCode {
     for note in &config.notes {
         tracing::warn!("{note}");
@@ -67,7 +68,7 @@ pub async fn run(config: Config) -> ExitCode {
         Ok(signals) => signals,
         Err(error) => return refuse(FAILED, &error, None),
     };
-    // 1: a sender that finds the channel full waits; it would wait for the answer anyway.
+    // Capacity 1: a blocked sender would have to wait for the reply anyway.
     let (change, changes) = mpsc::channel(1);
     let backend = run::backend(&config);
     let change = child.is_some().then_some(change);
@@ -89,25 +90,25 @@ pub async fn run(config: Config) -> ExitCode {
             }
         };
         tokio::select! {
-            // Ends when it was asked to.
+            // Completes on a shutdown signal.
             () = serving => {}
-            // Only tells what it sees, for ever.
+            // Only reports the status and never completes.
             () = systemd::keep(&agent) => {}
         }
         ExitCode::SUCCESS
     };
     tokio::select! {
-        // Ends within seconds by itself.
+        // Completes within seconds.
         () = agent.stop() => {
             front.iter().for_each(clear);
             code
         }
-        // A second signal: the person does not want to wait.
+        // A second signal skips the graceful shutdown.
         () = signals.end() => ExitCode::from(130),
     }
 }
 
-/// The configuration with the place of the proxy that it wishes for, which is told.
+/// Adds the built-in proxy, if requested, to the configuration and logs its address.
 fn with_proxy(config: Config) -> Result<Config, ExitCode> {
     let config =
         with_front(config).map_err(|error| refuse(FAILED, &error, error.hint().as_deref()))?;
@@ -117,8 +118,8 @@ fn with_proxy(config: Config) -> Result<Config, ExitCode> {
     Ok(config)
 }
 
-/// Says what is wrong with the resources and their templates, and before a flight whether their keys can be read.
-#[expect(clippy::print_stdout, reason = "the answer that was asked for")]
+/// Validates resources and templates. With `--preflight`, also checks that their keys can be read.
+#[expect(clippy::print_stdout, reason = "this is the command's output")]
 async fn check(config: &Config) -> ExitCode {
     let units = match run::load(config) {
         Ok(units) => units,
@@ -128,7 +129,7 @@ async fn check(config: &Config) -> ExitCode {
     for (name, unit) in &units {
         match unit {
             Ok(unit) => {
-                println!("{name}: good, keeps {}", unit.resource.dest.display());
+                println!("{name}: valid, writes {}", unit.resource.dest.display());
                 for warning in &unit.resource.warnings {
                     println!("{name}: warning: {warning}");
                 }
@@ -143,7 +144,7 @@ async fn check(config: &Config) -> ExitCode {
         }
     }
     if let Some(only) = config.only.as_ref().filter(|_| units.is_empty()) {
-        println!("{only}: there is no resource of this name");
+        println!("{only}: no such resource");
         faults += 1;
     }
     println!("{} resources, {faults} with faults", units.len());
@@ -169,7 +170,7 @@ async fn check(config: &Config) -> ExitCode {
     }
 }
 
-/// Until a signal says to end.
+/// Reloads on `SIGHUP` until a shutdown signal arrives.
 async fn serve(agent: &Agent, signals: &mut Signals) {
     loop {
         tokio::select! {
@@ -181,24 +182,24 @@ async fn serve(agent: &Agent, signals: &mut Signals) {
     }
 }
 
-/// Whether it is one of a store, and no mark that a space of them was read.
+/// Whether the entry is a real key rather than the marker that a backend's namespace has been read.
 fn is_key((key, _): &(&Bytes, &Entry)) -> bool {
     !key.ends_with(b")")
 }
 
-/// The same with a service of its own, which ends first.
+/// Like [`serve`], and supervises the `--exec` service. Returns after the service has stopped.
 async fn keep(
     agent: &Agent,
     settings: Settings,
     changes: mpsc::Receiver<Change>,
     signals: &mut Signals,
 ) {
-    // 16: signals that come while others are handed on.
+    // Capacity 16: buffers signals that arrive while earlier ones are forwarded.
     let (order, orders) = mpsc::channel(16);
     let mut others = match Others::new() {
         Ok(others) => others,
         Err(error) => {
-            tracing::warn!(%error, "signals are not handed on to the service");
+            tracing::warn!(%error, "cannot forward signals to the service");
             Others::none()
         }
     };
@@ -207,7 +208,7 @@ async fn keep(
     let mut ending = false;
     loop {
         let told = tokio::select! {
-            // Goes on where it was.
+            // The future is pinned outside the loop, so it keeps its state.
             () = &mut kept => return,
             // Signals stay pending until taken.
             _ = signals.terminate.recv() => Order::Stop,
@@ -219,15 +220,15 @@ async fn keep(
             other = others.next() => Order::Signal(other),
         };
         if ending && told == Order::Stop {
-            // A second signal: the person does not want to wait.
+            // A second signal skips the graceful shutdown.
             return;
         }
-        // Fails if it is over, or if it does not take what was handed on before; then it is asked again.
+        // Fails if the supervisor has ended or its queue is full; the next signal then tries again.
         ending |= order.try_send(told).is_ok() && told == Order::Stop;
     }
 }
 
-/// Signals that are for the service alone.
+/// Signals that are only forwarded to the service.
 struct Others(Vec<(Signal, rustix::process::Signal)>);
 
 impl Others {
@@ -248,7 +249,7 @@ impl Others {
         Self(Vec::new())
     }
 
-    /// The next one. Safe to cancel: signals stay pending until taken.
+    /// Cancel safe: signals stay pending until received.
     async fn next(&mut self) -> rustix::process::Signal {
         std::future::poll_fn(|context| {
             let found = self.0.iter_mut().find_map(|(signal, number)| {
@@ -260,7 +261,7 @@ impl Others {
     }
 }
 
-/// Until every resource has had its pass. A store that cannot be reached is waited for up to `connect_timeout`.
+/// Waits until every resource has had its pass. Gives up on an unreachable store after `connect_timeout`.
 async fn finish(agent: &Agent, patience: Duration, connect_timeout: Duration) -> ExitCode {
     let mut status = agent.status();
     let listed = async {
@@ -281,7 +282,7 @@ async fn finish(agent: &Agent, patience: Duration, connect_timeout: Duration) ->
             let source = &status.source;
             source.revision == 0 && source.endpoint.is_none() && source.error.is_some()
         };
-        // Without an agent there is nothing to wait for either.
+        // An error means that the agent has ended, so stop waiting.
         let _ = status.wait_for(is_so).await;
     };
     let waited_in_vain = tokio::select! {
@@ -302,7 +303,7 @@ async fn finish(agent: &Agent, patience: Duration, connect_timeout: Duration) ->
     match finished.ok().and_then(|status| status.finished) {
         Some(true) => ExitCode::SUCCESS,
         _ => {
-            // All other faults were told of as they happened.
+            // All other errors were logged when they occurred.
             for resource in &status.borrow().resources {
                 if let Some(stale) = resource.stale.as_ref()
                     && resource.state == "rolled-back"
@@ -316,10 +317,7 @@ async fn finish(agent: &Agent, patience: Duration, connect_timeout: Duration) ->
     }
 }
 
-#[expect(
-    clippy::print_stderr,
-    reason = "what a person needs when nothing runs yet"
-)]
+#[expect(clippy::print_stderr, reason = "startup errors go to the terminal")]
 fn refuse(status: u8, error: &dyn std::error::Error, hint: Option<&str>) -> ExitCode {
     eprintln!("error: {}", chain(error));
     if let Some(hint) = hint {

@@ -1,6 +1,6 @@
-//! What confd takes beside the flags that clap declares, for `muster reference`: verbs, flags of the original and its fork,
-//! keys of its files, functions of templates, routes, metrics. Made from the tables that the readers use; examples are
-//! those of the schemas.
+//! Lists confd's interface beyond the clap flags, for `muster reference`: subcommands, flags of the original confd and
+//! its fork, configuration keys, template functions, routes and metrics. The list is built from the parsers' tables,
+//! with examples from the schemas.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ pub fn entries() -> Vec<(&'static str, String)> {
     let verbs = verbs.filter_map(|verb| Some(verb.to_possible_value()?.get_name().to_owned()));
     let backends = SUBCOMMANDS.iter().map(|name| (*name).to_owned());
     let commands = verbs.chain(backends);
-    // Asked for alone, it is the program's.
+    // The top-level program handles `-version`.
     let flags = FLAGS.iter().filter(|(name, ..)| *name != "version");
     let flags = flags.map(|(name, takes, _)| match takes {
         Takes::Nothing => format!("muster confd -{name}"),
@@ -53,8 +53,7 @@ fn settings() -> impl Iterator<Item = Value> {
         .chain(theirs)
 }
 
-/// The keys of resources with an example each, and what else stands in the resource where a key needs it. Each stands beside
-/// `src`, `dest` and `keys`.
+/// An example of each resource key, with any keys that it requires. `src`, `dest` and `keys` are implied.
 fn resources() -> impl Iterator<Item = Value> {
     let schema = resource::schema();
     let keys = &schema["$defs"]["resource"]["properties"];
@@ -99,7 +98,7 @@ fn examples(properties: &Value) -> Map<String, Value> {
         .collect()
 }
 
-/// Of the page as it is before anything happened; every name is there from the start.
+/// Reads the names from the metrics of an empty status, which already declare all of them.
 fn names_of_metrics() -> BTreeSet<String> {
     let page = Status::default().to_metrics();
     let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));

@@ -1,5 +1,5 @@
-//! What people ask of confd beside running it: what would change, why a file reads as it does, what is wrong with
-//! resources and templates, and what was in place before. None of it changes a file but `rollback`.
+//! confd's subcommands, such as `diff`, `render`, `lint` and `history`, and their shared helpers.
+//! Only `rollback` changes a destination file.
 
 mod cases;
 mod difference;
@@ -29,12 +29,12 @@ use crate::settings::confdir::{Unit, Units};
 use crate::settings::config::{Config, Request, Verb};
 use crate::settings::layers;
 
-/// A fault was found, or something could not be done.
+/// Exit code: the command failed or found an error.
 const FAILED: u8 = 1;
-/// A file would change.
+/// Exit code: a file would change.
 const PENDING: u8 = 2;
 
-/// The configuration of an agent that shows what it would change and leaves no trace.
+/// The configuration for `confd dev`: an agent that prints diffs and writes nothing.
 pub(crate) fn preview(config: Config) -> Config {
     Config {
         noop: true,
@@ -45,7 +45,7 @@ pub(crate) fn preview(config: Config) -> Config {
     }
 }
 
-/// Does what was asked and gives the exit status.
+/// Runs the subcommand and returns its exit code.
 pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
     let result = match request.verb {
         Verb::Diff => difference::run(config, request.json).await,
@@ -63,7 +63,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
             say(&(schema.unwrap_or_default() + "\n"));
             Ok(0)
         }
-        // It is the agent itself, see `preview`.
+        // `dev` runs the agent instead, see `preview`.
         Verb::Dev => Ok(0),
         Verb::History => history::run(config),
         Verb::Rollback => history::roll_back(config, request.to).await,
@@ -77,7 +77,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
     )
 }
 
-#[expect(clippy::print_stderr, reason = "what a person asked for failed")]
+#[expect(clippy::print_stderr, reason = "errors go to the terminal")]
 fn complain(config: &Config, fault: &Fault) {
     eprintln!("error: {}", fault.message);
     if let Some(place) = excerpt::excerpt(&config.confdir, &fault.message) {
@@ -88,12 +88,12 @@ fn complain(config: &Config, fault: &Fault) {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "beside what a person asked for")]
+#[expect(clippy::print_stderr, reason = "notes must not mix with the output")]
 fn remark(text: &str) {
     eprintln!("note: {text}");
 }
 
-/// The resources that are asked about, the faulty ones with their fault.
+/// Loads the selected resources, including invalid ones with their errors.
 fn units(config: &Config) -> Result<Units, Fault> {
     let units = run::load(config).map_err(|error| Fault {
         message: chain(&error),
@@ -103,14 +103,14 @@ fn units(config: &Config) -> Result<Units, Fault> {
         Some(only) if units.is_empty() => Err(Fault {
             message: format!("there is no resource {only:?}"),
             hint: Some(
-                "resources are named by their file in conf.d, without its ending".to_owned(),
+                "a resource's name is its file name in conf.d without the extension".to_owned(),
             ),
         }),
         _ => Ok(units),
     }
 }
 
-/// Each file by itself: those of a set stand as `set/file`.
+/// Replaces each set with its files, named `set/file`.
 fn single(units: Units) -> Units {
     let each = units.into_iter().flat_map(|(name, unit)| match unit {
         Ok(unit) if !unit.files.is_empty() => {
@@ -122,8 +122,8 @@ fn single(units: Units) -> Units {
     each.collect()
 }
 
-/// All keys of some resources at one revision. If only some of their backends are there, those of these, and a word about it:
-/// see [`rendered`].
+/// Reads the resources' keys at one revision. If only some backends respond, prints a note and returns their keys;
+/// [`rendered`] then fails for the resources that need the others.
 pub(crate) async fn snapshot(config: &Config, units: &Units) -> Result<Snapshot, Fault> {
     let good = units.values().flatten();
     let ranges = good.flat_map(|unit| each::ranges(&unit.resource)).collect();
@@ -151,12 +151,12 @@ pub(crate) async fn snapshot(config: &Config, units: &Units) -> Result<Snapshot,
     };
     let problem = match tokio::time::timeout(config.startup_timeout, whole).await {
         Ok(Some(snapshot)) => return Ok(snapshot),
-        Ok(None) => "it has ended".to_owned(),
+        Ok(None) => "the backend has stopped".to_owned(),
         Err(_) => source.status().borrow().error.clone().unwrap_or_default(),
     };
     let hint = source.status().borrow().hint.clone();
     let message = format!("no keys within {:?}: {problem}", config.startup_timeout);
-    // Without its names nothing can be said of a resource that makes a file for each.
+    // A partial snapshot must at least contain the names of all `for_each` resources.
     let is_named = |keys: &Snapshot| {
         let mut good = units.values().flatten();
         good.all(|unit| unit.resource.for_each.is_none() || scope(unit).is_read(keys))
@@ -170,7 +170,7 @@ pub(crate) async fn snapshot(config: &Config, units: &Units) -> Result<Snapshot,
     }
 }
 
-/// The resources that those with a file for each name come to, with those that the book knows of names that are gone.
+/// Expands `for_each` resources, including the deleted names that the book records.
 fn expanded(units: Units, snapshot: &Snapshot, book: &Book) -> Units {
     let mut instances = Instances::default();
     instances.load(units);
@@ -181,7 +181,7 @@ fn scope(unit: &Unit) -> Scope {
     unit.resource.scope()
 }
 
-/// A fault says no secrets.
+/// Renders a resource and redacts secrets in its error.
 fn rendered(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
     if !scope(unit).may_render(snapshot) {
         let fault = Fault {
@@ -205,12 +205,11 @@ fn rendered(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
     output
 }
 
-/// Writes the answer in one piece; a reader that went away has heard enough.
+/// Writes to stdout in one call. Ignores errors such as a closed pipe.
 fn say(text: &str) {
     say_bytes(text.as_bytes());
 }
 
-/// The same for the content of a file, which need not be text.
 fn say_bytes(content: &[u8]) {
     use std::io::Write as _;
     let _ = std::io::stdout().lock().write_all(content);

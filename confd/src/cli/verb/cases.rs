@@ -1,14 +1,14 @@
-//! `confd test`: fixtures in `tests/*.yaml` of the configuration directory, keys in and text out, without a store.
+//! `confd test`: renders the fixtures in `tests/*.yaml` of the configuration directory, without a store.
 //!
 //! ```yaml
-//! - resource: web            # the file in conf.d, without its ending; of for_each and sets with the name: sites/a
+//! - resource: web            # file in conf.d without its extension; for for_each and sets add the name: sites/a
 //!   name: two servers        # for the report
 //!   keys: {/services/a: "10.0.0.1:80"}
-//!   env: {REGION: eu}        # what the template sees of the environment
+//!   env: {REGION: eu}        # environment variables for the template
 //!   expect: "server 10.0.0.1:80;\n"   # the whole text; or
-//!   contains: ["10.0.0.1"]   # pieces that must be in it, and
-//!   lacks: ["10.0.0.2"]      # pieces that must not; or
-//!   fails: does not exist    # a piece of the fault
+//!   contains: ["10.0.0.1"]   # substrings that must occur, and
+//!   lacks: ["10.0.0.2"]      # substrings that must not; or
+//!   fails: does not exist    # a substring of the expected error
 //! ```
 
 use std::collections::BTreeMap;
@@ -46,9 +46,9 @@ struct Case {
     fails: Option<String>,
 }
 
-/// Renders all of them.
+/// Runs all fixtures.
 pub(super) fn run(config: &Config) -> Result<u8, Fault> {
-    // All resources: a fixture names its own.
+    // Load all resources, because each fixture selects one.
     let all = Config {
         only: None,
         ..config.clone()
@@ -60,7 +60,10 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         let cases: Vec<Case> =
             serde_yaml::from_str(&textfile::json_as_yaml(&text)).map_err(|error| Fault {
                 message: format!("tests/{file}: {error}"),
-                hint: Some("a list of fixtures, each with resource, keys and expect".to_owned()),
+                hint: Some(
+                    "the file must be a list of fixtures, each with resource, keys and expect"
+                        .to_owned(),
+                ),
             })?;
         for case in cases {
             let other = config
@@ -90,18 +93,18 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     Ok(if failed == 0 { 0 } else { FAILED })
 }
 
-/// Whether a resource is the one of that name, or a part of it.
+/// Whether `resource` is `name` or one of its parts.
 fn is_of(resource: &str, name: &str) -> bool {
     let rest = resource.strip_prefix(name);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// The files with fixtures by name.
+/// Reads the fixture files, by name.
 fn files(config: &Config) -> Result<BTreeMap<String, String>, Fault> {
     let folder = config.confdir.join("tests");
     let failed = |error: std::io::Error| Fault {
         message: format!("read {}: {error}", folder.display()),
-        hint: Some("fixtures stand in tests/*.yaml below --confdir".to_owned()),
+        hint: Some("put fixtures in tests/*.yaml below --confdir".to_owned()),
     };
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(&folder).map_err(failed)? {
@@ -117,7 +120,7 @@ fn files(config: &Config) -> Result<BTreeMap<String, String>, Fault> {
 }
 
 impl Case {
-    /// Nothing, or what is not as expected.
+    /// Runs the fixture; the error describes the mismatch.
     fn outcome(&self, units: &Units) -> Result<(), String> {
         let entries = self.keys.iter().map(|(key, value)| {
             let entry = Entry {
@@ -131,7 +134,7 @@ impl Case {
         let made = super::expanded(units.clone(), &snapshot, &Book::default());
         let unit = match made.get(&self.resource) {
             None if units.contains_key(&self.resource) => {
-                return Err("it makes a file for each name: say which, like sites/a".to_owned());
+                return Err("this resource uses for_each: add the name, like sites/a".to_owned());
             }
             None => return Err("there is no such resource".to_owned()),
             Some(Err(fault)) => return Err(fault.message.clone()),
@@ -149,7 +152,7 @@ impl Case {
             (Err(fault), _) => return Err(fault.message),
             (Ok(text), Some(part)) => {
                 return Err(format!(
-                    "it rendered, a fault with {part:?} was expected:\n{text}"
+                    "expected an error containing {part:?}, but the template rendered:\n{text}"
                 ));
             }
             (Ok(text), None) => text,
@@ -159,7 +162,7 @@ impl Case {
                 .unified_diff()
                 .header("expected", "rendered")
                 .to_string();
-            return Err(format!("the text is another:\n{difference}"));
+            return Err(format!("the output differs:\n{difference}"));
         }
         if let Some(part) = self.contains.iter().find(|part| !text.contains(*part)) {
             return Err(format!("{part:?} is not in the text:\n{text}"));

@@ -1,4 +1,5 @@
-//! `confd diff`: what the next pass would change in each file, as a unified difference without secrets, or as JSON.
+//! `confd diff`: shows what the next pass would change in each file, as a unified diff or as JSON.
+//! Secrets are redacted.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +17,7 @@ use crate::render::engine::Globals;
 use crate::settings::confdir::Unit;
 use crate::settings::config::Config;
 
-/// What would become of a file.
+/// The effect that a pass would have on a file.
 #[derive(Debug, Serialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub(super) enum Outcome {
@@ -33,10 +34,10 @@ pub(super) enum Outcome {
     },
 }
 
-/// The name of a resource, its file, and what would become of that.
+/// Resource name, destination and outcome.
 pub(super) type Found = (String, Option<PathBuf>, Outcome);
 
-/// A file as programs are told of it.
+/// One element of the JSON output.
 #[derive(Serialize)]
 struct Row<'a> {
     resource: &'a str,
@@ -45,7 +46,6 @@ struct Row<'a> {
     outcome: &'a Outcome,
 }
 
-/// Shows all differences.
 pub(super) async fn run(config: &Config, json: bool) -> Result<u8, Fault> {
     let found = outcomes(config).await?;
     if json {
@@ -64,7 +64,7 @@ pub(super) async fn run(config: &Config, json: bool) -> Result<u8, Fault> {
     Ok(status(&found))
 }
 
-/// Something that would change counts more than a fault.
+/// The exit code. A pending change takes precedence over an error.
 pub(super) fn status(found: &[Found]) -> u8 {
     let any = |is: fn(&Outcome) -> bool| found.iter().any(|(_, _, outcome)| is(outcome));
     match () {
@@ -77,10 +77,10 @@ pub(super) fn status(found: &[Found]) -> u8 {
 pub(super) async fn outcomes(config: &Config) -> Result<Vec<Found>, Fault> {
     let units = super::single(super::units(config)?);
     let snapshot = super::snapshot(config, &units).await?;
-    // Whose files are left over stands in the book.
+    // The book records the files of deleted `for_each` names.
     let book = StateFile::read(config.state_dir.as_deref()).unwrap_or_else(|error| {
         super::remark(&format!(
-            "files of names that are gone are left out: the state directory cannot be read: {error}"
+            "skipping the files of deleted for_each names: cannot read the state directory: {error}"
         ));
         Default::default()
     });

@@ -1,4 +1,5 @@
-//! `confd doctor`: what of an existing set-up behaves differently here than under the original confd or its fork, and why.
+//! `confd doctor`: lists the settings of an existing setup that behave differently than in the original confd or its
+//! fork. It only reads the configuration files.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +8,7 @@ use super::say;
 use crate::decide::agent::Fault;
 use crate::settings::config::{BackendKind, Config};
 
-/// A key of a resource file, what is different about it, and why. Tried in order; each is told once for each file.
+/// Resource keys that behave differently, with an explanation. Each is reported once per file, in this order.
 const RESOURCE_KEYS: &[(&str, &str)] = &[
     (
         "owner",
@@ -23,53 +24,48 @@ const RESOURCE_KEYS: &[(&str, &str)] = &[
     ),
     (
         "debounce",
-        "waits here no longer than quiet_max in all; the fork starts anew with each change",
+        "delays a change by at most quiet_max here; the fork restarts the delay with each change",
     ),
     (
         "reload_cmd",
-        "is tried again here until it succeeds, also after a restart, and run once for all files of a pass that name the same; confd runs it for each file, tells of a fault once and forgets it",
+        "is retried here until it succeeds, even after a restart, and runs once for all changed files that share it; confd runs it for each file and does not retry",
     ),
     (
         "check_cmd",
-        "is given 30 seconds here, after which its whole process group is killed; the original waits for ever",
+        "times out after 30 seconds here, and its process group is killed; the original has no timeout",
     ),
 ];
 
-/// A key of `confd.toml` and what is different about it.
+/// The same for keys of `confd.toml`.
 const FILE_KEYS: &[(&str, &str)] = &[
     (
         "interval",
-        "is here how often every file is compared with its render; keys are watched, and where a backend cannot do that read at least as often",
+        "sets how often every file is compared with its render here; keys are watched, or polled at least this often if the backend cannot watch",
     ),
-    (
-        "watch",
-        "is always so here, unless --onetime says otherwise",
-    ),
+    ("watch", "is always enabled here, except with --onetime"),
     (
         "prefix",
-        "stands in the place of a resource's own as in the original; the fork joins them (--prefix-rule join)",
+        "replaces a resource's prefix, as in the original; the fork joins them (--prefix-rule join)",
     ),
     (
         "client_insecure",
-        "has no effect: a certificate that is not checked protects nothing; give its CA as client_cakeys",
+        "has no effect: certificates are always verified; pass the CA as client_cakeys",
     ),
 ];
 
-/// What holds for every set-up.
+/// Differences that apply to every setup.
 const ALWAYS: &[&str] = &[
-    "flags win over the environment, that over confd.toml, as confd's documents say; in its code the file wins over flags",
-    "owner and mode of a file that no resource sets are kept; confd gives it to the user it runs as",
-    "a resource that cannot be read stops no other; the original ends",
-    "keys in template functions are found without their first slash as well",
+    "flags override the environment, which overrides confd.toml, as confd documents; in confd's code the file overrides flags",
+    "a file keeps its owner and mode unless the resource sets them; confd makes its own user the owner",
+    "an invalid resource does not stop the others; the original exits",
+    "template functions also accept keys without the leading slash",
 ];
 
-/// What holds for keys of an etcd.
-const ETCD: &str = "backend etcd reads keys of version 3, as etcdv3 does; that of confd 0.16 read those of version 2, which etcd keeps apart and muster does not";
+const ETCD: &str = "backend etcd reads v3 keys, like etcdv3; in confd 0.16 it read v2 keys, which etcd stores separately and muster does not";
 
-/// What holds for keys of files.
-const FILES: &str = "backend file reads YAML 1.2, in which yes, no, on, off, 010 and 1_000 are texts, and 1.10 stays as written; confd reads 1.1 and makes true, false, 8, 1000 and 1.1 of them";
+const FILES: &str = "backend file reads YAML 1.2, where yes, no, on, off, 010 and 1_000 are strings and 1.10 stays as written; confd reads YAML 1.1 and converts them to true, false, 8, 1000 and 1.1";
 
-/// Says what it finds; finding something is no failure.
+/// Prints the report. Differences do not affect the exit code.
 pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     say(&report(config));
     Ok(0)
@@ -113,7 +109,7 @@ fn tell(name: &str, lines: &[String], out: &mut String) {
     }
 }
 
-/// The value of a key of one line, with its number.
+/// Finds the line that sets `key`; returns its number and the value.
 fn value<'a>(text: &'a str, key: &str) -> Option<(usize, &'a str)> {
     text.lines().enumerate().find_map(|(at, line)| {
         let rest = line.trim_start().strip_prefix(key)?.trim_start();
@@ -130,18 +126,18 @@ fn found(text: &str, keys: &[(&str, &str)]) -> Vec<String> {
     found.collect()
 }
 
-/// confd takes a mode without a leading zero for a decimal number.
+/// confd parses a mode without a leading zero as decimal.
 fn mode(text: &str) -> Option<String> {
     let (line, value) = value(text, "mode")?;
     let digits = value.trim_matches(['"', '\'']);
     let number: u32 = digits.parse().ok().filter(|_| !digits.starts_with('0'))?;
     Some(format!(
-        "line {line}: mode {digits} is octal here, 0{digits}; confd takes it for a decimal number and sets {:#05o}",
+        "line {line}: mode {digits} is octal here, 0{digits}; confd reads it as a decimal number and sets {:#05o}",
         number & 0o7777
     ))
 }
 
-/// The resource files below a directory; one that cannot be read is told of by `lint`.
+/// Reads the resource files below a directory. Skips unreadable ones, which `lint` reports.
 fn resources(directory: &Path, prefix: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -194,7 +190,7 @@ mod tests {
         assert_eq!(
             mode(text).as_deref(),
             Some(
-                "line 3: mode 644 is octal here, 0644; confd takes it for a decimal number and sets 0o1204"
+                "line 3: mode 644 is octal here, 0644; confd reads it as a decimal number and sets 0o1204"
             )
         );
         assert_eq!(mode("mode = \"0644\"\n"), None);

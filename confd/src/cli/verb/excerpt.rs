@@ -1,11 +1,12 @@
-//! The line of a template that a fault speaks of, with a mark below the place.
+//! Shows the template line that an error refers to, with a caret under the column.
+//! The position is read from the `file:line:column` in the message.
 
 use std::path::Path;
 
-/// What a fault's message says of a template, as [`crate::render::engine::TemplateError`] writes it.
+/// The text before the position in a [`crate::render::engine::TemplateError`].
 const BEGINNING: &str = "template ";
 
-/// The line and its mark, where the message names a place in a template that can be read.
+/// Returns `None` unless the message has a position in a readable template.
 pub(super) fn excerpt(confdir: &Path, message: &str) -> Option<String> {
     let (_, place) = message.split_once(BEGINNING)?;
     let mut parts = place.splitn(4, ':');
@@ -20,7 +21,7 @@ pub(super) fn excerpt(confdir: &Path, message: &str) -> Option<String> {
 fn marked(text: &str, line: usize, column: usize) -> Option<String> {
     let source = text.lines().nth(line.checked_sub(1)?)?;
     let before = source.chars().take(column.checked_sub(1)?);
-    // A tab is as wide below as above.
+    // Keep tabs, so that the caret lines up.
     let blank: String = before
         .map(|char| if char == '\t' { char } else { ' ' })
         .collect();

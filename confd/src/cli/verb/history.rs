@@ -1,4 +1,5 @@
-//! `confd history` and `confd rollback`: what services were proven to run on, and back to it by hand.
+//! `confd history` lists the generations that a service was confirmed to run on.
+//! `confd rollback` restores one of them.
 
 use std::fmt::Write as _;
 
@@ -16,7 +17,7 @@ use crate::render::hash::ContentHash;
 use crate::settings::confdir::{Unit, Units};
 use crate::settings::config::Config;
 
-/// Characters of a hash that are shown: enough to tell ten apart.
+/// Displayed length of a hash; enough to distinguish ten generations.
 const HASH_CHARS: usize = 12;
 
 /// Shows the generations of each file.
@@ -30,12 +31,12 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         // Writing to a string does not fail.
         let _ = writeln!(out, "{name}: {}", dest.display());
         let Some(record) = book.record(dest) else {
-            let _ = writeln!(out, "  nothing was put in place yet");
+            let _ = writeln!(out, "  no generation has been applied yet");
             continue;
         };
         let mut found = 0;
         for good in record.good.iter().rev() {
-            // What cannot be gone back to is no help.
+            // Skip generations whose copy is missing.
             let Ok(content) = generations.content(good.hash) else {
                 continue;
             };
@@ -48,7 +49,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
                 marks.push("running");
             }
             let origin = match good.revision {
-                0 => "before us".to_owned(),
+                0 => "original file".to_owned(),
                 revision => format!("revision {revision}"),
             };
             let line = format!(
@@ -62,20 +63,20 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         }
         if found == 0 {
             let why = match unit.resource.is_served() {
-                true => "nothing to go back to yet",
-                false => "no copies are kept: no service is told of it or proven to run on it",
+                true => "no generation to roll back to yet",
+                false => "no copies are kept: the resource does not reload or verify a service",
             };
             let _ = writeln!(out, "  {why}");
         }
         if let Some(bad) = record.bad {
-            let _ = writeln!(out, "  taken back       {}", short(bad));
+            let _ = writeln!(out, "  rolled back      {}", short(bad));
         }
     }
     super::say(&out);
     Ok(0)
 }
 
-/// The resources that are asked about; those with a file for each name as the files that there are.
+/// Loads the selected resources, with each `for_each` resource expanded to the files in the book.
 fn files(config: &Config, book: &Book) -> Result<Units, Fault> {
     let Some(only) = &config.only else {
         return Ok(made(super::units(config)?, book));
@@ -93,7 +94,7 @@ fn files(config: &Config, book: &Book) -> Result<Units, Fault> {
         None => units.retain(|name, _| is_whole && name.starts_with(&inner)),
     }
     match units.is_empty() && !is_whole {
-        // It says so.
+        // Use the normal lookup, which reports an unknown name.
         true => super::units(config),
         false => Ok(units),
     }
@@ -124,14 +125,14 @@ fn short(hash: ContentHash) -> String {
 fn open(config: &Config) -> Result<(StateFile, Book, Generations), Fault> {
     let failed = |error: std::io::Error| Fault {
         message: format!("open the state directory: {}", chain(&error)),
-        hint: Some("--state-dir names it".to_owned()),
+        hint: Some("set the directory with --state-dir".to_owned()),
     };
     let (state, book) = StateFile::open(config.state_dir.clone()).map_err(failed)?;
     let generations = Generations::open(config.state_dir.clone()).map_err(failed)?;
     Ok((state, book, generations))
 }
 
-/// Puts older content back and tells the service: by the agent if one runs, else here.
+/// Restores an older generation and reloads the service, through the agent if one is running.
 pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fault> {
     let mut units = files(
         config,
@@ -139,13 +140,13 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
     )?;
     let whole = config.only.as_ref();
     let exact = whole.filter(|name| units.contains_key(*name));
-    // What is named without an ending that its file has, or after a file with one resource.
+    // An inexact name is accepted if it selects exactly one resource.
     let only = units.keys().next().filter(|_| units.len() == 1);
     let Some(name) = exact.or(whole.and(only)).cloned() else {
         return Err(Fault {
-            message: "which resource?".to_owned(),
+            message: "rollback needs exactly one resource".to_owned(),
             hint: Some(
-                "confd rollback RESOURCE [--to GENERATION]; of for_each with the name, like sites/a"
+                "run confd rollback RESOURCE [--to GENERATION]; with for_each add the name, like sites/a"
                     .to_owned(),
             ),
         });
@@ -161,12 +162,12 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
     let answer = match answer {
         Some(answer) => answer.map_err(|message| Fault {
             message,
-            hint: Some("`confd history` shows what can be gone back to".to_owned()),
+            hint: Some("`confd history` lists the available generations".to_owned()),
         })?,
         None => {
             let unit = units.remove(&name).unwrap_or_else(|| {
                 Err(Fault {
-                    message: "which resource?".to_owned(),
+                    message: "rollback needs exactly one resource".to_owned(),
                     hint: None,
                 })
             })?;
@@ -177,13 +178,13 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
     Ok(0)
 }
 
-/// Without an agent: the next one finds it in the book.
+/// Rolls back without an agent, and records the result in the book for the next start.
 async fn alone(config: &Config, unit: &Unit, to: Option<u64>) -> Result<String, Fault> {
     let (state, mut book, generations) = open(config)?;
     let dest = &unit.resource.dest;
     let (bad, good) = book.way_back(dest, to).map_err(|message| Fault {
         message,
-        hint: Some("`confd history` shows what can be gone back to".to_owned()),
+        hint: Some("`confd history` lists the available generations".to_owned()),
     })?;
     let save = |book: &Book| {
         state.save(book).map_err(|error| Fault {
@@ -199,7 +200,7 @@ async fn alone(config: &Config, unit: &Unit, to: Option<u64>) -> Result<String, 
     book.roll_back(dest, bad, good, true);
     book.blame(dest, unit.version);
     save(&book)?;
-    Ok(format!("back at generation {}", good.number))
+    Ok(format!("rolled back to generation {}", good.number))
 }
 
 #[cfg(test)]

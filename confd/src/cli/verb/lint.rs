@@ -1,4 +1,5 @@
-//! `confd lint`: what is wrong or doubtful about resources and templates, found without keys.
+//! `confd lint`: finds errors and likely mistakes in resources and templates.
+//! It reads no keys.
 
 use std::fmt::Write as _;
 
@@ -14,7 +15,7 @@ use crate::render::calls::Call;
 use crate::render::explain::{remarks, secret};
 use crate::settings::config::Config;
 
-/// Says what it finds, a line each.
+/// Prints one line per finding.
 pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     let units = super::single(super::units(config)?);
     let (mut faults, mut doubts) = (0, 0);
@@ -40,7 +41,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         for warning in &unit.resource.warnings {
             line(name, false, warning);
         }
-        // Of those with a file for each name one is looked at: all are alike.
+        // All items of a `for_each` resource are alike, so check one sample.
         let sample = unit
             .resource
             .for_each
@@ -55,7 +56,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             line(name, false, &doubt);
         }
         if unit.resource.is_told() && unit.resource.check_cmd.is_none() {
-            let text = "is reloaded but not checked: what the service cannot read is noticed late";
+            let text = "is reloaded but not checked: add a check_cmd to catch an invalid file before the reload";
             line(name, false, text);
         }
     }
@@ -71,12 +72,12 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
 /// `TMPFS_MAGIC` and `RAMFS_MAGIC` of the kernel's `magic.h`.
 const IN_MEMORY: [i64; 2] = [0x0102_1994, 0x8584_58f6];
 
-/// What of a file with a secret in it leaves that to people or disks that need not have it.
+/// Warns if a file with a secret is accessible to other users or stored on a persistent disk.
 fn secret_doubt(calls: &[Call], resource: &Resource) -> Option<String> {
     let call = secret(calls)?;
     let dest = resource.dest.display();
     let place = format!("{}:{}: {}", call.file, call.line, call.function);
-    // Without one a new file may be read by everybody.
+    // Without a mode, a new file is world-readable.
     if resource.mode.is_none_or(|mode| mode & 0o007 != 0) {
         return Some(format!(
             "{place} reads a secret, and others may read {dest}: give it a mode like \"0600\""
@@ -88,6 +89,6 @@ fn secret_doubt(calls: &[Call], resource: &Resource) -> Option<String> {
         .next()?
         .f_type;
     (!IN_MEMORY.contains(&kind)).then(|| {
-        format!("{place} reads a secret, which stays on the disk in {dest}; below /run it would go with the machine")
+        format!("{place} reads a secret, which stays on the disk in {dest}; write the file below /run to keep it in memory")
     })
 }

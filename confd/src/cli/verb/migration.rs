@@ -1,5 +1,5 @@
-//! `confd check-migration DIR`: an existing configuration directory, rendered with the keys there are now and compared with the
-//! files in place, as one table. Runs no command and changes nothing.
+//! `confd check-migration DIR`: renders an existing configuration directory with the current keys and prints a table
+//! that compares the results with the files on disk. It runs no commands and changes nothing.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use super::difference::{self, Outcome};
 use crate::decide::agent::Fault;
 use crate::settings::config::Config;
 
-/// Longest piece of a changed line that is shown.
+/// Changed lines are truncated to this length.
 const SHOWN_CHARS_MAX: usize = 60;
 
-/// A line of the table: resource, file, what would become of it, and why.
+/// Resource, file, result and reason.
 type Row = [String; 4];
 
-/// Shows the table; the status is that of `diff`.
+/// Prints the table. The exit code is the same as for `diff`.
 pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
     let warnings: BTreeMap<String, Vec<String>> = super::single(super::units(config)?)
         .into_iter()
@@ -49,7 +49,7 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
     Ok(difference::status(&found))
 }
 
-/// What would become of a file in a word or two, and why.
+/// The result and reason columns for an outcome.
 fn told(outcome: &Outcome, exists: bool) -> (&'static str, Option<String>) {
     match outcome {
         Outcome::Same => ("same", None),
@@ -65,7 +65,8 @@ fn told(outcome: &Outcome, exists: bool) -> (&'static str, Option<String>) {
     }
 }
 
-/// How many lines go and come, and the first of each; what is no line of the file stands as it is.
+/// Summarizes a diff: the first removed and added line with their counts. Other lines, such as mode changes, are
+/// copied.
 fn summary(difference: &str) -> String {
     let lines = || {
         let lines = difference.lines();
@@ -76,7 +77,7 @@ fn summary(difference: &str) -> String {
         })
     };
     let mut parts = Vec::new();
-    for (sign, what) in [('-', "goes"), ('+', "comes")] {
+    for (sign, what) in [('-', "removed"), ('+', "added")] {
         let mut changed = lines().filter_map(|line| line.strip_prefix(sign));
         if let Some(first) = changed.next() {
             let first: String = first.trim().chars().take(SHOWN_CHARS_MAX).collect();
@@ -117,7 +118,7 @@ mod tests {
         for (difference, told) in [
             (
                 "--- /a\n+++ /a (rendered)\n@@ -1,2 +1,3 @@\n same\n-port 1\n+port 2\n+port 3\n",
-                "\"port 1\" goes, \"port 2\" and 1 more comes",
+                "\"port 1\" removed, \"port 2\" and 1 more added",
             ),
             ("mode 0600 -> 0644\n", "mode 0600 -> 0644"),
         ] {

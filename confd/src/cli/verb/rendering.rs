@@ -1,5 +1,5 @@
-//! `confd render`: what a resource renders to, and with `--explain` which key, at which revision, asked for by which line,
-//! and how the running agent stands with it.
+//! `confd render`: prints a resource's output. With `--explain` it also lists each key with its revision and the
+//! template lines that read it, and the resource's status in the running agent.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +18,6 @@ use crate::render::explain;
 use crate::settings::confdir::{Unit, Units};
 use crate::settings::config::Config;
 
-/// Prints each resource that is asked for.
 pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
     let units = super::units(config)?;
     let sets = sets(&units);
@@ -29,8 +28,8 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
     let status = match config.listen.filter(|_| explained) {
         Some(address) => drivers::fetch(&format!("http://{address}/status")).await,
         None => Err(Fault {
-            message: "nobody was asked".to_owned(),
-            hint: Some("--listen ADDRESS names the agent that runs".to_owned()),
+            message: "no agent address given".to_owned(),
+            hint: Some("pass the running agent's address with --listen ADDRESS".to_owned()),
         }),
     };
     let mut faults = 0;
@@ -53,7 +52,7 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
             ));
         }
         match &output.result {
-            // With an explanation it is looked at by people; without, it may be somebody's file.
+            // Redact only with `--explain`: plain output may be redirected into a real file.
             Ok(text) if explained => {
                 let text = String::from_utf8_lossy(text);
                 super::say(&secrets(unit, &snapshot).hide(&text));
@@ -65,7 +64,7 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
     Ok(if faults == 0 { 0 } else { FAILED })
 }
 
-/// The set of each file that is one's, by which the agent knows it.
+/// Maps each file of a set to the set's name, which the agent's status uses.
 fn sets(units: &Units) -> BTreeMap<String, String> {
     let good = units
         .iter()
@@ -141,7 +140,7 @@ fn explanation(config: &Config, unit: &Unit, output: &Output, snapshot: &Snapsho
     text
 }
 
-/// How the running agent stands with a resource, by its status.
+/// Formats a resource's entry in the agent's `/status` response.
 fn standing(name: &str, status: &Result<String, Fault>) -> String {
     let status = match status {
         Ok(text) => serde_json::from_str::<serde_json::Value>(text).unwrap_or_default(),
@@ -157,7 +156,7 @@ fn standing(name: &str, status: &Result<String, Fault>) -> String {
     };
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
     let mut out = format!(
-        "  agent: {}, right up to revision {}\n  last pass: {}",
+        "  agent: {}, up to date at revision {}\n  last pass: {}",
         text(&found["state"]),
         found["revision"],
         text(&found["because"])
@@ -209,7 +208,7 @@ mod tests {
         }]});
         assert_eq!(
             standing("web", &Ok(status.to_string())),
-            "  agent: retrying, right up to revision 7\n  last pass: /a changed at revision 9\n  stale: check failed: check_cmd failed"
+            "  agent: retrying, up to date at revision 7\n  last pass: /a changed at revision 9\n  stale: check failed: check_cmd failed"
         );
         assert_eq!(
             standing("x", &Ok("{}".to_owned())),
