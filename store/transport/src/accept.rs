@@ -13,17 +13,17 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 use crate::listener::Remote;
 use crate::stream::{Socket, Stream};
 use crate::tls::certificate::Certificate;
-use crate::tls::{ForeignAddress, Keeper, check_address};
+use crate::tls::{AddressMismatch, Keeper, check_address};
 
 /// The first byte of every TLS connection: a handshake record (RFC 8446, 5.1).
 const HANDSHAKE_RECORD: u8 = 0x16;
 
 /// Maximum wait for the remote side to close after a final response.
-const PARTING_MAX: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The protocol indicated by the first bytes of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Opening {
+pub enum Preamble {
     Tls,
     /// The plaintext HTTP/2 preface.
     Http2,
@@ -32,7 +32,7 @@ pub enum Opening {
     Nothing,
 }
 
-impl Opening {
+impl Preamble {
     /// Peeks at the first bytes. Safe to cancel.
     pub async fn of(socket: &Socket) -> io::Result<Self> {
         let mut first = [0; 4];
@@ -52,12 +52,12 @@ impl Opening {
 pub enum Rejected {
     /// Plaintext on a TLS port. Returns the socket, so that the caller can respond in plaintext.
     #[error("the client sent plaintext to a TLS port")]
-    Plain { opening: Opening, socket: Socket },
+    Plain { preamble: Preamble, socket: Socket },
     #[error("TLS handshake failed")]
     Handshake(#[source] io::Error),
     /// The client's certificate does not match its address.
     #[error("client address verification failed")]
-    Address(#[from] ForeignAddress),
+    Address(#[from] AddressMismatch),
     /// The client closed the connection without sending data.
     #[error("the client disconnected")]
     Gone,
@@ -72,11 +72,11 @@ pub async fn secure(
     remote: Remote,
     keeper: &Keeper,
 ) -> Result<(Stream, Option<Certificate>), Rejected> {
-    let opening = Opening::of(&socket).await.map_err(Rejected::Handshake)?;
-    match opening {
-        Opening::Tls => {}
-        Opening::Nothing => return Err(Rejected::Gone),
-        Opening::Http2 | Opening::Other => return Err(Rejected::Plain { opening, socket }),
+    let preamble = Preamble::of(&socket).await.map_err(Rejected::Handshake)?;
+    match preamble {
+        Preamble::Tls => {}
+        Preamble::Nothing => return Err(Rejected::Gone),
+        Preamble::Http2 | Preamble::Other => return Err(Rejected::Plain { preamble, socket }),
     }
     let material = keeper.material();
     let config = material.server.as_ref().ok_or(Rejected::NoCertificate)?;
@@ -84,28 +84,31 @@ pub async fn secure(
     let session = match accepted.into_fallible().await {
         Ok(session) => session,
         Err((error, socket)) => {
-            part(socket).await;
+            close_gracefully(socket).await;
             return Err(Rejected::Handshake(error));
         }
     };
-    let shown = session.get_ref().1.peer_certificates();
-    let mut who = None;
-    if let Some(der) = shown.and_then(<[_]>::first) {
+    let presented = session.get_ref().1.peer_certificates();
+    let mut certificate = None;
+    if let Some(der) = presented.and_then(<[_]>::first) {
         if let (false, Some(ip)) = (keeper.settings().any_address, remote.ip()) {
             check_address(der, ip).await?;
         }
-        who = Certificate::parse(der).ok();
+        certificate = Certificate::parse(der).ok();
     }
-    Ok((Stream::Tls(Box::new(TlsStream::Server(session))), who))
+    Ok((
+        Stream::Tls(Box::new(TlsStream::Server(session))),
+        certificate,
+    ))
 }
 
 /// Closes a socket after a final response, draining its input for a limited time. Closing with unread input would send
 /// a reset that can discard the response (RFC 1122, 4.2.2.13).
-pub async fn part(mut socket: Socket) {
+pub async fn close_gracefully(mut socket: Socket) {
     let read = async {
         socket.shutdown().await?;
         tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
     };
     // Best effort: close anyway after the timeout.
-    let _ = timeout(PARTING_MAX, read).await;
+    let _ = timeout(CLOSE_TIMEOUT, read).await;
 }

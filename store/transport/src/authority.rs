@@ -2,7 +2,7 @@
 //!
 //! Go clients of etcd 3.4 and 3.5.0 send their configured endpoint there, such as `http://127.0.0.1:2379` or
 //! `#initially=[…]` (etcd issue 13192). etcd accepts that, but the `h2` crate resets the stream (h2 issue 442, closed).
-//! This filter scans the incoming bytes and replaces such a value with [`STAND_IN`].
+//! This filter scans the incoming bytes and replaces such a value with [`REPLACEMENT`].
 //!
 //! HPACK is stateful, so nothing else may change. A client sends its authority as a literal with static name index 1,
 //! usually once per connection, and later refers to the table entry. The replacement keeps the literal's type, so both
@@ -29,7 +29,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 /// The replacement authority: the one-byte HPACK string `-`.
-const STAND_IN: &[u8] = b"\x01-";
+const REPLACEMENT: &[u8] = b"\x01-";
 
 /// The HTTP/2 connection preface (RFC 9113, 3.4). Other protocols pass through unfiltered.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -61,21 +61,21 @@ pub struct Tolerant<S> {
 }
 
 impl<S> Tolerant<S> {
-    /// The bytes that distinguish HTTP/2 from other protocols must arrive within `patience`.
+    /// The bytes that distinguish HTTP/2 from other protocols must arrive within `timeout`.
     #[must_use]
-    pub fn new(inner: S, patience: Duration) -> Self {
+    pub fn new(inner: S, timeout: Duration) -> Self {
         Self {
             inner,
             filter: Filter::default(),
             ready: Vec::new(),
             read: 0,
-            until: Some(Box::pin(sleep(patience))),
+            until: Some(Box::pin(sleep(timeout))),
         }
     }
 
     /// Handles a pending read. Fails if protocol detection has timed out.
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !matches!(self.filter.at, At::Preface(_)) {
+        if !matches!(self.filter.at, Position::Preface(_)) {
             self.until = None;
         }
         let Some(until) = &mut self.until else {
@@ -151,18 +151,18 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tolerant<S> {
 
 /// The parser's position in the byte stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum At {
+enum Position {
     /// This many bytes of the preface have been matched.
     Preface(usize),
     /// This many bytes of the current frame remain to be skipped. 0 at a frame boundary.
     Frames(usize),
     /// The connection is not HTTP/2.
-    Elsewhere,
+    NotHttp2,
 }
 
 /// Scans and rewrites the incoming bytes.
 struct Filter {
-    at: At,
+    at: Position,
     /// An incomplete frame header or HEADERS frame. Bounded by [`FRAME_BYTES_MAX`] plus one read.
     held: Vec<u8>,
 }
@@ -170,14 +170,14 @@ struct Filter {
 impl Default for Filter {
     fn default() -> Self {
         Self {
-            at: At::Preface(0),
+            at: Position::Preface(0),
             held: Vec::new(),
         }
     }
 }
 
 /// The action for the next bytes of the stream.
-enum Piece {
+enum Action {
     /// Pass this many bytes unchanged.
     Pass(usize),
     /// Replace an authority. Holds the frame's length and the literal's range within the frame.
@@ -196,8 +196,8 @@ impl Filter {
         let mut rest = bytes;
         while !rest.is_empty() {
             match self.next(rest) {
-                Piece::Pass(pass) => rest = &rest[pass..],
-                Piece::Replace(..) | Piece::More => {
+                Action::Pass(pass) => rest = &rest[pass..],
+                Action::Replace(..) | Action::More => {
                     self.at = begin;
                     return false;
                 }
@@ -213,20 +213,20 @@ impl Filter {
         let mut rest = &held[..];
         while !rest.is_empty() {
             match self.next(rest) {
-                Piece::Pass(pass) => {
+                Action::Pass(pass) => {
                     out.extend_from_slice(&rest[..pass]);
                     rest = &rest[pass..];
                 }
-                Piece::Replace(frame, literal) => {
-                    let shorter = frame - FRAME_HEAD_BYTES - literal.len() + STAND_IN.len();
+                Action::Replace(frame, literal) => {
+                    let shorter = frame - FRAME_HEAD_BYTES - literal.len() + REPLACEMENT.len();
                     // A frame's length has three bytes.
                     out.extend_from_slice(&(shorter as u32).to_be_bytes()[1..]);
                     out.extend_from_slice(&rest[3..literal.start]);
-                    out.extend_from_slice(STAND_IN);
+                    out.extend_from_slice(REPLACEMENT);
                     out.extend_from_slice(&rest[literal.end..frame]);
                     rest = &rest[frame..];
                 }
-                Piece::More => {
+                Action::More => {
                     self.held = rest.to_vec();
                     return;
                 }
@@ -235,53 +235,53 @@ impl Filter {
     }
 
     /// Classifies the start of the non-empty `bytes` and advances past it.
-    fn next(&mut self, bytes: &[u8]) -> Piece {
+    fn next(&mut self, bytes: &[u8]) -> Action {
         match self.at {
-            At::Elsewhere => Piece::Pass(bytes.len()),
-            At::Preface(seen) => {
+            Position::NotHttp2 => Action::Pass(bytes.len()),
+            Position::Preface(seen) => {
                 let part = &PREFACE[seen..];
                 let part = &part[..part.len().min(bytes.len())];
                 self.at = if !bytes.starts_with(part) {
-                    At::Elsewhere
+                    Position::NotHttp2
                 } else if seen + part.len() == PREFACE.len() {
-                    At::Frames(0)
+                    Position::Frames(0)
                 } else {
-                    At::Preface(seen + part.len())
+                    Position::Preface(seen + part.len())
                 };
-                Piece::Pass(part.len())
+                Action::Pass(part.len())
             }
-            At::Frames(0) => self.frame(bytes),
-            At::Frames(to_go) => {
+            Position::Frames(0) => self.frame(bytes),
+            Position::Frames(to_go) => {
                 let pass = to_go.min(bytes.len());
-                self.at = At::Frames(to_go - pass);
-                Piece::Pass(pass)
+                self.at = Position::Frames(to_go - pass);
+                Action::Pass(pass)
             }
         }
     }
 
-    fn frame(&mut self, bytes: &[u8]) -> Piece {
+    fn frame(&mut self, bytes: &[u8]) -> Action {
         let Some(&[a, b, c, kind, flags, ..]) = bytes.first_chunk::<FRAME_HEAD_BYTES>() else {
-            return Piece::More;
+            return Action::More;
         };
         let payload = u32::from_be_bytes([0, a, b, c]) as usize;
         let frame = FRAME_HEAD_BYTES + payload;
         if kind != HEADERS || flags & END_HEADERS == 0 || payload > FRAME_BYTES_MAX {
             let pass = frame.min(bytes.len());
-            self.at = At::Frames(frame - pass);
-            return Piece::Pass(pass);
+            self.at = Position::Frames(frame - pass);
+            return Action::Pass(pass);
         }
         let Some(whole) = bytes.get(..frame) else {
-            return Piece::More;
+            return Action::More;
         };
-        match impossible_authority(whole, flags) {
-            Some(literal) => Piece::Replace(frame, literal),
-            None => Piece::Pass(frame),
+        match invalid_authority(whole, flags) {
+            Some(literal) => Action::Replace(frame, literal),
+            None => Action::Pass(frame),
         }
     }
 }
 
 /// Locates an invalid authority in a HEADERS frame. Returns `None` for a malformed frame, which `h2` will report.
-fn impossible_authority(frame: &[u8], flags: u8) -> Option<Range<usize>> {
+fn invalid_authority(frame: &[u8], flags: u8) -> Option<Range<usize>> {
     let mut at = FRAME_HEAD_BYTES;
     let mut end = frame.len();
     if flags & PADDED != 0 {

@@ -33,7 +33,7 @@ pub struct Target {
 
 /// Options for the local socket. Unset ones use the OS defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct NearEnd {
+pub struct SocketOptions {
     /// Source address. Ignored if the destination has another address family.
     pub address: Option<IpAddr>,
     /// `SO_SNDBUF`.
@@ -91,12 +91,12 @@ impl Target {
 }
 
 /// Opens a plaintext connection.
-pub async fn plain(place: &Place, near: Option<NearEnd>) -> io::Result<Socket> {
+pub async fn plain(place: &Place, options: Option<SocketOptions>) -> io::Result<Socket> {
     let (host, port) = match place {
         Place::Host(host, port) => (host, *port),
         Place::File(path) => return Ok(Socket::Unix(UnixStream::connect(path).await?)),
     };
-    let near = near.unwrap_or_default();
+    let options = options.unwrap_or_default();
     let mut last = io::ErrorKind::NotFound.into();
     for address in lookup_host((host.as_str(), port)).await? {
         let socket = if address.is_ipv4() {
@@ -104,10 +104,10 @@ pub async fn plain(place: &Place, near: Option<NearEnd>) -> io::Result<Socket> {
         } else {
             TcpSocket::new_v6()?
         };
-        if let Some(bytes) = near.send_buffer_bytes {
+        if let Some(bytes) = options.send_buffer_bytes {
             socket.set_send_buffer_size(bytes)?;
         }
-        if let Some(own) = near.address
+        if let Some(own) = options.address
             && own.is_ipv4() == address.is_ipv4()
         {
             // The OS picks the source port.
@@ -128,7 +128,7 @@ pub async fn secure(
     place: &Place,
     name: Option<&str>,
     config: Arc<rustls::ClientConfig>,
-    near: Option<NearEnd>,
+    options: Option<SocketOptions>,
 ) -> io::Result<Stream> {
     let name = match (name, place) {
         (Some(name), _) => name,
@@ -138,7 +138,7 @@ pub async fn secure(
     };
     let name = ServerName::try_from(name.to_owned())
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let socket = plain(place, near).await?;
+    let socket = plain(place, options).await?;
     let session = TlsConnector::from(config).connect(name, socket).await?;
     Ok(Stream::Tls(Box::new(TlsStream::Client(session))))
 }
@@ -158,11 +158,11 @@ mod tests {
             // A different address family than the destination's.
             (Some("::1"), "127.0.0.1"),
         ] {
-            let near = NearEnd {
+            let options = SocketOptions {
                 address: own.map(|own| own.parse().unwrap()),
                 send_buffer_bytes: None,
             };
-            let _stream = plain(&place, Some(near)).await.unwrap();
+            let _stream = plain(&place, Some(options)).await.unwrap();
             let (_, from) = listener.accept().await.unwrap();
             assert_eq!(from.ip().to_string(), seen, "{own:?}");
         }

@@ -90,7 +90,7 @@ impl Bound {
     /// Binds a Unix socket. Replaces a stale socket file, and fails if another process listens on it.
     pub fn unix(path: &Path) -> io::Result<Self> {
         let listener = match unix::UnixListener::bind(path) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_left(path)? => {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_stale(path)? => {
                 std::fs::remove_file(path)?;
                 unix::UnixListener::bind(path)?
             }
@@ -152,7 +152,7 @@ impl Listener {
 }
 
 /// Whether `path` is a socket file without a listener.
-fn is_left(path: &Path) -> io::Result<bool> {
+fn is_stale(path: &Path) -> io::Result<bool> {
     if !std::fs::symlink_metadata(path)?.file_type().is_socket() {
         return Ok(false);
     }

@@ -57,7 +57,7 @@ impl Credentials {
     }
 
     /// Whether the request has a token or a certificate with a common name.
-    fn are_shown(&self) -> bool {
+    fn are_present(&self) -> bool {
         let certificate = self.caller.as_ref();
         self.token.is_some() || certificate.is_some_and(|it| it.common_name.is_some())
     }

@@ -49,7 +49,7 @@ impl From<BodyError> for Status {
 }
 
 pub(crate) struct BodyReader {
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     units: u32,
     /// Maximum time between two chunks.
     read_timeout: Duration,
@@ -62,7 +62,7 @@ impl BodyReader {
         let units = u32::try_from(units).unwrap_or(u32::MAX).max(1);
         let places = usize::try_from(units).unwrap_or(usize::MAX);
         Self {
-            room: Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS))),
+            permits: Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS))),
             units,
             read_timeout,
         }
@@ -109,9 +109,9 @@ impl BodyReader {
     /// Reserves memory for a body of up to `bytes`, capped at the whole budget.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, BodyError> {
         let units = u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.room).acquire_many_owned(units.min(self.units));
-        match Box::pin(timeout(self.read_timeout, room)).await {
-            Ok(Ok(room)) => Ok(room),
+        let permits = Arc::clone(&self.permits).acquire_many_owned(units.min(self.units));
+        match Box::pin(timeout(self.read_timeout, permits)).await {
+            Ok(Ok(permits)) => Ok(permits),
             // The semaphore is never closed.
             Ok(Err(_)) | Err(_) => Err(BodyError::Full),
         }

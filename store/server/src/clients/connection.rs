@@ -20,7 +20,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use store_transport::accept::{self, Opening, Rejected};
+use store_transport::accept::{self, Preamble, Rejected};
 use store_transport::authority::Tolerant;
 use store_transport::tls::Keeper;
 use store_transport::{Listener, Remote, Socket, Stream};
@@ -252,18 +252,18 @@ impl Connection {
             Ok(Err(rejected)) => {
                 api.connection_stats.reject(remote, &rejected);
                 if let Rejected::Plain {
-                    opening,
+                    preamble,
                     mut socket,
                 } = rejected
                 {
-                    let response = match opening {
-                        Opening::Http2 => NEEDS_TLS_HTTP2,
-                        Opening::Tls => NEEDS_NO_TLS,
-                        Opening::Other | Opening::Nothing => NEEDS_TLS,
+                    let response = match preamble {
+                        Preamble::Http2 => NEEDS_TLS_HTTP2,
+                        Preamble::Tls => NEEDS_NO_TLS,
+                        Preamble::Other | Preamble::Nothing => NEEDS_TLS,
                     };
                     let written = timeout(REFUSAL_TIMEOUT, socket.write_all(response)).await;
                     if written.is_ok_and(|written| written.is_ok()) {
-                        accept::part(socket).await;
+                        accept::close_gracefully(socket).await;
                     }
                 }
                 None
@@ -277,16 +277,16 @@ impl Connection {
 
     async fn handshake(self) -> Result<(Stream, Option<Arc<Caller>>), Rejected> {
         if self.plain {
-            let opening = Opening::of(&self.socket).await;
-            match opening.map_err(Rejected::Handshake)? {
-                Opening::Nothing => return Err(Rejected::Gone),
-                Opening::Http2 | Opening::Other => return Ok((Stream::Plain(self.socket), None)),
-                Opening::Tls => {}
+            let preamble = Preamble::of(&self.socket).await;
+            match preamble.map_err(Rejected::Handshake)? {
+                Preamble::Nothing => return Err(Rejected::Gone),
+                Preamble::Http2 | Preamble::Other => return Ok((Stream::Plain(self.socket), None)),
+                Preamble::Tls => {}
             }
         }
         let Some(keeper) = &self.tls else {
             return Err(Rejected::Plain {
-                opening: Opening::Tls,
+                preamble: Preamble::Tls,
                 socket: self.socket,
             });
         };

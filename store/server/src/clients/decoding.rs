@@ -50,38 +50,38 @@ pub fn of_protobuf(path: &str, message: &[u8], ops_max: usize) -> Result<Decoded
 }
 
 /// An encoded message: JSON or protobuf.
-trait Form {
+trait Encoding {
     fn message<M: Message + Default + DeserializeOwned>(&self) -> Result<M, String>;
 
     /// Rejects a transaction with too many operations.
-    fn crowd(&self, ops_max: usize) -> Result<(), String>;
+    fn check_op_limit(&self, ops_max: usize) -> Result<(), String>;
 }
 
 struct Json<'b>(&'b [u8]);
 
-impl Form for Json<'_> {
+impl Encoding for Json<'_> {
     fn message<M: Message + Default + DeserializeOwned>(&self) -> Result<M, String> {
         serde_json::from_slice(self.0).map_err(|error| error.to_string())
     }
 
-    fn crowd(&self, ops_max: usize) -> Result<(), String> {
-        op_limit::check_json(self.0, ops_max).map_err(words)
+    fn check_op_limit(&self, ops_max: usize) -> Result<(), String> {
+        op_limit::check_json(self.0, ops_max).map_err(error_text)
     }
 }
 
 struct Protobuf<'b>(&'b [u8]);
 
-impl Form for Protobuf<'_> {
+impl Encoding for Protobuf<'_> {
     fn message<M: Message + Default + DeserializeOwned>(&self) -> Result<M, String> {
         M::decode(self.0).map_err(|error| error.to_string())
     }
 
-    fn crowd(&self, ops_max: usize) -> Result<(), String> {
-        op_limit::check(self.0, ops_max).map_err(words)
+    fn check_op_limit(&self, ops_max: usize) -> Result<(), String> {
+        op_limit::check(self.0, ops_max).map_err(error_text)
     }
 }
 
-fn of(path: &str, form: &impl Form, ops_max: usize) -> Result<Decoded, String> {
+fn of(path: &str, form: &impl Encoding, ops_max: usize) -> Result<Decoded, String> {
     use Method as M;
     let method = gateway::method(path).ok_or_else(|| "no such method".to_owned())?;
     match method {
@@ -97,7 +97,7 @@ fn of(path: &str, form: &impl Form, ops_max: usize) -> Result<Decoded, String> {
             Ok(Asked::Command(Command::Delete(delete)))
         }),
         M::Txn => {
-            form.crowd(ops_max)?;
+            form.check_op_limit(ops_max)?;
             asking(form, |request| {
                 let route = txn::route(&request);
                 let request = txn::txn_request(request, ops_max)?;
@@ -163,11 +163,11 @@ fn of(path: &str, form: &impl Form, ops_max: usize) -> Result<Decoded, String> {
 }
 
 fn asking<M: Message + Default + Serialize + DeserializeOwned + Clone>(
-    form: &impl Form,
+    form: &impl Encoding,
     ask: impl FnOnce(M) -> Result<Asked, ApiError>,
 ) -> Result<Decoded, String> {
     let message: M = form.message()?;
-    let asked = ask(message.clone()).unwrap_or_else(|error| Asked::Refused(words(error)));
+    let asked = ask(message.clone()).unwrap_or_else(|error| Asked::Refused(error_text(error)));
     Ok(Decoded {
         asked: Some(asked),
         ..written(&message)?
@@ -175,7 +175,7 @@ fn asking<M: Message + Default + Serialize + DeserializeOwned + Clone>(
 }
 
 fn plain<M: Message + Default + Serialize + DeserializeOwned>(
-    form: &impl Form,
+    form: &impl Encoding,
 ) -> Result<Decoded, String> {
     written(&form.message::<M>()?)
 }
@@ -189,6 +189,6 @@ fn written(message: &(impl Message + Serialize)) -> Result<Decoded, String> {
 }
 
 /// The error text that a client would receive.
-fn words(error: ApiError) -> String {
+fn error_text(error: ApiError) -> String {
     Status::from(error).message().to_owned()
 }

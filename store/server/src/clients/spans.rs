@@ -34,7 +34,7 @@ use crate::config::traces::Traces;
 /// The instrumentation scope. It differs from etcd's, which names a Go library.
 const SCOPE: &str = "muster";
 /// Timeout for exporting the remaining spans, so that an unreachable collector cannot block shutdown.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The tracer and its exporter.
 pub(crate) struct Spans {
@@ -60,10 +60,10 @@ impl Spans {
         let share = f64::from(config.per_million) / 1e6;
         let sampler = Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(share)));
         let provider = SdkTracerProvider::builder()
-            .with_batch_exporter(Telling {
+            .with_batch_exporter(LoggingExporter {
                 exporter,
                 collector: config.collector.clone(),
-                silent: AtomicBool::new(false),
+                failing: AtomicBool::new(false),
             })
             .with_sampler(sampler)
             .with_resource(resource.build())
@@ -76,7 +76,7 @@ impl Spans {
 
     /// Starts the span of a call.
     pub(crate) fn begin(&self, method: Method, headers: &HeaderMap) -> Span {
-        let caller = TraceContextPropagator::new().extract(&Head(headers));
+        let caller = TraceContextPropagator::new().extract(&HeaderExtractor(headers));
         let (service, name) = (method.service(), method.name());
         let span = self
             .tracer
@@ -93,7 +93,7 @@ impl Spans {
     /// Exports the remaining spans. Blocks.
     pub(crate) fn stop(&self) {
         // The exporter has already logged any failure.
-        let _ = self.provider.shutdown_with_timeout(LAST_WORDS);
+        let _ = self.provider.shutdown_with_timeout(FLUSH_TIMEOUT);
     }
 }
 
@@ -121,7 +121,7 @@ impl Span {
             self.end(&status);
             return response;
         }
-        let end = response.extensions().get::<End>().cloned();
+        let end = response.extensions().get::<FinalStatus>().cloned();
         response.map(|body| {
             Body::Traced(Box::new(Traced {
                 body,
@@ -152,9 +152,9 @@ impl Span {
 
 /// The final status of a JSON stream, which has no trailers. The writer stores its error in this response extension.
 #[derive(Clone, Default)]
-pub(crate) struct End(Arc<OnceLock<Status>>);
+pub(crate) struct FinalStatus(Arc<OnceLock<Status>>);
 
-impl End {
+impl FinalStatus {
     /// Records the error that ended the stream.
     pub(crate) fn note(&self, error: &Status) {
         self.0.get_or_init(|| error.clone());
@@ -169,7 +169,7 @@ impl End {
 pub(crate) struct Traced {
     body: Body,
     span: Option<Span>,
-    end: End,
+    end: FinalStatus,
 }
 
 impl Traced {
@@ -214,9 +214,9 @@ impl Drop for Traced {
 }
 
 /// Extracts the trace context from request headers.
-struct Head<'r>(&'r HeaderMap);
+struct HeaderExtractor<'r>(&'r HeaderMap);
 
-impl Extractor for Head<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.to_str().ok()
     }
@@ -228,26 +228,26 @@ impl Extractor for Head<'_> {
 
 /// An exporter that logs once when exports start failing and once when they recover.
 #[derive(Debug)]
-struct Telling {
+struct LoggingExporter {
     exporter: SpanExporter,
     collector: String,
-    silent: AtomicBool,
+    failing: AtomicBool,
 }
 
-impl sdk::SpanExporter for Telling {
+impl sdk::SpanExporter for LoggingExporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let spans = batch.len();
         let sent = self.exporter.export(batch).await;
-        let was_silent = self.silent.swap(sent.is_err(), Relaxed);
+        let was_failing = self.failing.swap(sent.is_err(), Relaxed);
         match &sent {
-            Err(error) if !was_silent => tracing::warn!(
+            Err(error) if !was_failing => tracing::warn!(
                 collector = self.collector,
                 spans,
                 %error,
                 hint = "check --distributed-tracing-address",
                 "failed to export spans to the collector; dropping them"
             ),
-            Ok(()) if was_silent => {
+            Ok(()) if was_failing => {
                 tracing::info!(collector = self.collector, "span export recovered");
             }
             _ => {}

@@ -9,20 +9,20 @@ use clap::{CommandFactory as _, Parser};
 
 use super::discovery::DiscoveryArgs;
 use super::duration;
-use super::ignored_flags::LATER;
-use super::logging::JournalArgs;
+use super::ignored_flags::IGNORED;
+use super::logging::LoggingArgs;
 use super::security::SecurityArgs;
 use super::traces::TracesArgs;
 
 /// All flags, including ignored ones, for man pages and shell completions.
 #[must_use]
 pub fn declared() -> clap::Command {
-    let accepted = LATER.iter().map(|later| {
-        let arg = clap::Arg::new(later.name)
-            .long(later.name)
-            .help(later.said())
+    let accepted = IGNORED.iter().map(|ignored| {
+        let arg = clap::Arg::new(ignored.name)
+            .long(ignored.name)
+            .help(ignored.help())
             .help_heading("Accepted");
-        match later.switch {
+        match ignored.switch {
             true => arg.num_args(0..=1).require_equals(true).value_name("BOOL"),
             false => arg.value_name("VALUE"),
         }
@@ -453,9 +453,9 @@ pub struct Args {
     #[command(flatten)]
     pub discovery: DiscoveryArgs,
 
-    /// See [`JournalArgs`].
+    /// See [`LoggingArgs`].
     #[command(flatten)]
-    pub journal: JournalArgs,
+    pub logging: LoggingArgs,
 
     /// See [`TracesArgs`].
     #[command(flatten)]

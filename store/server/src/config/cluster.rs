@@ -50,7 +50,7 @@ pub fn listed(
     let members = parse(cluster)?;
     let listed = members.iter().find(|member| member.name == name);
     if !listed.is_some_and(|listed| same(&listed.peer_urls, &ours)) {
-        return Err(ConfigError::ClusterWithoutUs {
+        return Err(ConfigError::SelfNotListed {
             cluster: cluster.to_owned(),
             name: name.to_owned(),
             urls: texts(&ours),
@@ -103,7 +103,7 @@ pub(super) fn state(args: &Args) -> Result<ClusterState, ConfigError> {
 /// Parses `name=url,…`. A repeated name is one member with several URLs, as in etcd. URLs must be unique.
 fn parse(cluster: &str) -> Result<Vec<InitialMember>, ConfigError> {
     let mut urls_by_name: BTreeMap<&str, Vec<Address>> = BTreeMap::new();
-    let mut owners: Vec<(Place, &str)> = Vec::new();
+    let mut owners: Vec<(NormalizedUrl, &str)> = Vec::new();
     for member in cluster.split(',') {
         let form = || ConfigError::MemberForm {
             member: member.to_owned(),
@@ -121,13 +121,16 @@ fn parse(cluster: &str) -> Result<Vec<InitialMember>, ConfigError> {
                 why: "peers need a fixed port, not 0",
             });
         }
-        if let Some((_, owner)) = owners.iter().find(|(place, _)| *place == Place::of(&url)) {
+        if let Some((_, owner)) = owners
+            .iter()
+            .find(|(place, _)| *place == NormalizedUrl::of(&url))
+        {
             return Err(ConfigError::MemberUrlTwice {
                 url: url.to_string(),
                 names: ((*owner).to_owned(), name.to_owned()),
             });
         }
-        owners.push((Place::of(&url), name));
+        owners.push((NormalizedUrl::of(&url), name));
         urls_by_name.entry(name).or_default().push(url);
     }
     Ok(urls_by_name
@@ -141,13 +144,13 @@ fn parse(cluster: &str) -> Result<Vec<InitialMember>, ConfigError> {
 
 /// A URL normalized for comparison, so that `localhost` equals 127.0.0.1.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct NormalizedUrl {
     scheme: Scheme,
     host: String,
     port: u16,
 }
 
-impl Place {
+impl NormalizedUrl {
     fn of(url: &Address) -> Self {
         Self {
             scheme: url.scheme,
@@ -162,7 +165,7 @@ impl Place {
 /// Whether both lists contain the same normalized URLs, in any order.
 pub(crate) fn same(listed: &[Address], ours: &[Address]) -> bool {
     let places = |urls: &[Address]| {
-        let mut places: Vec<Place> = urls.iter().map(Place::of).collect();
+        let mut places: Vec<NormalizedUrl> = urls.iter().map(NormalizedUrl::of).collect();
         places.sort_unstable();
         places
     };

@@ -52,7 +52,7 @@ pub enum ConfigError {
     },
     /// `--initial-cluster` omits this member or lists it with other URLs.
     #[error("--initial-cluster={cluster} {}", without(.name, .urls, .listed.as_deref()))]
-    ClusterWithoutUs {
+    SelfNotListed {
         cluster: String,
         /// `--name`.
         name: String,
@@ -81,7 +81,7 @@ pub enum ConfigError {
     File { path: String, why: String },
     /// An unsupported setting. Ignoring it could make the store less safe than requested.
     #[error("{setting}: {what} is not supported by this version")]
-    NotYet {
+    Unsupported {
         setting: String,
         /// The unsupported feature.
         what: &'static str,
@@ -132,7 +132,7 @@ impl ConfigError {
                 "remove the duplicate".into()
             }
             Self::MemberUrlTwice { .. } => "give each member a different URL".into(),
-            Self::ClusterWithoutUs {
+            Self::SelfNotListed {
                 listed: Some(listed),
                 ..
             } => {
@@ -145,7 +145,7 @@ impl ConfigError {
                 }
                 hint
             }
-            Self::ClusterWithoutUs { name, urls, .. } => {
+            Self::SelfNotListed { name, urls, .. } => {
                 let ours: Vec<String> =
                     urls.split(',').map(|url| format!("{name}={url}")).collect();
                 format!(
@@ -166,7 +166,7 @@ impl ConfigError {
             Self::File { .. } => {
                 "the file must be YAML, with a line `name: value` for each flag, without the leading dashes".into()
             }
-            Self::NotYet { instead, .. } => (*instead).into(),
+            Self::Unsupported { instead, .. } => (*instead).into(),
         })
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct Gates {
 }
 
 /// Gates whose feature is always on or has no visible effect in this store.
-const MOOT: [&str; 6] = [
+const NO_EFFECT: [&str; 6] = [
     "LeaseCheckpoint",
     "LeaseCheckpointPersist",
     "StopGRPCServiceOnDefrag",
@@ -44,7 +44,7 @@ impl Gates {
                 "InitialCorruptCheck" => parsed.initial_corrupt_check = Some(on),
                 "CompactHashCheck" => parsed.compact_hash_check = Some(on),
                 "SetMemberLocalAddr" => parsed.member_local_address = Some(on),
-                name if MOOT.contains(&name) => {}
+                name if NO_EFFECT.contains(&name) => {}
                 _ => return Err(unknown()),
             }
         }

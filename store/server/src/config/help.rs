@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use clap::{Arg, CommandFactory as _};
 
 use super::args::Args;
-use super::ignored_flags::{LATER, Later};
+use super::ignored_flags::{IGNORED, IgnoredFlag};
 
 const USAGE: &str = "Usage:
 
@@ -32,7 +32,7 @@ Every flag can also be set in the environment: ETCD_ and the name in capitals.
 const IN_USAGE: [&str; 4] = ["config-file", "help", "print-config", "version"];
 
 /// Displayed defaults of flags whose default is computed.
-const UNSAID: [(&str, &str); 4] = [
+const COMPUTED_DEFAULTS: [(&str, &str); 4] = [
     ("data-dir", "${name}.etcd"),
     ("listen-peer-urls", "http://localhost:2380"),
     ("initial-cluster", "default=http://localhost:2380"),
@@ -55,12 +55,12 @@ pub(crate) fn as_etcd() -> String {
         let _ = writeln!(text, "\n{heading}:");
         for flag in flags {
             if let Some(name) = flag.get_long().filter(|name| !IN_USAGE.contains(name)) {
-                let said = flag.get_help().map(ToString::to_string).unwrap_or_default();
-                entry(&mut text, name, &default(name, flag), &said);
+                let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+                entry(&mut text, name, &default(name, flag), &help);
             }
         }
     }
-    for (heading, moot, said) in [
+    for (heading, no_effect, help) in [
         (
             "Accepted",
             true,
@@ -73,25 +73,28 @@ pub(crate) fn as_etcd() -> String {
         ),
     ] {
         let _ = writeln!(text, "\n{heading}:");
-        for Later { name, default, .. } in LATER.iter().filter(|later| later.moot == moot) {
-            entry(&mut text, name, default, said);
+        for IgnoredFlag { name, default, .. } in IGNORED
+            .iter()
+            .filter(|ignored| ignored.no_effect == no_effect)
+        {
+            entry(&mut text, name, default, help);
         }
     }
     text
 }
 
 fn default(name: &str, flag: &Arg) -> String {
-    if let Some((_, unsaid)) = UNSAID.iter().find(|(flag, _)| *flag == name) {
-        return (*unsaid).to_owned();
+    if let Some((_, computed)) = COMPUTED_DEFAULTS.iter().find(|(flag, _)| *flag == name) {
+        return (*computed).to_owned();
     }
     let values = flag.get_default_values().iter();
     let values: Vec<_> = values.map(|value| value.to_string_lossy()).collect();
     values.join(",")
 }
 
-fn entry(text: &mut String, name: &str, default: &str, said: &str) {
+fn entry(text: &mut String, name: &str, default: &str, help: &str) {
     let _ = writeln!(text, "  --{name} '{default}'");
-    for line in said.lines() {
+    for line in help.lines() {
         let _ = writeln!(text, "    {line}");
     }
 }
@@ -106,7 +109,7 @@ mod tests {
         let command = Args::command();
         let flags = command.get_arguments().filter_map(Arg::get_long);
         let flags = flags.filter(|name| !IN_USAGE.contains(name));
-        for name in flags.chain(LATER.iter().map(|later| later.name)) {
+        for name in flags.chain(IGNORED.iter().map(|ignored| ignored.name)) {
             let entries = text.matches(&format!("\n  --{name} '")).count();
             assert_eq!(entries, 1, "{name}");
         }

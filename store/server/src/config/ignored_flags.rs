@@ -4,22 +4,22 @@
 //! silently ignoring them could make the store less safe than requested.
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Later {
+pub(super) struct IgnoredFlag {
     pub(super) name: &'static str,
     /// A boolean flag, which may appear without a value.
     pub(super) switch: bool,
     /// The accepted value, besides the empty one.
     pub(super) default: &'static str,
     /// The flag has no visible effect, so any value is accepted.
-    pub(super) moot: bool,
+    pub(super) no_effect: bool,
     /// The hint shown when a value is rejected.
     pub(super) instead: &'static str,
 }
 
-impl Later {
+impl IgnoredFlag {
     /// The flag's help text.
-    pub(super) const fn said(&self) -> &'static str {
-        if self.moot {
+    pub(super) const fn help(&self) -> &'static str {
+        if self.no_effect {
             "Accepted for compatibility with etcd; has no effect"
         } else {
             "Not supported by this version; only etcd's default is accepted"
@@ -27,47 +27,47 @@ impl Later {
     }
 }
 
-const fn value(name: &'static str, default: &'static str, instead: &'static str) -> Later {
-    Later {
+const fn value(name: &'static str, default: &'static str, instead: &'static str) -> IgnoredFlag {
+    IgnoredFlag {
         name,
         switch: false,
         default,
-        moot: false,
+        no_effect: false,
         instead,
     }
 }
 
 /// A flag that tunes bbolt, Go or etcd's logger.
-const fn moot(name: &'static str) -> Later {
-    Later {
+const fn no_effect(name: &'static str) -> IgnoredFlag {
+    IgnoredFlag {
         name,
         switch: false,
         default: "",
-        moot: true,
+        no_effect: true,
         instead: "",
     }
 }
 
-const fn moot_switch(name: &'static str) -> Later {
-    Later {
+const fn no_effect_switch(name: &'static str) -> IgnoredFlag {
+    IgnoredFlag {
         name,
         switch: true,
         default: "",
-        moot: true,
+        no_effect: true,
         instead: "",
     }
 }
 
-pub(super) const LATER: &[Later] = &[
+pub(super) const IGNORED: &[IgnoredFlag] = &[
     // Storage
-    moot_switch("memory-mlock"),
-    moot("backend-bbolt-freelist-type"),
-    moot("backend-batch-interval"),
-    moot("backend-batch-limit"),
-    moot("bootstrap-defrag-threshold-megabytes"),
-    moot("compaction-batch-limit"),
-    moot("compaction-sleep-interval"),
-    moot_switch("txn-mode-write-with-shared-buffer"),
+    no_effect_switch("memory-mlock"),
+    no_effect("backend-bbolt-freelist-type"),
+    no_effect("backend-batch-interval"),
+    no_effect("backend-batch-limit"),
+    no_effect("bootstrap-defrag-threshold-megabytes"),
+    no_effect("compaction-batch-limit"),
+    no_effect("compaction-sleep-interval"),
+    no_effect_switch("txn-mode-write-with-shared-buffer"),
     // Clients
     value(
         "enable-v2v3",
@@ -75,10 +75,10 @@ pub(super) const LATER: &[Later] = &[
         "remove the flag: the v2 API already uses the v3 keys (--enable-v2)",
     ),
     // Peers and discovery
-    moot("raft-read-timeout"),
-    moot("raft-write-timeout"),
-    moot("downgrade-check-time"),
-    moot("wait-cluster-ready-timeout"),
+    no_effect("raft-read-timeout"),
+    no_effect("raft-write-timeout"),
+    no_effect("downgrade-check-time"),
+    no_effect("wait-cluster-ready-timeout"),
     // etcd's v2 proxy, removed in 3.6
     value(
         "proxy",
@@ -86,33 +86,33 @@ pub(super) const LATER: &[Later] = &[
         "remove the flag and run a separate proxy: muster gateway forwards connections, muster grpc-proxy \
          forwards requests",
     ),
-    moot("proxy-failure-wait"),
-    moot("proxy-refresh-interval"),
-    moot("proxy-dial-timeout"),
-    moot("proxy-write-timeout"),
-    moot("proxy-read-timeout"),
-    moot("discovery-fallback"),
+    no_effect("proxy-failure-wait"),
+    no_effect("proxy-refresh-interval"),
+    no_effect("proxy-dial-timeout"),
+    no_effect("proxy-write-timeout"),
+    no_effect("proxy-read-timeout"),
+    no_effect("discovery-fallback"),
     value(
         "discovery-proxy",
         "",
         "remove the flag: the --discovery URL must be reachable without a proxy",
     ),
     // There is no separate v2 store to deprecate.
-    moot("v2-deprecation"),
+    no_effect("v2-deprecation"),
     // Security
     // etcd's gateway presents these to its own port. This gateway runs in-process.
-    moot("client-cert-file"),
-    moot("client-key-file"),
+    no_effect("client-cert-file"),
+    no_effect("client-key-file"),
     // Operations
-    moot_switch("stop-grpc-service-on-defrag"),
-    moot_switch("enable-lease-checkpoint"),
-    moot_switch("enable-lease-checkpoint-persist"),
+    no_effect_switch("stop-grpc-service-on-defrag"),
+    no_effect_switch("enable-lease-checkpoint"),
+    no_effect_switch("enable-lease-checkpoint-persist"),
 ];
 
 /// etcd 3.4 flags that newer flags have replaced.
-pub(crate) const FORMER: &[&str] = &[DEBUG, "log-package-levels"];
+pub(crate) const DEPRECATED: &[&str] = &[DEBUG, "log-package-levels"];
 
-/// The only boolean in [`FORMER`].
+/// The only boolean in [`DEPRECATED`].
 pub(super) const DEBUG: &str = "debug";
 
 /// Warns about an etcd 3.4 flag and returns the equivalent current flag and value, if any.
@@ -132,13 +132,13 @@ pub(super) fn former(
     None
 }
 
-pub(super) fn find(name: &str) -> Option<&'static Later> {
-    LATER.iter().find(|later| later.name == name)
+pub(super) fn find(name: &str) -> Option<&'static IgnoredFlag> {
+    IGNORED.iter().find(|ignored| ignored.name == name)
 }
 
-impl Later {
+impl IgnoredFlag {
     /// Whether ignoring this value is harmless.
     pub(super) fn accepts(&self, value: &str) -> bool {
-        self.moot || value.is_empty() || value == self.default
+        self.no_effect || value.is_empty() || value == self.default
     }
 }

@@ -28,7 +28,7 @@ const NOT_FLAGS: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERSION"];
 
 /// The merged settings of all sources.
 #[derive(Clone, Debug)]
-pub struct Said {
+pub struct ParsedSettings {
     pub args: Args,
     /// Warnings to emit once logging is set up.
     pub warnings: Vec<String>,
@@ -85,7 +85,7 @@ pub enum LineError {
     Config(#[from] ConfigError),
 }
 
-impl Said {
+impl ParsedSettings {
     /// Parses the arguments (without the program name) and the environment.
     pub fn read(
         flags: impl IntoIterator<Item = OsString>,
@@ -170,12 +170,12 @@ fn taken(
     warnings: &mut Vec<String>,
 ) -> Result<Option<(String, String)>, ConfigError> {
     let stable = stable_name(name, warnings);
-    if ignored_flags::FORMER.contains(&stable) {
+    if ignored_flags::DEPRECATED.contains(&stable) {
         let today = ignored_flags::former(stable, value, warnings);
         return Ok(today.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
-    if let Some(later) = ignored_flags::find(stable) {
-        refuse_unless_moot(later, value, &format!("{setting}: {value}"))?;
+    if let Some(ignored) = ignored_flags::find(stable) {
+        check_ignored(ignored, value, &format!("{setting}: {value}"))?;
         return Ok(None);
     }
     let known = Args::command();
@@ -211,9 +211,9 @@ fn flags_of_line(
         };
         let stable = stable_name(name, warnings);
         given.insert(stable.to_owned());
-        let is_former = ignored_flags::FORMER.contains(&stable);
-        let later = ignored_flags::find(stable);
-        if later.is_none() && !is_former {
+        let is_former = ignored_flags::DEPRECATED.contains(&stable);
+        let ignored = ignored_flags::find(stable);
+        if ignored.is_none() && !is_former {
             line.push(match value {
                 Some(value) => format!("--{stable}={value}").into(),
                 None => format!("--{stable}").into(),
@@ -222,7 +222,9 @@ fn flags_of_line(
         }
         let value = match value {
             Some(value) => value.to_owned(),
-            None if later.is_some_and(|later| later.switch) || stable == ignored_flags::DEBUG => {
+            None if ignored.is_some_and(|ignored| ignored.switch)
+                || stable == ignored_flags::DEBUG =>
+            {
                 "true".to_owned()
             }
             None => flags
@@ -230,8 +232,8 @@ fn flags_of_line(
                 .map(|value| value.to_string_lossy().into_owned())
                 .unwrap_or_default(),
         };
-        if let Some(later) = later {
-            refuse_unless_moot(later, &value, &format!("--{stable}={value}"))?;
+        if let Some(ignored) = ignored {
+            check_ignored(ignored, &value, &format!("--{stable}={value}"))?;
         } else if let Some((name, value)) = ignored_flags::former(stable, &value, warnings) {
             given.insert(name.to_owned());
             of_former.push(format!("--{name}={value}").into());
@@ -268,12 +270,12 @@ fn flags_of_environment(
             warnings.push(format!(
                 "{variable} is overridden by the flag --{name} and not used"
             ));
-        } else if ignored_flags::FORMER.contains(&name) {
+        } else if ignored_flags::DEPRECATED.contains(&name) {
             let today = ignored_flags::former(name, &value, warnings);
             let today = today.filter(|(name, _)| !given.contains(*name));
             line.extend(today.map(|(name, value)| (variable, name.to_owned(), value.to_owned())));
-        } else if let Some(later) = ignored_flags::find(name) {
-            refuse_unless_moot(later, &value, &format!("{variable}={value}"))?;
+        } else if let Some(ignored) = ignored_flags::find(name) {
+            check_ignored(ignored, &value, &format!("{variable}={value}"))?;
         } else if is_flag(name) {
             let name = name.to_owned();
             line.push((variable, name, value));
@@ -284,18 +286,18 @@ fn flags_of_environment(
     Ok(line)
 }
 
-fn refuse_unless_moot(
-    later: &ignored_flags::Later,
+fn check_ignored(
+    ignored: &ignored_flags::IgnoredFlag,
     value: &str,
     setting: &str,
 ) -> Result<(), ConfigError> {
-    if later.accepts(value) {
+    if ignored.accepts(value) {
         return Ok(());
     }
-    Err(ConfigError::NotYet {
+    Err(ConfigError::Unsupported {
         setting: setting.to_owned(),
         what: "this setting",
-        instead: later.instead,
+        instead: ignored.instead,
     })
 }
 

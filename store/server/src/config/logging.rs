@@ -11,7 +11,7 @@ use crate::process::logging::{Logging, Output, Rotation};
 /// Logging flags.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Logging")]
-pub struct JournalArgs {
+pub struct LoggingArgs {
     /// Accepted for compatibility; there is only one logger.
     #[arg(long, value_name = "NAME", default_value = "zap")]
     pub logger: String,
@@ -42,7 +42,7 @@ pub struct JournalArgs {
     pub log_rotation_config_json: String,
 }
 
-impl JournalArgs {
+impl LoggingArgs {
     pub(super) fn checked(&self) -> Result<Logging, ConfigError> {
         let ours = matches!(self.log_level.as_str(), "trace" | "off");
         let level = if ours || self.log_level.contains('=') {
@@ -107,7 +107,7 @@ impl JournalArgs {
             });
         }
         if rotation.compress || rotation.localtime {
-            return Err(ConfigError::NotYet {
+            return Err(ConfigError::Unsupported {
                 setting: "--log-rotation-config-json".into(),
                 what: "compress or localtime",
                 instead: "remove both options: rotated files are uncompressed and named in UTC",
@@ -127,7 +127,7 @@ mod tests {
     fn logging(flags: &[&str]) -> Result<Logging, ConfigError> {
         let line = std::iter::once("muster store").chain(flags.iter().copied());
         let args = <Args as clap::Parser>::try_parse_from(line).unwrap();
-        args.journal.checked()
+        args.logging.checked()
     }
 
     #[test]

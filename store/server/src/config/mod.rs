@@ -60,7 +60,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval between checks of the history size. Writes since the last check are always kept, so a watcher can resume
 /// after a short disconnect.
-const HISTORY_LOOK: Duration = Duration::from_mins(1);
+const HISTORY_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// As in etcd. With a shorter interval, progress notifications would dominate the traffic.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -127,7 +127,7 @@ pub struct Config {
     /// Operations per level of a transaction; not 0.
     pub txn_ops_max: usize,
     /// Interval between checks of the history size. Has no flag: only tests change it.
-    pub history_look: Duration,
+    pub history_check_interval: Duration,
     /// Maximum client connections; not 0.
     pub connections_max: usize,
     /// How long a client may stall during a handshake, request head or body. Has no flag: only tests change it.
@@ -287,8 +287,8 @@ impl Config {
             listen_more: (listen_http.into_iter().map(|url| (url, Serves::Http)))
                 .chain(listen_metrics.into_iter().map(|url| (url, Serves::Metrics)))
                 .collect(),
-            hosts: words_but_all(&args.host_whitelist),
-            origins: words_but_all(&args.cors),
+            hosts: allow_list(&args.host_whitelist),
+            origins: allow_list(&args.cors),
             gateway: args.enable_grpc_gateway,
             v2: args.enable_v2,
             ui: args.enable_ui && args.enable_grpc_gateway,
@@ -318,7 +318,7 @@ impl Config {
             snapshots_max: args.max_snapshots,
             segment_bytes: SEGMENT_BYTES_DEFAULT,
             client_timeout: CLIENT_TIMEOUT,
-            history_look: HISTORY_LOOK,
+            history_check_interval: HISTORY_CHECK_INTERVAL,
             quota_bytes,
             range_bytes_max: match args.max_range_bytes {
                 0 => (quota_bytes / 2).min(QUOTA_BYTES_DEFAULT),
@@ -350,7 +350,7 @@ impl Config {
             slow_disk: args.slow_disk_handover,
             sync: !args.unsafe_no_fsync,
             auth: AuthConfig::checked(&args.auth_token, args.auth_token_ttl, args.bcrypt_cost)?,
-            logging: args.journal.checked()?,
+            logging: args.logging.checked()?,
             traces: args.traces.checked()?,
         })
     }
@@ -364,7 +364,7 @@ impl Config {
 }
 
 /// Splits a comma-separated list. Returns `None`, meaning "any", if it is empty or contains `*`.
-fn words_but_all(list: &str) -> Option<Vec<String>> {
+fn allow_list(list: &str) -> Option<Vec<String>> {
     let words = list.split(',').map(str::trim);
     let words: Vec<String> = words
         .filter(|word| !word.is_empty())

@@ -27,18 +27,18 @@ const SAMPLES: u32 = 10;
 const SAMPLE_MIN: Duration = Duration::from_millis(100);
 
 /// Space assumed for history if the quota is disabled: the default quota.
-const ROOM_WITHOUT_QUOTA: u64 = 2 << 30;
+const SPACE_WITHOUT_QUOTA: u64 = 2 << 30;
 
 /// Runs until the server closes.
 pub(crate) async fn run(
     api: Arc<Api>,
     mode: AutoCompaction,
     quota_bytes: u64,
-    history_look: Duration,
+    history_check_interval: Duration,
 ) {
     let (period, mut policy) = match mode {
         AutoCompaction::Off => return,
-        AutoCompaction::Bounded => (history_look, Policy::Room(None)),
+        AutoCompaction::Bounded => (history_check_interval, Policy::Size(None)),
         AutoCompaction::Periodic(retention) => {
             let period = (retention / SAMPLES).max(SAMPLE_MIN);
             (period, Policy::Age(VecDeque::new()))
@@ -80,20 +80,20 @@ enum History {
     /// A quarter or more: compact the older half of the revisions.
     Significant,
     /// Half or more: compact up to the previous check.
-    Crowding,
+    Excessive,
 }
 
 impl History {
     fn of(quota_bytes: u64, size_bytes: u64, in_use_bytes: u64) -> Self {
-        let room = match quota_bytes {
-            u64::MAX => ROOM_WITHOUT_QUOTA,
+        let space = match quota_bytes {
+            u64::MAX => SPACE_WITHOUT_QUOTA,
             _ => quota_bytes.saturating_sub(in_use_bytes),
         };
         let taken = size_bytes.saturating_sub(in_use_bytes);
         match taken {
             0 => Self::Small,
-            taken if taken >= room.div_ceil(2) => Self::Crowding,
-            taken if taken >= room / 4 => Self::Significant,
+            taken if taken >= space.div_ceil(2) => Self::Excessive,
+            taken if taken >= space / 4 => Self::Significant,
             _ => Self::Small,
         }
     }
@@ -104,7 +104,7 @@ enum Policy {
     /// Compact at the oldest of these revision samples.
     Age(VecDeque<Revision>),
     /// Compact by size, but never beyond this revision, which was current at the previous check.
-    Room(Option<Revision>),
+    Size(Option<Revision>),
     /// Keep this many revisions.
     Count(u64),
 }
@@ -119,13 +119,13 @@ impl Policy {
     ) -> Option<Revision> {
         match self {
             Self::Age(samples) => oldest(samples, revision, SAMPLES as usize),
-            Self::Room(last) => {
+            Self::Size(last) => {
                 let last = last.replace(revision)?;
                 let half = Revision(compacted.0.midpoint(revision.0));
                 match history {
                     History::Small => None,
                     History::Significant => Some(last.min(half)),
-                    History::Crowding => Some(last),
+                    History::Excessive => Some(last),
                 }
             }
             Self::Count(kept) => {
@@ -175,18 +175,18 @@ mod tests {
 
     #[test]
     fn without_flags_history_is_kept_until_it_takes_room() {
-        use History::{Crowding, Significant, Small};
-        let mut policy = Policy::Room(None);
+        use History::{Excessive, Significant, Small};
+        let mut policy = Policy::Size(None);
         for (compacted, revision, history, wanted) in [
             // The first check never compacts.
-            (0, 100, Crowding, None),
+            (0, 100, Excessive, None),
             // Days may pass.
             (0, 100, Small, None),
             (0, 1_000, Small, None),
             (0, 2_000, Significant, Some(1_000)),
             // Writes since the previous check are kept.
             (1_000, 9_000, Significant, Some(2_000)),
-            (2_000, 10_000, Crowding, Some(9_000)),
+            (2_000, 10_000, Excessive, Some(9_000)),
             (9_000, 10_000, Small, None),
         ] {
             let target = policy.target(Revision(compacted), Revision(revision), history);
@@ -196,20 +196,20 @@ mod tests {
 
     #[test]
     fn history_is_measured_by_the_room_that_present_keys_leave() {
-        use History::{Crowding, Significant, Small};
+        use History::{Excessive, Significant, Small};
         for (quota, size, in_use, wanted) in [
             (1_000, 0, 0, Small),
             (1_000, 249, 0, Small),
             (1_000, 250, 0, Significant),
-            (1_000, 500, 0, Crowding),
+            (1_000, 500, 0, Excessive),
             (1_000, 800, 800, Small),
             (1_000, 849, 800, Small),
             (1_000, 850, 800, Significant),
-            (1_000, 900, 800, Crowding),
-            (1_000, 1_200, 1_100, Crowding),
+            (1_000, 900, 800, Excessive),
+            (1_000, 1_200, 1_100, Excessive),
             (1_000, 1_100, 1_100, Small),
             (u64::MAX, 3 << 30, 3 << 30, Small),
-            (u64::MAX, 4 << 30, 3 << 30, Crowding),
+            (u64::MAX, 4 << 30, 3 << 30, Excessive),
         ] {
             assert_eq!(History::of(quota, size, in_use), wanted, "{size} {in_use}");
         }

@@ -29,7 +29,7 @@ pub(crate) enum DiscoveryError {
     },
     /// Only one flag of a required pair was given.
     #[error("--{given} needs --{missing}")]
-    Half {
+    Incomplete {
         given: &'static str,
         missing: &'static str,
     },
@@ -64,7 +64,7 @@ impl DiscoveryError {
     pub(crate) fn hint(&self) -> Option<String> {
         match self {
             Self::Both { .. } => Some("use only one of these flags".to_owned()),
-            Self::Half { missing, .. } => Some(format!("add --{missing}, or omit both flags")),
+            Self::Incomplete { missing, .. } => Some(format!("add --{missing}, or omit both flags")),
             Self::Config(error) => error.hint(),
             Self::Srv { source, .. } => Some(source.hint().to_owned()),
             Self::NotListed { .. } => Some(
@@ -79,7 +79,7 @@ impl DiscoveryError {
 }
 
 /// Whether the flags request discovery. Fails if they conflict.
-pub(crate) fn asked(args: &Args) -> Result<bool, DiscoveryError> {
+pub(crate) fn is_requested(args: &Args) -> Result<bool, DiscoveryError> {
     let flags = &args.discovery;
     let halves = [
         ("discovery-token", flags.discovery_token.is_empty()),
@@ -87,7 +87,7 @@ pub(crate) fn asked(args: &Args) -> Result<bool, DiscoveryError> {
     ];
     for (at, other) in [(0, 1), (1, 0)] {
         if !halves[at].1 && halves[other].1 {
-            return Err(DiscoveryError::Half {
+            return Err(DiscoveryError::Incomplete {
                 given: halves[at].0,
                 missing: halves[other].0,
             });
@@ -117,18 +117,18 @@ pub(crate) fn has_data(folder: &Path) -> bool {
 }
 
 /// Runs discovery and returns the flags with `--initial-cluster` filled in.
-pub(crate) async fn found(mut args: Args) -> Result<Args, DiscoveryError> {
+pub(crate) async fn discover(mut args: Args) -> Result<Args, DiscoveryError> {
     let cluster = if !args.discovery.discovery.is_empty() {
-        let cluster = below_url(&args).await?;
+        let cluster = from_v2_service(&args).await?;
         // As in etcd, the discovery URL becomes the token from which ids are derived.
         args.initial_cluster_token = args.discovery.discovery.clone();
         cluster
     } else if args.discovery.discovery_srv.is_empty() {
-        let cluster = over_cluster(&args).await?;
+        let cluster = from_cluster(&args).await?;
         args.initial_cluster_token = args.discovery.discovery_token.clone();
         cluster
     } else {
-        let (cluster, own) = by_records(&args).await?;
+        let (cluster, own) = from_srv_records(&args).await?;
         args.initial_advertise_peer_urls = own;
         cluster
     };
@@ -145,7 +145,7 @@ fn own_urls(args: &Args) -> Result<Vec<Address>, DiscoveryError> {
 /// Returns the member list and this member's URLs in it. As in etcd, a record that resolves to an advertised URL is
 /// this member, and the others get numbers as names. All URLs come from the records, so that every member derives the
 /// same ids.
-async fn by_records(args: &Args) -> Result<(String, String), DiscoveryError> {
+async fn from_srv_records(args: &Args) -> Result<(String, String), DiscoveryError> {
     let flags = &args.discovery;
     let domain = flags.discovery_srv.clone();
     let service = &flags.discovery_srv_name;
@@ -231,7 +231,7 @@ fn newcomer(args: &Args, token: &str) -> Result<Newcomer, DiscoveryError> {
     })
 }
 
-async fn below_url(args: &Args) -> Result<String, DiscoveryError> {
+async fn from_v2_service(args: &Args) -> Result<String, DiscoveryError> {
     let flags = &args.discovery;
     let tls = match flags.discovery.starts_with("https:") {
         true => Material::load(&settings(flags))?.client,
@@ -243,7 +243,7 @@ async fn below_url(args: &Args) -> Result<String, DiscoveryError> {
     Ok(joined.await?)
 }
 
-async fn over_cluster(args: &Args) -> Result<String, DiscoveryError> {
+async fn from_cluster(args: &Args) -> Result<String, DiscoveryError> {
     let flags = &args.discovery;
     let endpoints: Vec<String> = flags
         .discovery_endpoints
@@ -295,7 +295,7 @@ mod tests {
         let ask = |change: fn(&mut Args)| {
             let mut args = Args::defaults();
             change(&mut args);
-            asked(&args).map_err(|error| error.to_string())
+            is_requested(&args).map_err(|error| error.to_string())
         };
         assert_eq!(ask(|_| {}), Ok(false));
         assert_eq!(

@@ -10,7 +10,7 @@ use diagnostics::chain;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::args::Args;
-use crate::config::line::{LineError, Said};
+use crate::config::line::{LineError, ParsedSettings};
 use crate::config::{Config, help};
 use crate::lifecycle::discovery;
 use crate::lifecycle::server::Server;
@@ -35,14 +35,14 @@ pub enum Guise {
 /// Runs a store until a signal stops it. `flags` excludes the program name. Reads the environment as etcd does.
 /// Requires a runtime with I/O and timers.
 pub async fn run(flags: impl IntoIterator<Item = OsString>, guise: Guise) -> ExitCode {
-    let said = match Said::read(flags, environment()) {
+    let settings = match ParsedSettings::read(flags, environment()) {
         Err(LineError::Clap(error))
             if guise == Guise::Etcd && error.kind() == ErrorKind::DisplayHelp =>
         {
             print!("{}", help::as_etcd());
             return ExitCode::SUCCESS;
         }
-        Ok(said) => said,
+        Ok(settings) => settings,
         Err(LineError::Clap(error)) => {
             // clap chooses the stream and the status: help goes to stdout and succeeds.
             let _ = error.print();
@@ -50,21 +50,21 @@ pub async fn run(flags: impl IntoIterator<Item = OsString>, guise: Guise) -> Exi
         }
         Err(LineError::Config(error)) => return misused(&error, error.hint()),
     };
-    if said.args.version {
+    if settings.args.version {
         print!("{}", version::as_etcd());
         return ExitCode::SUCCESS;
     }
-    if said.args.print_config {
-        for setting in &said.effective {
+    if settings.args.print_config {
+        for setting in &settings.effective {
             println!("{setting}");
         }
         return ExitCode::SUCCESS;
     }
-    let asked = match discovery::asked(&said.args) {
+    let asked = match discovery::is_requested(&settings.args) {
         Ok(asked) => asked,
         Err(error) => return misused(&error, error.hint()),
     };
-    let mut config = match Config::checked(said.args.clone()) {
+    let mut config = match Config::checked(settings.args.clone()) {
         Ok(config) => config,
         Err(error) => return misused(&error, error.hint()),
     };
@@ -74,11 +74,11 @@ pub async fn run(flags: impl IntoIterator<Item = OsString>, guise: Guise) -> Exi
             Some("check --log-outputs: the folder must exist and be writable".into()),
         );
     }
-    for warning in said.warnings.iter().chain(&config.warnings) {
+    for warning in settings.warnings.iter().chain(&config.warnings) {
         tracing::warn!("{warning}");
     }
     if asked && !discovery::has_data(&config.data_dir) {
-        config = match discover(said.args).await {
+        config = match discover(settings.args).await {
             Ok(config) => config,
             Err(status) => return status,
         };
@@ -93,7 +93,7 @@ async fn discover(args: Args) -> Result<Config, ExitCode> {
     let found = tokio::select! {
         // Safe to cancel: the registration persists, and repeating it is idempotent.
         () = signals.stop() => return Err(ExitCode::SUCCESS),
-        found = discovery::found(args) => found,
+        found = discovery::discover(args) => found,
     };
     let args =
         found.map_err(|error| report(&format!("failed to {}", chain(&error)), error.hint()))?;

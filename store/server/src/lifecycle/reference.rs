@@ -12,7 +12,7 @@ pub fn entries() -> Vec<(&'static str, String)> {
     let methods = methods.map(|method| format!("grpc /{}/{}", method.service(), method.name()));
     let routes = http::routes().into_iter().chain(methods);
     let groups = file::groups().into_iter();
-    let former = ignored_flags::FORMER.iter();
+    let former = ignored_flags::DEPRECATED.iter();
     let metrics = http::metrics::names().into_iter();
     routes
         .map(|route| ("route", format!("store {route}")))

@@ -38,7 +38,7 @@ use crate::replica::store::{self, Store, StoreConfig};
 const DRAIN: Duration = Duration::from_secs(7);
 
 /// Polling interval while this member's attributes are being published, which takes one write.
-const PUBLISHED_LOOK: Duration = Duration::from_millis(5);
+const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Timeout for publishing, which a full disk can block.
 const PUBLISHED_WAIT: Duration = Duration::from_secs(5);
@@ -185,7 +185,7 @@ impl Server {
         let store = tokio::task::spawn_blocking(start)
             .await
             .map_err(|_| StartError::Interrupted)??;
-        let (leader_loss, looks) = LeaderLoss::new(store.handle(), config.election);
+        let (leader_loss, monitor) = LeaderLoss::new(store.handle(), config.election);
         let api = Arc::new(Api {
             snapshots: snapshot::permits(),
             handle: store.handle(),
@@ -221,14 +221,18 @@ impl Server {
         let mut tasks = JoinSet::new();
         let settings = Settings::new(&config);
         for (bound, port) in bound.into_iter().zip(ports) {
-            let door = ClientListener {
+            let listener = ClientListener {
                 listener: serve(bound, &port.address)?,
                 url: port.address.to_string(),
                 tls: client_tls.as_ref().filter(|_| port.secure).cloned(),
                 plain: port.plain,
                 serves: port.serves,
             };
-            tasks.spawn(connection::accept(door, Arc::clone(&api), settings.clone()));
+            tasks.spawn(connection::accept(
+                listener,
+                Arc::clone(&api),
+                settings.clone(),
+            ));
         }
         for keeper in &api.keepers {
             let closing = api.closing.clone();
@@ -241,13 +245,13 @@ impl Server {
         let closing = api.closing.clone();
         tasks.spawn(async move {
             // Safe to cancel: it only reads a counter.
-            closing.run_until_cancelled(looks).await;
+            closing.run_until_cancelled(monitor).await;
         });
         tasks.spawn(compactor::run(
             Arc::clone(&api),
             config.auto_compaction,
             config.quota_bytes,
-            config.history_look,
+            config.history_check_interval,
         ));
         Ok(Self {
             api,
@@ -277,7 +281,7 @@ impl Server {
         self.api.handle.auth_view().settle();
         let published = async {
             while self.api.handle.counters().published.get() == 0 {
-                tokio::time::sleep(PUBLISHED_LOOK).await;
+                tokio::time::sleep(PUBLISH_POLL_INTERVAL).await;
             }
         };
         // Serving does not depend on publishing, so ignore a timeout.
@@ -302,7 +306,7 @@ impl Server {
     ///
     /// A leader transfers leadership first, so that clients do not have to wait for an election.
     pub async fn stop(mut self) {
-        self.hand_over().await;
+        self.transfer_leadership().await;
         self.api.closing.cancel();
         self.api.upgraded.close();
         let drained = async {
@@ -330,7 +334,7 @@ impl Server {
 }
 
 impl Server {
-    async fn hand_over(&self) {
+    async fn transfer_leadership(&self) {
         let handle = &self.api.handle;
         let counters = handle.counters();
         if counters.leader.get() != handle.member_id() || counters.peers().is_empty() {
@@ -437,7 +441,7 @@ fn store_config(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) ->
             .collect(),
         members_given: config.initial_cluster_given,
         cluster_state: config.initial_cluster_state,
-        client_urls: told_urls(config, addresses),
+        client_urls: advertised_urls(config, addresses),
         force_new_cluster: config.force_new_cluster,
         strict_reconfig: config.strict_reconfig,
         learners_max: config.learners_max,
@@ -465,8 +469,8 @@ fn store_config(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) ->
 }
 
 /// Returns the advertised client URLs. Where one equals a listen URL with port 0, substitutes the bound port.
-fn told_urls(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) -> Vec<String> {
-    let told = |url: &String| {
+fn advertised_urls(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) -> Vec<String> {
+    let advertised = |url: &String| {
         let picked = addresses.iter().find_map(|(asked, bound)| {
             let port = bound.as_ref()?.port();
             let same = asked.port == 0 && asked.to_string() == *url;
@@ -477,5 +481,9 @@ fn told_urls(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) -> Ve
         });
         picked.map_or_else(|| url.clone(), |address| address.to_string())
     };
-    config.advertise_client_urls.iter().map(told).collect()
+    config
+        .advertise_client_urls
+        .iter()
+        .map(advertised)
+        .collect()
 }

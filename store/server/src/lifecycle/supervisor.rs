@@ -12,7 +12,7 @@ use crate::replica::handle::Handle;
 pub(crate) struct Supervisor {
     socket: Option<(UnixDatagram, SocketAddr)>,
     /// The watchdog timeout, if enabled.
-    patience: Option<Duration>,
+    watchdog_timeout: Option<Duration>,
 }
 
 impl Supervisor {
@@ -31,14 +31,17 @@ impl Supervisor {
             .ok();
         let of_us =
             variable("WATCHDOG_PID").is_none_or(|pid| pid == std::process::id().to_string());
-        let patience = variable("WATCHDOG_USEC")
+        let watchdog_timeout = variable("WATCHDOG_USEC")
             .filter(|_| of_us)
             .and_then(|us| us.parse().ok())
             .map(Duration::from_micros);
-        Self { socket, patience }
+        Self {
+            socket,
+            watchdog_timeout,
+        }
     }
 
-    fn tell(&self, line: &str) {
+    fn notify(&self, line: &str) {
         if let Some((socket, address)) = &self.socket
             && let Err(error) = socket.send_to_addr(line.as_bytes(), address)
         {
@@ -47,24 +50,24 @@ impl Supervisor {
     }
 
     pub(crate) fn ready(&self) {
-        self.tell("READY=1\nSTATUS=serving");
+        self.notify("READY=1\nSTATUS=serving");
     }
 
     pub(crate) fn stopping(&self) {
-        self.tell("STOPPING=1\nSTATUS=stopping");
+        self.notify("STOPPING=1\nSTATUS=stopping");
     }
 
     /// Pings the watchdog while the store responds. Never returns.
     pub(crate) async fn watch(&self, handle: Handle) {
-        let Some(patience) = self.patience.filter(|_| self.socket.is_some()) else {
+        let Some(watchdog_timeout) = self.watchdog_timeout.filter(|_| self.socket.is_some()) else {
             return std::future::pending().await;
         };
         loop {
             // Twice per timeout, as systemd's documentation recommends.
-            tokio::time::sleep(patience / 2).await;
+            tokio::time::sleep(watchdog_timeout / 2).await;
             // This goes through the driver, so a hung store stops the pings.
             if handle.status().await.is_ok() {
-                self.tell("WATCHDOG=1");
+                self.notify("WATCHDOG=1");
             }
         }
     }
@@ -85,7 +88,7 @@ mod tests {
             _ => None,
         };
         let supervisor = Supervisor::of_environment(variable);
-        assert_eq!(supervisor.patience, Some(Duration::from_secs(2)));
+        assert_eq!(supervisor.watchdog_timeout, Some(Duration::from_secs(2)));
         supervisor.ready();
         supervisor.stopping();
         let mut said = [0; 64];

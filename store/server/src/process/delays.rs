@@ -1,13 +1,13 @@
 //! Records recent delays, so that the log line of a slow request can show their causes.
 //!
-//! Only delays of at least [`NOTEWORTHY`] are recorded, so the fast path takes no lock.
+//! Only delays of at least [`DELAY_MIN`] are recorded, so the fast path takes no lock.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Shorter delays hardly matter against etcd's slow-request threshold of 300 ms.
-pub(crate) const NOTEWORTHY: Duration = Duration::from_millis(5);
+pub(crate) const DELAY_MIN: Duration = Duration::from_millis(5);
 
 /// Covers more than a second of back-to-back minimal delays, which is longer than a normal request.
 const KEPT: usize = 256;
@@ -23,7 +23,7 @@ pub(crate) enum Cause {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct DelayHistory {
     /// Ordered by end time.
     past: VecDeque<(Cause, Instant, Instant)>,
     /// When the leader was lost, if there is currently no leader.
@@ -32,11 +32,11 @@ struct State {
 
 /// Written by the driver and the disk thread, read by slow requests.
 #[derive(Debug, Default)]
-pub(crate) struct Delays(Mutex<State>);
+pub(crate) struct Delays(Mutex<DelayHistory>);
 
 /// A request's waiting time by cause. The causes may overlap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Spent {
+pub(crate) struct DelayBreakdown {
     pub(crate) driver: Duration,
     pub(crate) disk: Duration,
     pub(crate) leaderless: Duration,
@@ -45,7 +45,7 @@ pub(crate) struct Spent {
 impl Delays {
     /// Records a delay if it reaches the threshold.
     pub(crate) fn note(&self, cause: Cause, began: Instant, took: Duration) {
-        if took >= NOTEWORTHY {
+        if took >= DELAY_MIN {
             let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             state.keep(cause, began, began + took);
         }
@@ -62,9 +62,9 @@ impl Delays {
     }
 
     /// Sums the delays that overlap the interval.
-    pub(crate) fn between(&self, from: Instant, to: Instant) -> Spent {
+    pub(crate) fn between(&self, from: Instant, to: Instant) -> DelayBreakdown {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut spent = Spent::default();
+        let mut spent = DelayBreakdown::default();
         let still = state.leaderless.map(|since| (Cause::Leaderless, since, to));
         for (cause, began, ended) in state.past.iter().copied().chain(still) {
             let common = ended.min(to).saturating_duration_since(began.max(from));
@@ -78,7 +78,7 @@ impl Delays {
     }
 }
 
-impl State {
+impl DelayHistory {
     fn keep(&mut self, cause: Cause, began: Instant, ended: Instant) {
         if self.past.len() == KEPT {
             self.past.pop_front();
@@ -108,7 +108,7 @@ mod tests {
             (100, 120, 0, 0, 0),
             (0, 350, 100, 100, 50),
         ] {
-            let wanted = Spent {
+            let wanted = DelayBreakdown {
                 disk: ms(disk),
                 driver: ms(driver),
                 leaderless: ms(leaderless),
@@ -124,7 +124,7 @@ mod tests {
     fn no_more_is_kept_than_may_be() {
         let delays = Delays::default();
         for _ in 0..2 * KEPT {
-            delays.note(Cause::Disk, Instant::now(), NOTEWORTHY);
+            delays.note(Cause::Disk, Instant::now(), DELAY_MIN);
         }
         assert_eq!(delays.0.lock().unwrap().past.len(), KEPT);
     }

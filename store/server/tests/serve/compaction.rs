@@ -47,8 +47,8 @@ async fn versions_older_than_the_retention_go() {
 async fn watchers_resume_after_hours_of_silence_and_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let mut settings = config(folder.path(), end_to_end::port::free());
-    settings.history_look = Duration::from_millis(5);
-    let hours = 4 * 60 * settings.history_look;
+    settings.history_check_interval = Duration::from_millis(5);
+    let hours = 4 * 60 * settings.history_check_interval;
     let url = settings.advertise_client_urls[0].clone();
     let put = async |key: &str, value: &str| {
         let kv = pb::kv_client::KvClient::connect(url.clone()).await;

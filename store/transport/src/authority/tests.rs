@@ -138,7 +138,7 @@ async fn other_streams_pass_as_they_are() {
 fn every_kind_of_literal_and_padding_is_found() {
     for literal in [0x41, 0x01, 0x11] {
         let whole = frame(HEADERS, END_HEADERS, &block(literal, b"http://x"));
-        let place = impossible_authority(&whole, END_HEADERS).unwrap();
+        let place = invalid_authority(&whole, END_HEADERS).unwrap();
         assert_eq!(&whole[place], b"\x08http://x");
     }
     let flags = END_HEADERS | PADDED | PRIORITY;
@@ -146,7 +146,7 @@ fn every_kind_of_literal_and_padding_is_found() {
     payload.extend(block(0x41, b"http://x"));
     payload.extend([0; 3]);
     let whole = frame(HEADERS, flags, &payload);
-    let place = impossible_authority(&whole, flags).unwrap();
+    let place = invalid_authority(&whole, flags).unwrap();
     assert_eq!(&whole[place], b"\x08http://x");
 }
 
@@ -157,7 +157,7 @@ fn coded_authorities_are_judged_by_what_they_say() {
         let mut block = vec![0x41, 0x80 | text.len() as u8];
         block.extend(text);
         let whole = frame(HEADERS, END_HEADERS, &block);
-        impossible_authority(&whole, END_HEADERS).is_some()
+        invalid_authority(&whole, END_HEADERS).is_some()
     };
     assert!(coded(
         b"\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3"
@@ -167,5 +167,5 @@ fn coded_authorities_are_judged_by_what_they_say() {
 
 #[test]
 fn the_stand_in_is_an_authority() {
-    assert!(Authority::try_from(&STAND_IN[1..]).is_ok());
+    assert!(Authority::try_from(&REPLACEMENT[1..]).is_ok());
 }

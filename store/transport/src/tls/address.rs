@@ -13,15 +13,15 @@ use super::certificate::Certificate;
 /// The source address does not match the certificate.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("tls: {address} does not match any of the names of the certificate: {names}")]
-pub struct ForeignAddress {
+pub struct AddressMismatch {
     address: IpAddr,
     /// The certificate's SANs.
     names: String,
 }
 
 /// Checks that the certificate is valid for the source address `from`.
-pub async fn check_address(der: &[u8], from: IpAddr) -> Result<(), ForeignAddress> {
-    let foreign = |names: String| ForeignAddress {
+pub async fn check_address(der: &[u8], from: IpAddr) -> Result<(), AddressMismatch> {
+    let foreign = |names: String| AddressMismatch {
         address: from,
         names,
     };
@@ -33,7 +33,7 @@ pub async fn check_address(der: &[u8], from: IpAddr) -> Result<(), ForeignAddres
         return Ok(());
     }
     for name in &certificate.dns_names {
-        if leads_to(name, from).await {
+        if resolves_to(name, from).await {
             return Ok(());
         }
     }
@@ -42,7 +42,7 @@ pub async fn check_address(der: &[u8], from: IpAddr) -> Result<(), ForeignAddres
     Err(foreign(names.join(", ")))
 }
 
-async fn leads_to(name: &str, address: IpAddr) -> bool {
+async fn resolves_to(name: &str, address: IpAddr) -> bool {
     if let Some(domain) = name.strip_prefix("*.") {
         let domain = domain.to_owned();
         let back = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address));

@@ -20,13 +20,13 @@ use super::own::OwnCertificate;
 use super::settings::Settings;
 
 /// Delay after an event, because a certificate and its key are replaced one after the other.
-const SETTLE: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// Polling interval in the absence of events.
-const LOOK_AGAIN: Duration = Duration::from_mins(1);
+const POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// A file that expires within this time causes a warning.
-const SOON: i64 = 30 * DAY;
+const EXPIRY_WARNING_SECONDS: i64 = 30 * DAY;
 
 /// Seconds.
 const DAY: i64 = 24 * 60 * 60;
@@ -62,7 +62,7 @@ impl Keeper {
             own,
             current: RwLock::new(Arc::new(material)),
         });
-        keeper.warn_of_ends();
+        keeper.warn_of_expiry();
         Ok(keeper)
     }
 
@@ -100,14 +100,14 @@ impl Keeper {
         if files.is_empty() {
             return std::future::pending().await;
         }
-        let noticed = Arc::new(Notify::new());
+        let changed = Arc::new(Notify::new());
         // Dropping the watcher would stop the events.
-        let _watcher = watch(&files, &noticed);
+        let _watcher = watch(&files, &changed);
         let mut known = content(&files).await;
-        let mut said = String::new();
+        let mut last_error = String::new();
         loop {
-            if timeout(LOOK_AGAIN, noticed.notified()).await.is_ok() {
-                sleep(SETTLE).await;
+            if timeout(POLL_INTERVAL, changed.notified()).await.is_ok() {
+                sleep(DEBOUNCE).await;
             }
             if let Some(own) = &self.own
                 && let Err(error) = own.ensure()
@@ -119,36 +119,36 @@ impl Keeper {
                 continue;
             }
             known = now;
-            self.load_again(&mut said);
+            self.reload(&mut last_error);
         }
     }
 
-    fn load_again(&self, said: &mut String) {
+    fn reload(&self, last_error: &mut String) {
         match Material::load(&self.settings) {
             Ok(material) => {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(material);
-                said.clear();
+                last_error.clear();
                 tracing::info!(ports = self.name, "reloaded the changed TLS files");
-                self.warn_of_ends();
+                self.warn_of_expiry();
             }
             Err(error) => {
                 let text = match std::error::Error::source(&error) {
                     Some(source) => format!("{error}: {source}"),
                     None => error.to_string(),
                 };
-                if text != *said {
+                if text != *last_error {
                     tracing::warn!(
                         ports = self.name,
                         hint = error.hint(),
                         "failed to reload the changed TLS files, keeping the previous ones: {text}"
                     );
-                    *said = text;
+                    *last_error = text;
                 }
             }
         }
     }
 
-    fn warn_of_ends(&self) {
+    fn warn_of_expiry(&self) {
         let now = now();
         for expiry in &self.material().expiries {
             let left = expiry.at.saturating_sub(now);
@@ -156,7 +156,7 @@ impl Keeper {
             let days = left / DAY;
             if left <= 0 {
                 tracing::warn!(ports = self.name, part, days, "a TLS file has expired");
-            } else if left < SOON {
+            } else if left < EXPIRY_WARNING_SECONDS {
                 tracing::warn!(ports = self.name, part, days, "a TLS file expires soon");
             }
         }
@@ -169,8 +169,8 @@ fn now() -> i64 {
 }
 
 /// Watches the parent folders, because files are replaced by renaming, and container mounts use symlinks.
-fn watch(files: &[PathBuf], noticed: &Arc<Notify>) -> Option<RecommendedWatcher> {
-    let noticed = Arc::clone(noticed);
+fn watch(files: &[PathBuf], changed: &Arc<Notify>) -> Option<RecommendedWatcher> {
+    let changed = Arc::clone(changed);
     let handler = move |event: notify::Result<notify::Event>| {
         let reading = |kind: &EventKind| match kind {
             EventKind::Access(AccessKind::Close(AccessMode::Write)) => false,
@@ -179,7 +179,7 @@ fn watch(files: &[PathBuf], noticed: &Arc<Notify>) -> Option<RecommendedWatcher>
         };
         // Ignore reads, including our own.
         if !event.is_ok_and(|event| reading(&event.kind)) {
-            noticed.notify_one();
+            changed.notify_one();
         }
     };
     let watched = notify::recommended_watcher(handler).and_then(|mut watcher| {
@@ -237,23 +237,23 @@ mod tests {
         };
         let keeper = Keeper::new("client", settings, Some(own.clone())).unwrap();
         let before = keeper.material();
-        let mut said = String::new();
+        let mut last_error = String::new();
         // The certificate has been replaced, but its key has not.
         let key = std::fs::read(&files.key).unwrap();
         std::fs::remove_file(&files.certificate).unwrap();
         own.ensure().unwrap();
         let newer_key = std::fs::read(&files.key).unwrap();
         std::fs::write(&files.key, key).unwrap();
-        keeper.load_again(&mut said);
+        keeper.reload(&mut last_error);
         assert!(Arc::ptr_eq(&before, &keeper.material()));
         assert!(
-            said.contains("the key does not match the certificate"),
-            "{said}"
+            last_error.contains("the key does not match the certificate"),
+            "{last_error}"
         );
         std::fs::write(&files.key, newer_key).unwrap();
-        keeper.load_again(&mut said);
+        keeper.reload(&mut last_error);
         assert!(!Arc::ptr_eq(&before, &keeper.material()));
-        assert!(said.is_empty());
+        assert!(last_error.is_empty());
     }
 
     #[test]
@@ -261,8 +261,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("f");
         std::fs::write(&file, "1").unwrap();
-        let noticed = Arc::new(Notify::new());
-        let _watcher = watch(std::slice::from_ref(&file), &noticed).unwrap();
+        let changed = Arc::new(Notify::new());
+        let _watcher = watch(std::slice::from_ref(&file), &changed).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
@@ -270,10 +270,10 @@ mod tests {
         runtime.block_on(async {
             std::fs::read(&file).unwrap();
             let short = Duration::from_millis(50);
-            assert!(timeout(short, noticed.notified()).await.is_err());
+            assert!(timeout(short, changed.notified()).await.is_err());
             std::fs::write(&file, "2").unwrap();
             let long = Duration::from_secs(10);
-            assert!(timeout(long, noticed.notified()).await.is_ok());
+            assert!(timeout(long, changed.notified()).await.is_ok());
         });
     }
 }

@@ -20,7 +20,7 @@ use super::certificate::Certificate;
 use super::error::TlsError;
 use super::pem;
 use super::settings::{CertificateFiles, Settings};
-use super::trust::{Anybody, Hosts, Pinned, Rules, Visitors};
+use super::trust::{ClientVerifier, InsecureVerifier, Pinned, Rules, ServerVerifier};
 
 /// The ALPN protocols offered. Clients without ALPN are served too.
 const ALPN_SERVED: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -35,7 +35,7 @@ pub fn for_http2(config: &ClientConfig) -> Arc<ClientConfig> {
 
 /// A part of the configuration that expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum FileKind {
     /// The server certificate.
     Server,
     /// The separate client certificate, if any.
@@ -46,7 +46,7 @@ pub enum Part {
     Revoked,
 }
 
-impl Part {
+impl FileKind {
     /// The metric label value.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -61,7 +61,7 @@ impl Part {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    pub part: Part,
+    pub part: FileKind,
     /// Unix seconds.
     pub at: i64,
 }
@@ -77,7 +77,7 @@ pub struct Material {
 }
 
 /// A certificate with its chain and key.
-type Shown = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+type ChainAndKey = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// The trusted CAs, as a root store and as raw certificates.
 struct Authorities {
@@ -94,7 +94,7 @@ impl Material {
         let authorities = match &settings.authorities {
             Some(path) => {
                 let (authorities, first_end) = authorities(path)?;
-                note(Part::Authority, first_end);
+                note(FileKind::Authority, first_end);
                 Some(authorities)
             }
             None => None,
@@ -107,24 +107,24 @@ impl Material {
             let (numbers, next) = revoked(path)?;
             rules.revoked = numbers;
             if let Some(next) = next {
-                note(Part::Revoked, next);
+                note(FileKind::Revoked, next);
             }
         }
         let mut server = None;
         if let Some(files) = &settings.own {
-            let shown = shown(files)?;
-            note(Part::Server, end_of(&shown, files)?);
+            let loaded = load_pair(files)?;
+            note(FileKind::Server, expiry_of(&loaded, files)?);
             server = Some(server_config(
                 settings,
                 &provider,
-                shown,
+                loaded,
                 files,
                 authorities.as_ref(),
                 rules.clone(),
             )?);
         }
         if let Some(files) = &settings.own_as_client {
-            note(Part::Client, end_of(&shown(files)?, files)?);
+            note(FileKind::Client, expiry_of(&load_pair(files)?, files)?);
         }
         let client = if settings.dials {
             Some(client_config(settings, &provider, authorities, rules)?)
@@ -143,15 +143,15 @@ fn library(error: &dyn Display) -> TlsError {
     TlsError::Library(error.to_string())
 }
 
-fn shown(files: &CertificateFiles) -> Result<Shown, TlsError> {
+fn load_pair(files: &CertificateFiles) -> Result<ChainAndKey, TlsError> {
     let chain = pem::certificates("certificate", &files.certificate)?;
     Ok((chain, pem::key("key", &files.key)?))
 }
 
 /// Returns the expiry time of the leaf certificate.
-fn end_of(shown: &Shown, files: &CertificateFiles) -> Result<i64, TlsError> {
+fn expiry_of(loaded: &ChainAndKey, files: &CertificateFiles) -> Result<i64, TlsError> {
     let path = &files.certificate;
-    let read = Certificate::parse(&shown.0[0]);
+    let read = Certificate::parse(&loaded.0[0]);
     let read = read.map_err(|why| pem::content("certificate", path, why))?;
     Ok(read.not_after)
 }
@@ -216,13 +216,13 @@ fn revoked(path: &Path) -> Result<(BTreeSet<Vec<u8>>, Option<i64>), TlsError> {
 fn server_config(
     settings: &Settings,
     provider: &Arc<CryptoProvider>,
-    (chain, key): Shown,
+    (chain, key): ChainAndKey,
     files: &CertificateFiles,
     authorities: Option<&Authorities>,
     rules: Rules,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let verifier: Arc<dyn ClientCertVerifier> = match authorities {
-        Some(authorities) => Arc::new(Visitors {
+        Some(authorities) => Arc::new(ClientVerifier {
             library: WebPkiClientVerifier::builder_with_provider(
                 Arc::clone(&authorities.roots),
                 Arc::clone(provider),
@@ -255,12 +255,12 @@ fn client_config(
         .map_err(|error| library(&error))?
         .dangerous();
     let builder = if settings.trust_all {
-        builder.with_custom_certificate_verifier(Arc::new(Anybody::new(provider, rules)))
+        builder.with_custom_certificate_verifier(Arc::new(InsecureVerifier::new(provider, rules)))
     } else {
         let authorities = authorities.map_or_else(system_roots, Ok)?;
         let library =
             WebPkiServerVerifier::builder_with_provider(authorities.roots, Arc::clone(provider));
-        builder.with_custom_certificate_verifier(Arc::new(Hosts {
+        builder.with_custom_certificate_verifier(Arc::new(ServerVerifier {
             library: library.build().map_err(|error| self::library(&error))?,
             pinned: authorities.pinned,
             rules,
@@ -268,7 +268,7 @@ fn client_config(
     };
     let config = match settings.own_as_client.as_ref().or(settings.own.as_ref()) {
         Some(files) => {
-            let (chain, key) = shown(files)?;
+            let (chain, key) = load_pair(files)?;
             builder
                 .with_client_auth_cert(chain, key)
                 .map_err(|error| pair(files, &error))?

@@ -46,7 +46,7 @@ impl OwnCertificate {
     /// Generates and stores the certificate if it is missing or about to expire.
     pub fn ensure(&self) -> Result<(), TlsError> {
         let files = self.files();
-        if lasts(&files) {
+        if is_current(&files) {
             return Ok(());
         }
         let failed = |why: String| TlsError::Make {
@@ -91,7 +91,7 @@ impl OwnCertificate {
     }
 }
 
-fn lasts(files: &CertificateFiles) -> bool {
+fn is_current(files: &CertificateFiles) -> bool {
     let Ok(certificates) = Certificate::of_file(&files.certificate) else {
         return false;
     };

@@ -32,20 +32,16 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    fn check(
-        &self,
-        holder: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-    ) -> Result<(), Error> {
+    fn check(&self, leaf: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
         if !self.revoked.is_empty() {
-            for der in std::iter::once(holder).chain(chain) {
+            for der in std::iter::once(leaf).chain(chain) {
                 let certificate = Certificate::parse(der).map_err(refused)?;
                 if self.revoked.contains(&certificate.serial) {
                     return Err(CertificateError::Revoked.into());
                 }
             }
         }
-        self.allowed.check(holder).map_err(refused)
+        self.allowed.check(leaf).map_err(refused)
     }
 }
 
@@ -67,16 +63,16 @@ impl Pinned {
     fn unless_pinned(
         &self,
         verdict: Result<(), Error>,
-        holder: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         now: UnixTime,
     ) -> Result<(), Error> {
         let Err(Error::InvalidCertificate(CertificateError::Other(_))) = &verdict else {
             return verdict;
         };
-        if !self.0.iter().any(|known| known.as_ref() == holder.as_ref()) {
+        if !self.0.iter().any(|known| known.as_ref() == leaf.as_ref()) {
             return verdict;
         }
-        let certificate = Certificate::parse(holder).map_err(refused)?;
+        let certificate = Certificate::parse(leaf).map_err(refused)?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         if now < certificate.not_before {
             return Err(CertificateError::NotValidYet.into());
@@ -90,13 +86,13 @@ impl Pinned {
 
 /// Verifies client certificates.
 #[derive(Debug)]
-pub(super) struct Visitors {
+pub(super) struct ClientVerifier {
     pub(super) library: Arc<dyn ClientCertVerifier>,
     pub(super) pinned: Pinned,
     pub(super) rules: Rules,
 }
 
-impl ClientCertVerifier for Visitors {
+impl ClientCertVerifier for ClientVerifier {
     fn offer_client_auth(&self) -> bool {
         self.library.offer_client_auth()
     }
@@ -111,14 +107,13 @@ impl ClientCertVerifier for Visitors {
 
     fn verify_client_cert(
         &self,
-        holder: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verdict = self.library.verify_client_cert(holder, chain, now);
-        self.pinned
-            .unless_pinned(verdict.map(|_| ()), holder, now)?;
-        self.rules.check(holder, chain)?;
+        let verdict = self.library.verify_client_cert(leaf, chain, now);
+        self.pinned.unless_pinned(verdict.map(|_| ()), leaf, now)?;
+        self.rules.check(leaf, chain)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -147,16 +142,16 @@ impl ClientCertVerifier for Visitors {
 
 /// Verifies server certificates.
 #[derive(Debug)]
-pub(super) struct Hosts {
+pub(super) struct ServerVerifier {
     pub(super) library: Arc<dyn ServerCertVerifier>,
     pub(super) pinned: Pinned,
     pub(super) rules: Rules,
 }
 
-impl ServerCertVerifier for Hosts {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        holder: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
@@ -164,14 +159,14 @@ impl ServerCertVerifier for Hosts {
     ) -> Result<ServerCertVerified, Error> {
         let verdict = self
             .library
-            .verify_server_cert(holder, chain, name, ocsp, now)
+            .verify_server_cert(leaf, chain, name, ocsp, now)
             .map(|_| ());
         if verdict.is_err() {
-            self.pinned.unless_pinned(verdict, holder, now)?;
+            self.pinned.unless_pinned(verdict, leaf, now)?;
             // rustls failed before it checked the name.
-            verify_server_name(&ParsedCertificate::try_from(holder)?, name)?;
+            verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
         }
-        self.rules.check(holder, chain)?;
+        self.rules.check(leaf, chain)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -200,12 +195,12 @@ impl ServerCertVerifier for Hosts {
 
 /// Skips chain and name verification. Still checks the handshake signature and the [`Rules`].
 #[derive(Debug)]
-pub(super) struct Anybody {
+pub(super) struct InsecureVerifier {
     algorithms: WebPkiSupportedAlgorithms,
     rules: Rules,
 }
 
-impl Anybody {
+impl InsecureVerifier {
     pub(super) fn new(provider: &CryptoProvider, rules: Rules) -> Self {
         Self {
             algorithms: provider.signature_verification_algorithms,
@@ -214,16 +209,16 @@ impl Anybody {
     }
 }
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for InsecureVerifier {
     fn verify_server_cert(
         &self,
-        holder: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.rules.check(holder, chain)?;
+        self.rules.check(leaf, chain)?;
         Ok(ServerCertVerified::assertion())
     }
 

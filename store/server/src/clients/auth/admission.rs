@@ -18,7 +18,7 @@ use crate::replica::handle::Consistency;
 pub(crate) enum Admission {
     Pass(Option<Arc<Principal>>),
     /// The local auth state may be stale, so the decision needs a linearizable read.
-    Ask(Box<Credentials>),
+    Recheck(Box<Credentials>),
     Refused(ApiError),
 }
 
@@ -41,18 +41,18 @@ impl Admission {
         }
         let credentials = Credentials::of(headers, extensions);
         if !view.enabled() {
-            return match credentials.are_shown() {
-                true => Self::Ask(Box::new(credentials)),
+            return match credentials.are_present() {
+                true => Self::Recheck(Box::new(credentials)),
                 false => Self::Pass(None),
             };
         }
         let auth = view.current();
         match api.guard.actor(&auth, &credentials) {
-            Ok(actor) => match judge(rule, &auth, actor.as_ref()) {
+            Ok(actor) => match authorize(rule, &auth, actor.as_ref()) {
                 Ok(()) => Self::Pass(Principal::user(api, actor)),
                 Err(refused) => Self::Refused(refused),
             },
-            Err(TokenError::Unknown) => Self::Ask(Box::new(credentials)),
+            Err(TokenError::Unknown) => Self::Recheck(Box::new(credentials)),
             Err(TokenError::Invalid) => Self::Refused(ApiError::InvalidAuthToken),
         }
     }
@@ -63,8 +63,8 @@ impl Admission {
             Self::Pass(principal) => principal,
             Self::Refused(refused) => return Err(refused),
             // Boxed so that this rare path does not enlarge the future of every call.
-            Self::Ask(credentials) => {
-                let actor = Box::pin(ask(api, Rule::of(method), &credentials)).await?;
+            Self::Recheck(credentials) => {
+                let actor = Box::pin(recheck(api, Rule::of(method), &credentials)).await?;
                 Principal::user(api, actor)
             }
         };
@@ -73,7 +73,7 @@ impl Admission {
 }
 
 /// Repeats the check against a linearizable read of the auth state.
-pub(super) async fn ask(
+pub(super) async fn recheck(
     api: &Api,
     rule: Rule,
     credentials: &Credentials,
@@ -84,11 +84,11 @@ pub(super) async fn ask(
     }
     let actor = api.guard.actor(&auth, credentials);
     let actor = actor.map_err(|_| ApiError::InvalidAuthToken)?;
-    judge(rule, &auth, actor.as_ref())?;
+    authorize(rule, &auth, actor.as_ref())?;
     Ok(actor)
 }
 
-fn judge(rule: Rule, auth: &Auth, actor: Option<&Actor>) -> Result<(), ApiError> {
+fn authorize(rule: Rule, auth: &Auth, actor: Option<&Actor>) -> Result<(), ApiError> {
     let need = match rule {
         Rule::Open => return Ok(()),
         Rule::Identity | Rule::Content | Rule::Stream => Need::Identity,
@@ -107,18 +107,18 @@ pub(crate) async fn of_message(
 ) -> Result<Option<Actor>, ApiError> {
     let view = api.handle.auth_view();
     if !view.enabled() {
-        return match view.settled() || !credentials.are_shown() {
+        return match view.settled() || !credentials.are_present() {
             true => Ok(None),
-            false => Box::pin(ask(api, Rule::Stream, credentials)).await,
+            false => Box::pin(recheck(api, Rule::Stream, credentials)).await,
         };
     }
     let auth = view.current();
     match api.guard.actor(&auth, credentials) {
         Ok(actor) => {
-            judge(Rule::Stream, &auth, actor.as_ref())?;
+            authorize(Rule::Stream, &auth, actor.as_ref())?;
             Ok(actor)
         }
-        Err(TokenError::Unknown) => Box::pin(ask(api, Rule::Stream, credentials)).await,
+        Err(TokenError::Unknown) => Box::pin(recheck(api, Rule::Stream, credentials)).await,
         Err(TokenError::Invalid) => Err(ApiError::InvalidAuthToken),
     }
 }

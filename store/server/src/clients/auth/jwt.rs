@@ -22,7 +22,7 @@ use crate::config::auth::JwtConfig;
 
 /// Size of the cache of verified tokens (half a MiB), which saves a signature check per request. A full cache is
 /// cleared.
-const KNOWN_MAX: usize = 1024;
+const CACHED_TOKENS_MAX: usize = 1024;
 
 /// Why the JWT keys cannot be loaded.
 #[derive(Debug, Error)]
@@ -98,7 +98,7 @@ struct NewClaims<'a> {
 }
 
 /// The cached claims of a verified token.
-struct Known {
+struct VerifiedToken {
     name: Arc<str>,
     revision: u64,
     /// Validity period, in Unix seconds.
@@ -109,7 +109,7 @@ struct Known {
 pub(crate) struct JwtTokens {
     keys: Keys,
     ttl: Duration,
-    known: Mutex<HashMap<String, Known>>,
+    known: Mutex<HashMap<String, VerifiedToken>>,
 }
 
 impl JwtTokens {
@@ -140,7 +140,7 @@ impl JwtTokens {
         }
         drop(known);
         let claims: Claims = self.keys.claims(token).ok_or(TokenError::Invalid)?;
-        let it = Known {
+        let it = VerifiedToken {
             name: Arc::from(claims.username),
             // The cast saturates, so a negative revision counts as old and a huge one as current.
             revision: claims.revision as u64,
@@ -148,7 +148,7 @@ impl JwtTokens {
         };
         let actor = it.actor(now);
         known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= KNOWN_MAX {
+        if known.len() >= CACHED_TOKENS_MAX {
             known.clear();
         }
         known.insert(token.to_owned(), it);
@@ -156,7 +156,7 @@ impl JwtTokens {
     }
 }
 
-impl Known {
+impl VerifiedToken {
     fn actor(&self, now: u64) -> Result<Actor, TokenError> {
         if !self.good.contains(&now) {
             return Err(TokenError::Invalid);

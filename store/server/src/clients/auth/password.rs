@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 /// Prefix of the dummy hash that is checked for unknown users, so that timing does not reveal which users exist. It has
 /// the configured cost and matches no password.
-const NOBODY: &str = "$2b$";
+const DUMMY_HASH_PREFIX: &str = "$2b$";
 
 /// bcrypt would silently truncate longer passwords.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -66,7 +66,7 @@ impl Passwords {
         hash: Option<String>,
     ) -> Result<bool, HashError> {
         let known = hash.is_some();
-        let hash = hash.unwrap_or_else(|| nobody(self.cost));
+        let hash = hash.unwrap_or_else(|| dummy_hash(self.cost));
         let fits = self
             .run(move || bcrypt::verify(password, &hash).unwrap_or(false))
             .await?;
@@ -92,8 +92,8 @@ impl Passwords {
 }
 
 /// Builds a well-formed hash with the given cost: 22 characters of salt and 31 of digest.
-fn nobody(cost: u32) -> String {
-    format!("{NOBODY}{cost:02}${}", ".".repeat(22 + 31))
+fn dummy_hash(cost: u32) -> String {
+    format!("{DUMMY_HASH_PREFIX}{cost:02}${}", ".".repeat(22 + 31))
 }
 
 #[cfg(test)]
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn comparing_with_nobody_does_the_same_work() {
-        assert!(bcrypt::verify("x", &nobody(COST)).is_ok_and(|fits| !fits));
+        assert!(bcrypt::verify("x", &dummy_hash(COST)).is_ok_and(|fits| !fits));
     }
 
     /// Otherwise a client could exceed the concurrency limit by cancelling and retrying.

@@ -33,7 +33,7 @@ const MAC_BYTES: usize = 32;
 const USES_MAX: usize = 65_536;
 
 /// The last-use time is updated at most once per 1/16 of the TTL.
-const NOTE_SHARE: u32 = 16;
+const USE_UPDATES_PER_TTL: u32 = 16;
 
 /// The first bytes of a token's MAC.
 type TokenId = [u8; 16];
@@ -118,7 +118,7 @@ impl SimpleTokens {
                 uses.remove(id);
                 return false;
             }
-            if since(*used) > self.ttl / NOTE_SHARE {
+            if since(*used) > self.ttl / USE_UPDATES_PER_TTL {
                 *used = now;
             }
             return true;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use diagnostics::chain;
 use store_transport::Remote;
-use store_transport::accept::{Opening, Rejected};
+use store_transport::accept::{Preamble, Rejected};
 
 use crate::process::logging::throttle::LogThrottle;
 
@@ -57,7 +57,7 @@ impl ConnectionStats {
         self.rejected.fetch_add(1, Relaxed);
         let error = match why {
             Rejected::Plain {
-                opening: Opening::Tls,
+                preamble: Preamble::Tls,
                 ..
             } => "the client began a TLS handshake on a plaintext port".to_owned(),
             why => chain(why),

@@ -133,14 +133,14 @@ pub(super) async fn message_bytes(
 ) -> Result<Bytes, Status> {
     let mut all = Bytes::new();
     let mut joined = BytesMut::new();
-    let mut _room = None;
+    let mut _reservation = None;
     while let Some(data) = body_reader.next_chunk(&mut body).await? {
         if joined.is_empty() && all.is_empty() {
             all = data;
         } else {
             if joined.is_empty() {
                 let bytes = wanted_bytes(&all, bytes_max)?.max(all.len() + data.len());
-                _room = Some(body_reader.reserve(bytes).await?);
+                _reservation = Some(body_reader.reserve(bytes).await?);
                 joined.reserve(bytes);
                 joined.put_slice(&all);
             }

@@ -28,7 +28,7 @@ pub(crate) struct Access {
 
 impl Access {
     /// Returns an error response for a plaintext request whose host is not allowed.
-    pub(super) fn foreign_host<B>(
+    pub(super) fn reject_host<B>(
         &self,
         info: ConnectionInfo,
         request: &Request<B>,
@@ -66,7 +66,7 @@ impl Access {
 }
 
 /// Adds the CORS headers for `origin`.
-pub(super) fn let_scripts_read(headers: &mut HeaderMap, origin: HeaderValue) {
+pub(super) fn add_cors_headers(headers: &mut HeaderMap, origin: HeaderValue) {
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     for (name, value) in [
         (
@@ -113,7 +113,7 @@ mod tests {
                 serves: Serves::All,
                 secure,
             };
-            let refused = access.foreign_host(info, &request(host));
+            let refused = access.reject_host(info, &request(host));
             assert_eq!(refused.is_none(), fine, "{host} {secure}");
             if let Some(refused) = refused {
                 assert_eq!(refused.status(), StatusCode::MISDIRECTED_REQUEST);

@@ -4,9 +4,9 @@
 //! consecutive JSON objects and writes one line per response.
 
 mod call;
+mod chunks;
 mod head;
 mod objects;
-mod pieces;
 mod text;
 
 use std::fmt::Display;

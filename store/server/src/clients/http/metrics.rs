@@ -24,7 +24,7 @@ use crate::replica::handle::StatusReport;
 const EXPOSITION: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 
-struct Numbers<'n> {
+struct MetricSources<'n> {
     member: u64,
     counters: &'n Counters,
     /// `None` while the member is stopping.
@@ -37,7 +37,7 @@ struct Numbers<'n> {
 /// `GET /metrics`.
 pub(super) async fn metrics(api: &Api) -> Response<Body> {
     let report = api.handle.status().await.ok();
-    let mut page = page(&Numbers {
+    let mut page = page(&MetricSources {
         member: api.handle.member_id(),
         counters: api.handle.counters(),
         report: report.as_ref().map(|answer| &answer.body),
@@ -55,7 +55,7 @@ pub(super) async fn metrics(api: &Api) -> Response<Body> {
 pub(crate) fn names() -> Vec<String> {
     let counters = Counters::default();
     counters.set_peers(vec![(1, Arc::default())]);
-    let mut page = page(&Numbers {
+    let mut page = page(&MetricSources {
         member: 1,
         counters: &counters,
         report: Some(&StatusReport::default()),
@@ -71,27 +71,27 @@ pub(crate) fn names() -> Vec<String> {
         .collect()
 }
 
-fn page(numbers: &Numbers<'_>) -> Exposition {
+fn page(sources: &MetricSources<'_>) -> Exposition {
     let mut page = Exposition::default();
-    versions(&mut page, numbers.member);
-    raft(&mut page, numbers.counters, numbers.member);
-    disk(&mut page, numbers.counters);
-    peers(&mut page, numbers.counters, numbers.member);
-    if let Some(report) = numbers.report {
+    versions(&mut page, sources.member);
+    raft(&mut page, sources.counters, sources.member);
+    disk(&mut page, sources.counters);
+    peers(&mut page, sources.counters, sources.member);
+    if let Some(report) = sources.report {
         store(&mut page, report);
     }
-    keyspace(&mut page, numbers.counters);
+    keyspace(&mut page, sources.counters);
     page.single(
         "etcd_debugging_auth_revision",
         Kind::Gauge,
         "Revision of users and roles.",
-        numbers.auth_revision,
+        sources.auth_revision,
     );
-    calls::calls(&mut page, numbers.call_stats);
-    calls::call_times(&mut page, numbers.call_stats);
-    calls::chores(&mut page, numbers.call_stats);
-    calls::checks(&mut page, numbers.call_stats);
-    connections(&mut page, numbers.connection_stats);
+    calls::calls(&mut page, sources.call_stats);
+    calls::call_times(&mut page, sources.call_stats);
+    calls::maintenance(&mut page, sources.call_stats);
+    calls::checks(&mut page, sources.call_stats);
+    connections(&mut page, sources.connection_stats);
     process::process(&mut page);
     page
 }

@@ -54,7 +54,7 @@ pub(crate) async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     let request = Upload::of(request);
-    if let Some(refused) = api.access.foreign_host(info, &request) {
+    if let Some(refused) = api.access.reject_host(info, &request) {
         return refused;
     }
     let origin = api.access.origin(&request);
@@ -66,19 +66,19 @@ pub(crate) async fn serve(
         answer(api, request).await
     };
     if let Some(origin) = origin {
-        access::let_scripts_read(response.headers_mut(), origin);
+        access::add_cors_headers(response.headers_mut(), origin);
     }
     response
 }
 
 /// Whether this listener serves the path.
 fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
-    let watches_over =
+    let is_monitoring =
         path == "/metrics" || path == "/health" || health::Probe::of_path(path).is_some();
     match info.serves {
-        Serves::Metrics => watches_over,
+        Serves::Metrics => is_monitoring,
         // Monitoring endpoints are available on every port.
-        Serves::Grpc => watches_over || path == "/version",
+        Serves::Grpc => is_monitoring || path == "/version",
         Serves::All | Serves::Http => {
             let of_gateway = path.starts_with("/v3/") || path.starts_with("/v3beta/");
             (api.access.gateway || !of_gateway)
@@ -152,14 +152,14 @@ impl Versions {
 /// etcd 3.5 and earlier repeated the message in `error`, and some clients (Patroni in Debian 12, etcd3-py) read only
 /// that field.
 #[derive(Serialize)]
-struct Problem<'t> {
+struct ErrorBody<'t> {
     code: i32,
     message: &'t str,
     details: [(); 0],
     error: &'t str,
 }
 
-impl<'t> Problem<'t> {
+impl<'t> ErrorBody<'t> {
     const fn new(code: tonic::Code, message: &'t str) -> Self {
         Self {
             code: code as i32,
@@ -171,7 +171,7 @@ impl<'t> Problem<'t> {
 }
 
 fn problem(status: StatusCode, code: tonic::Code, message: &str) -> Response<Body> {
-    json(status, &Problem::new(code, message))
+    json(status, &ErrorBody::new(code, message))
 }
 
 fn not_found() -> Response<Body> {

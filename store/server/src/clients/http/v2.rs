@@ -1,11 +1,11 @@
 //! The etcd v2 HTTP API, served from the v3 keyspace. `store-v2` interprets requests, and this module executes them.
 //!
 //! `keys.rs` and `watch.rs` serve keys, `cluster.rs` and `stats.rs` members and statistics, and `auth.rs` users and
-//! roles. `guest.rs` authenticates the caller.
+//! roles. `caller.rs` authenticates the caller.
 
 mod auth;
+mod caller;
 mod cluster;
-mod guest;
 mod keys;
 mod stats;
 mod watch;
@@ -18,7 +18,7 @@ use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use store_machine::error::Refusal;
 use store_v2::{Code, Error};
 
-use self::guest::{Guest, unauthorized};
+use self::caller::{V2Caller, unauthorized};
 pub(crate) use self::stats::V2Stats;
 use super::{JSON, response, text};
 use crate::clients::api::Api;

@@ -39,7 +39,7 @@ use crate::clients::grpc::method::Kind;
 use crate::clients::upload::Upload;
 
 /// The GUID for `Sec-WebSocket-Accept` (RFC 6455, 1.3).
-const PROOF: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+const ACCEPT_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The subprotocol that precedes a token. Browsers can set no other header on a WebSocket.
 const BEARER: &str = "Bearer";
 /// Maximum messages queued for the gateway before reading pauses.
@@ -68,7 +68,7 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
         refused.headers_mut().insert(SEC_WEBSOCKET_VERSION, known);
         return refused;
     };
-    let proof = Sha1::new().chain_update(key).chain_update(PROOF);
+    let proof = Sha1::new().chain_update(key).chain_update(ACCEPT_GUID);
     let proof = BASE64_STANDARD.encode(proof.finalize());
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -105,7 +105,7 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
         let socket = TokioIo::new(upgraded);
         let socket = WebSocketStream::from_raw_socket(socket, Role::Server, Some(config)).await;
         let _place = place;
-        if let Err(error) = carry(socket, (api, rpc, caller), (inner, many)).await {
+        if let Err(error) = relay(socket, (api, rpc, caller), (inner, many)).await {
             // Client disconnects and protocol errors are routine.
             tracing::debug!(%error, "a WebSocket ended");
         }
@@ -124,14 +124,14 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(AUTHORIZATION).cloned().or_else(among_protocols)
 }
 
-type Broken = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Relays in both directions until either side closes.
-async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
+async fn relay<S: AsyncRead + AsyncWrite + Unpin>(
     socket: WebSocketStream<S>,
     (api, rpc, caller): (Arc<Api>, String, Option<Arc<Caller>>),
     (request, many): (http::request::Builder, bool),
-) -> Result<(), Broken> {
+) -> Result<(), BoxError> {
     let (near, far) = tokio::io::duplex(INNER_BYTES);
     let serve = service_fn(move |mut request: Request<Incoming>| {
         if let Some(caller) = &caller {
@@ -147,9 +147,9 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
     let (texts, body) = mpsc::channel(WAITING_MAX);
     let mut texts = Some(texts);
     let request = request.body(StreamBody::new(body))?;
-    let (mut out, mut heard) = socket.split();
+    let (mut out, mut incoming) = socket.split();
     let inward = async {
-        while let Some(message) = heard.next().await {
+        while let Some(message) = incoming.next().await {
             let text: Bytes = match message? {
                 Message::Text(text) => text.into(),
                 Message::Binary(bytes) => bytes,

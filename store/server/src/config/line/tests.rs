@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::*;
 
-fn read(flags: &[&str], environment: &[(&str, &str)]) -> Result<Said, LineError> {
-    Said::read(
+fn read(flags: &[&str], environment: &[(&str, &str)]) -> Result<ParsedSettings, LineError> {
+    ParsedSettings::read(
         flags.iter().map(OsString::from),
         environment
             .iter()
@@ -135,7 +135,7 @@ fn flags_not_acted_on_are_refused_when_they_ask_for_something() {
         ),
     ] {
         match read(flags, environment) {
-            Err(LineError::Config(error @ ConfigError::NotYet { .. })) => {
+            Err(LineError::Config(error @ ConfigError::Unsupported { .. })) => {
                 assert!(error.to_string().starts_with(setting), "{error}");
                 let hint = error.hint().unwrap();
                 assert!(hint.starts_with("leave it out"), "{hint}");

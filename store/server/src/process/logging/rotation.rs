@@ -58,7 +58,7 @@ impl RotatingFile {
     }
 
     /// Renames the current file and opens a new one.
-    fn put_aside(&mut self, rotation: &Rotation) -> io::Result<()> {
+    fn rotate(&mut self, rotation: &Rotation) -> io::Result<()> {
         let mut time = String::new();
         // Writing to a string does not fail.
         let _ = tracing_subscriber::fmt::time::SystemTime.format_time(&mut Writer::new(&mut time));
@@ -66,7 +66,7 @@ impl RotatingFile {
         fs::rename(&self.path, self.part(&time))?;
         self.file = append_to(&self.path)?;
         self.bytes = 0;
-        self.forget(rotation)
+        self.prune(rotation)
     }
 
     /// Path of a rotated file: `etcd.log` becomes `etcd-<time>.log`.
@@ -83,7 +83,7 @@ impl RotatingFile {
     }
 
     /// Deletes rotated files beyond the age or count limit.
-    fn forget(&self, rotation: &Rotation) -> io::Result<()> {
+    fn prune(&self, rotation: &Rotation) -> io::Result<()> {
         let (stem, end) = self.name();
         let folder = self.path.parent().filter(|folder| *folder != Path::new(""));
         let mut parts: Vec<PathBuf> = fs::read_dir(folder.unwrap_or(Path::new(".")))?
@@ -123,7 +123,7 @@ impl Write for RotatingFile {
             && self.bytes + line.len() as u64 > rotation.maxsize << 20
         {
             // If rotation fails, keep writing to the current file.
-            let _ = self.put_aside(&rotation);
+            let _ = self.rotate(&rotation);
         }
         let bytes = self.file.write(line)?;
         self.bytes += bytes as u64;

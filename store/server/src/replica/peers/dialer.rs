@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use store_transport::Stream;
-use store_transport::dial::{self, NearEnd};
+use store_transport::dial::{self, SocketOptions};
 use store_transport::tls::Keeper;
 
 use crate::config::address::Address;
@@ -25,12 +25,12 @@ pub struct Dialer {
 impl Dialer {
     pub(super) async fn dial(&self, url: &Address) -> io::Result<Stream> {
         let place = url.place();
-        let near = Some(NearEnd {
+        let options = Some(SocketOptions {
             address: self.from,
             send_buffer_bytes: Some(SEND_BUFFER_BYTES),
         });
         if !url.scheme.is_secure() {
-            return Ok(Stream::Plain(dial::plain(&place, near).await?));
+            return Ok(Stream::Plain(dial::plain(&place, options).await?));
         }
         let keeper = self.tls.as_ref();
         let config = keeper.and_then(|keeper| keeper.material().client.clone());
@@ -42,6 +42,6 @@ impl Dialer {
         };
         // Verify the certificate against the host as written in the URL.
         let name = url.file().is_none().then_some(url.host.as_str());
-        dial::secure(&place, name, config, near).await
+        dial::secure(&place, name, config, options).await
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use diagnostics::chain;
-use store_transport::accept::{self, Opening, Rejected};
+use store_transport::accept::{self, Preamble, Rejected};
 use store_transport::tls::Keeper;
 use store_transport::{Listener, Remote, Socket, Stream};
 use store_wal::Identity;
@@ -184,7 +184,7 @@ impl PeerServer {
     ) -> Result<(Stream, Hello), AcceptError> {
         let mut stream = match tls {
             Some(keeper) => accept::secure(socket, remote, keeper).await?.0,
-            None if Opening::of(&socket).await? == Opening::Tls => return Err(AcceptError::Tls),
+            None if Preamble::of(&socket).await? == Preamble::Tls => return Err(AcceptError::Tls),
             None => Stream::Plain(socket),
         };
         let hello = self.greet(&mut stream).await??;
@@ -243,7 +243,7 @@ impl PeerServer {
     async fn listen(&self, mut stream: Stream, from: u64) -> Result<(), StreamError> {
         let mut buffer = BytesMut::new();
         let mut messages = Vec::new();
-        let mut room = None;
+        let mut reservation = None;
         loop {
             buffer.reserve(READ_BYTES);
             let read = timeout(READ_TIMEOUT, stream.read_buf(&mut buffer));
@@ -254,7 +254,7 @@ impl PeerServer {
             // Looked up each time, because the member may be added or change its URLs during the stream.
             let peer = self.directory.find(from);
             while let Some(frame) = Frame::take(&mut buffer)? {
-                room = None;
+                reservation = None;
                 match (frame, &peer) {
                     (Frame::Message(message), _) => messages.push(message),
                     (Frame::Ping(number), Some(peer)) => peer.lanes.pong(number),
@@ -268,7 +268,7 @@ impl PeerServer {
             }
             match peer {
                 Some(peer) => peer.counters.received_bytes.add(bytes as u64),
-                None if room.is_none() => room = self.room(&buffer)?,
+                None if reservation.is_none() => reservation = self.reserve(&buffer)?,
                 None => {}
             }
             self.inbox.push_from_peer(from, &mut messages, bytes as u64);
@@ -278,14 +278,14 @@ impl PeerServer {
     }
 
     /// Reserves memory for a partial frame from an unknown member. Frames that fit one read need no reservation.
-    fn room(&self, buffer: &BytesMut) -> Result<Option<SemaphorePermit<'_>>, StreamError> {
+    fn reserve(&self, buffer: &BytesMut) -> Result<Option<SemaphorePermit<'_>>, StreamError> {
         let bytes = Frame::announced(buffer);
         if bytes <= READ_BYTES {
             return Ok(None);
         }
         let units = u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
-        let room = self.unknown.try_acquire_many(units);
-        room.map(Some).map_err(|_| StreamError::MemoryLimit)
+        let reservation = self.unknown.try_acquire_many(units);
+        reservation.map(Some).map_err(|_| StreamError::MemoryLimit)
     }
 
     fn reject(&self, remote: Remote, error: &AcceptError) {

@@ -176,7 +176,7 @@ fn foreign_expired_and_odd_tokens_are_refused() {
 
 #[test]
 fn a_remembered_token_still_begins_and_ends() {
-    let it = Known {
+    let it = VerifiedToken {
         name: "u".into(),
         revision: 1,
         good: 90..100,

@@ -120,14 +120,14 @@ async fn joined(
 ) -> Result<(Incoming, Bytes), Status> {
     let bytes_max = api.limits.receive_bytes_max;
     let mut joined = BytesMut::from(begun);
-    let mut room = None;
+    let mut reservation = None;
     loop {
         let wanted = wanted_bytes(&joined, bytes_max)?;
         if joined.len() >= wanted {
             return Ok((body, joined.freeze()));
         }
-        if joined.len() >= PREFIX_BYTES && room.is_none() {
-            room = Some(api.body_reader.reserve(wanted).await?);
+        if joined.len() >= PREFIX_BYTES && reservation.is_none() {
+            reservation = Some(api.body_reader.reserve(wanted).await?);
             joined.reserve(wanted - joined.len());
         }
         match api.body_reader.next_chunk(&mut body).await? {

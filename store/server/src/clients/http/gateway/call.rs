@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use super::head::Deadline;
 use super::objects::Objects;
-use super::{http_status, malformed, pieces, refused, text};
+use super::{chunks, http_status, malformed, refused, text};
 use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
@@ -30,7 +30,7 @@ use crate::clients::grpc::stats::{MessageCount, StreamStats};
 use crate::clients::grpc::stream::{Messages, require_leader};
 use crate::clients::grpc::txn::op_limit;
 use crate::clients::http::{JSON, json, json_with_reservation, response};
-use crate::clients::spans::End;
+use crate::clients::spans::FinalStatus;
 use crate::clients::upload::Upload;
 
 /// The name under which the gateway forwards the gRPC content type.
@@ -48,12 +48,12 @@ pub(super) struct GatewayCall {
 #[serde(rename_all = "snake_case")]
 enum Line<'t, R> {
     Result(R),
-    Error(Broken<'t>),
+    Error(StreamError<'t>),
 }
 
 /// The error that ends a stream. Clients of etcd 3.5 and earlier read only `grpc_code`, `http_code` and `http_status`.
 #[derive(Serialize)]
-struct Broken<'t> {
+struct StreamError<'t> {
     code: i32,
     message: &'t str,
     details: [(); 0],
@@ -62,7 +62,7 @@ struct Broken<'t> {
     http_status: &'static str,
 }
 
-impl<'t> Broken<'t> {
+impl<'t> StreamError<'t> {
     fn new(error: &'t Status) -> Self {
         let status = http_status(error.code());
         Self {
@@ -122,8 +122,8 @@ impl GatewayCall {
         let (call_stats, method) = (Arc::clone(&self.api.call_stats), self.method);
         let deadline = self.deadline;
         call_stats.gateway_requests.fetch_add(1, Relaxed);
-        let (call, message) = match self.asked::<M>().await {
-            Ok(asked) => asked,
+        let (call, message) = match self.read_request::<M>().await {
+            Ok(read_request) => read_request,
             Err(status) => return refused(&status),
         };
         call_stats.of(method).started.fetch_add(1, Relaxed);
@@ -149,7 +149,7 @@ impl GatewayCall {
 
     /// Returns the admission result and the request message. A malformed request gives the outer error and is not
     /// counted, as in etcd.
-    async fn asked<M>(self) -> Result<(Result<(Precondition, Call), Status>, M), Status>
+    async fn read_request<M>(self) -> Result<(Result<(Precondition, Call), Status>, M), Status>
     where
         M: DeserializeOwned + Default,
     {
@@ -201,7 +201,7 @@ impl CallTransport for GatewayCall {
                 let (answer, _) = ranged.into_parts();
                 return Ok((json(StatusCode::OK, &answer), bytes));
             }
-            let body = pieces::body(ranged).map_err(|error| {
+            let body = chunks::body(ranged).map_err(|error| {
                 Status::internal(format!("failed to encode the response as JSON: {error}"))
             })?;
             Ok((response(StatusCode::OK, JSON, body), bytes))
@@ -220,8 +220,8 @@ impl CallTransport for GatewayCall {
         let (api, method) = (Arc::clone(&self.api), self.method);
         let deadline = self.deadline;
         api.call_stats.gateway_requests.fetch_add(1, Relaxed);
-        let (call, message) = match self.asked::<M>().await {
-            Ok(asked) => asked,
+        let (call, message) = match self.read_request::<M>().await {
+            Ok(read_request) => read_request,
             Err(status) => return refused(&status),
         };
         let mut stats = StreamStats::new(&api.call_stats, method);
@@ -296,7 +296,7 @@ async fn lines<A: StreamMessage>(
         Some(Err(error)) => http_status(error.code()),
         Some(Ok(_)) | None => StatusCode::OK,
     };
-    let end = End::default();
+    let end = FinalStatus::default();
     let noted = end.clone();
     let lines = stream::iter(first)
         .chain(answers)
@@ -311,7 +311,7 @@ async fn lines<A: StreamMessage>(
             Some(Err(error)) => {
                 stats.ended(error.code());
                 noted.note(&error);
-                line(&Line::<()>::Error(Broken::new(&error)))
+                line(&Line::<()>::Error(StreamError::new(&error)))
             }
             None => {
                 stats.ended(Code::Ok);

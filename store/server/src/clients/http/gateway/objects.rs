@@ -17,7 +17,7 @@ use crate::clients::grpc::errors::ApiError;
 use crate::clients::upload::Upload;
 
 /// Minimum memory reservation for a partial object: one body frame.
-const ROOM_BYTES_MIN: usize = 16 << 10;
+const RESERVATION_BYTES_MIN: usize = 16 << 10;
 
 /// Finds object boundaries incrementally, scanning each byte once.
 #[derive(Debug, Default)]
@@ -71,9 +71,9 @@ pub(super) struct Objects<M> {
     /// Maximum size of an object.
     bytes_max: usize,
     /// Memory reservation for a partial object.
-    room: Option<OwnedSemaphorePermit>,
+    reservation: Option<OwnedSemaphorePermit>,
     /// Size of that reservation.
-    room_bytes: usize,
+    reserved_bytes: usize,
     ended: bool,
     message: PhantomData<fn() -> M>,
 }
@@ -86,8 +86,8 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
             bytes: BytesMut::new(),
             splitter: Splitter::default(),
             bytes_max,
-            room: None,
-            room_bytes: 0,
+            reservation: None,
+            reserved_bytes: 0,
             ended: false,
             message: PhantomData,
         }
@@ -117,18 +117,18 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
     /// Reads one more chunk. Safe to cancel.
     async fn read(&mut self) -> Result<(), BodyError> {
         let piece = if self.bytes.is_empty() {
-            (self.room, self.room_bytes) = (None, 0);
+            (self.reservation, self.reserved_bytes) = (None, 0);
             BodyReader::next_chunk_untimed(&mut self.body).await?
         } else {
             // The final size is unknown, so double the reservation.
-            if self.bytes.len() > self.room_bytes {
-                let more = self.bytes.len().max(ROOM_BYTES_MIN);
-                let room = self.api.body_reader.reserve(more).await?;
-                match &mut self.room {
-                    Some(taken) => taken.merge(room),
-                    None => self.room = Some(room),
+            if self.bytes.len() > self.reserved_bytes {
+                let more = self.bytes.len().max(RESERVATION_BYTES_MIN);
+                let reservation = self.api.body_reader.reserve(more).await?;
+                match &mut self.reservation {
+                    Some(taken) => taken.merge(reservation),
+                    None => self.reservation = Some(reservation),
                 }
-                self.room_bytes += more;
+                self.reserved_bytes += more;
             }
             self.api.body_reader.next_chunk(&mut self.body).await?
         };

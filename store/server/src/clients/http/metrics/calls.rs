@@ -97,7 +97,7 @@ pub(super) fn call_times(page: &mut Exposition, call_stats: &CallStats) {
 }
 
 /// Hashes, snapshots and learner promotions.
-pub(super) fn chores(page: &mut Exposition, call_stats: &CallStats) {
+pub(super) fn maintenance(page: &mut Exposition, call_stats: &CallStats) {
     for (name, help, times) in [
         (
             "etcd_mvcc_hash_duration_seconds",

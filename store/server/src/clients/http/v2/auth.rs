@@ -12,7 +12,7 @@ use store_machine::error::Refusal;
 use store_v2::people::{self, Change, Denied, UserRequest};
 
 use super::cluster::{message, value};
-use super::{Guest, not_allowed};
+use super::{V2Caller, not_allowed};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::errors::{ApiError, status};
@@ -22,7 +22,7 @@ use crate::replica::handle::{Consistency, Failure, Handle};
 
 /// The resource that a path names.
 #[derive(Clone, Copy)]
-enum About<'p> {
+enum AuthResource<'p> {
     Enabled,
     Users,
     User(&'p str),
@@ -30,7 +30,7 @@ enum About<'p> {
     Role(&'p str),
 }
 
-impl<'p> About<'p> {
+impl<'p> AuthResource<'p> {
     fn of(rest: &'p str) -> Result<Self, Denied> {
         let names: Vec<&str> = rest.split('/').filter(|name| !name.is_empty()).collect();
         match names[..] {
@@ -59,35 +59,35 @@ fn denied(status: u16, text: impl Into<String>) -> Denied {
 
 /// Serves a request. `rest` is the path after `/v2/auth`.
 pub(super) async fn serve(api: &Arc<Api>, rest: &str, request: Request<Upload>) -> Response<Body> {
-    let about = match About::of(rest) {
-        Ok(about) => about,
+    let resource = match AuthResource::of(rest) {
+        Ok(resource) => resource,
         Err(Denied { status: 404, .. }) => return super::cluster::unknown(),
-        Err(refused) => return told(&refused),
+        Err(refused) => return error_response(&refused),
     };
     let method = request.method().clone();
-    let methods = about.methods();
+    let methods = resource.methods();
     if !methods.split(',').any(|one| one == method.as_str()) {
         return not_allowed(methods);
     }
     let answer = if method == Method::GET {
-        show(api, about, &request).await
+        show(api, resource, &request).await
     } else {
-        change(api, about, request).await
+        change(api, resource, request).await
     };
-    answer.unwrap_or_else(|refused| told(&refused))
+    answer.unwrap_or_else(|refused| error_response(&refused))
 }
 
-fn told(denied: &Denied) -> Response<Body> {
+fn error_response(denied: &Denied) -> Response<Body> {
     let status = StatusCode::from_u16(denied.status).unwrap_or(StatusCode::BAD_REQUEST);
     message(status, &denied.text)
 }
 
 /// Requires the root role and returns a handle that acts as the caller.
 async fn root(api: &Api, request: &Request<Upload>) -> Result<Handle, Denied> {
-    let stranger = |_| denied(401, "Insufficient credentials");
-    let guest = Guest::of(api, request).await.map_err(stranger)?;
-    guest.require(api, &Need::Root).map_err(stranger)?;
-    Ok(match guest.actor() {
+    let unauthorized = |_| denied(401, "Insufficient credentials");
+    let caller = V2Caller::of(api, request).await.map_err(unauthorized)?;
+    caller.require(api, &Need::Root).map_err(unauthorized)?;
+    Ok(match caller.actor() {
         Some(actor) => api.handle.by(actor),
         None => api.handle.clone(),
     })
@@ -101,27 +101,27 @@ async fn now(handle: &Handle) -> Result<Arc<Auth>, Denied> {
 
 async fn show(
     api: &Api,
-    about: About<'_>,
+    resource: AuthResource<'_>,
     request: &Request<Upload>,
 ) -> Result<Response<Body>, Denied> {
-    if matches!(about, About::Enabled) {
+    if matches!(resource, AuthResource::Enabled) {
         let enabled = now(&api.handle).await?.enabled();
         return Ok(value(StatusCode::OK, &json!({ "enabled": enabled })));
     }
     let handle = root(api, request).await?;
     let auth = now(&handle).await?;
-    let shown = match about {
-        About::Users => people::users(&auth),
-        About::User(name) => people::user(&auth, name)?,
-        About::Role(name) => people::role(&auth, name)?,
-        About::Roles | About::Enabled => people::roles(&auth),
+    let shown = match resource {
+        AuthResource::Users => people::users(&auth),
+        AuthResource::User(name) => people::user(&auth, name)?,
+        AuthResource::Role(name) => people::role(&auth, name)?,
+        AuthResource::Roles | AuthResource::Enabled => people::roles(&auth),
     };
     Ok(value(StatusCode::OK, &shown))
 }
 
 async fn change(
     api: &Api,
-    about: About<'_>,
+    resource: AuthResource<'_>,
     request: Request<Upload>,
 ) -> Result<Response<Body>, Denied> {
     let handle = root(api, &request).await?;
@@ -131,8 +131,8 @@ async fn change(
     } else {
         Bytes::new()
     };
-    let made = match about {
-        About::User(name) if puts => {
+    let made = match resource {
+        AuthResource::User(name) if puts => {
             let mut user = UserRequest::parse(name, &body)?;
             let hash = match user.password.take() {
                 Some(password) => Some(hash(api, password).await?),
@@ -140,9 +140,9 @@ async fn change(
             };
             user.change(&*now(&handle).await?, hash)?
         }
-        About::User(name) => people::delete_user(&*now(&handle).await?, name)?,
-        About::Role(name) if puts => people::put_role(&*now(&handle).await?, name, &body)?,
-        About::Role(name) => people::delete_role(&*now(&handle).await?, name)?,
+        AuthResource::User(name) => people::delete_user(&*now(&handle).await?, name)?,
+        AuthResource::Role(name) if puts => people::put_role(&*now(&handle).await?, name, &body)?,
+        AuthResource::Role(name) => people::delete_role(&*now(&handle).await?, name)?,
         _ if puts => people::enable(&*now(&handle).await?, rand::random())?,
         _ => people::disable(&*now(&handle).await?)?,
     };
@@ -152,7 +152,7 @@ async fn change(
         mut body,
     } = made;
     make(&handle, changes).await?;
-    if let (About::Role(name), true, None) = (about, puts, &body) {
+    if let (AuthResource::Role(name), true, None) = (resource, puts, &body) {
         body = Some(people::role(&*now(&api.handle).await?, name)?);
     }
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);

@@ -14,7 +14,7 @@ use store_proto::etcdserverpb as pb;
 use store_v2::Term;
 use tonic::Status;
 
-use super::{Guest, failed, is_read, not_allowed, refused};
+use super::{V2Caller, failed, is_read, not_allowed, refused};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::cluster;
@@ -31,13 +31,13 @@ struct PeerUrls {
 
 /// Serves all v2 paths except keys and auth. `rest` is the path after `/v2`.
 pub(super) async fn serve(api: &Arc<Api>, rest: &str, request: Request<Upload>) -> Response<Body> {
-    let guest = match Guest::of(api, &request).await {
-        Ok(guest) => guest,
+    let caller = match V2Caller::of(api, &request).await {
+        Ok(caller) => caller,
         Err(error) => return refused(&error),
     };
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     if let Some(id) = rest.strip_prefix("/members") {
-        return members(api, &guest, id.trim_start_matches('/'), request).await;
+        return members(api, &caller, id.trim_start_matches('/'), request).await;
     }
     let reads = is_read(request.method());
     match rest {
@@ -79,7 +79,7 @@ async fn machines(api: &Api) -> Response<Body> {
 
 async fn members(
     api: &Arc<Api>,
-    guest: &Guest,
+    caller: &V2Caller,
     id: &str,
     request: Request<Upload>,
 ) -> Response<Body> {
@@ -96,7 +96,7 @@ async fn members(
     if is_read(&method) {
         return show(api, id).await;
     }
-    if let Err(error) = guest.require(api, &Need::Root) {
+    if let Err(error) = caller.require(api, &Need::Root) {
         return refused(&error);
     }
     let member = u64::from_str_radix(id, 16).unwrap_or(0);
@@ -220,11 +220,11 @@ async fn about_self(api: &Api) -> Response<Body> {
             "name": name.map_or("", |member| member.name.as_str()),
             "id": format!("{own:x}"),
             "state": state,
-            "startTime": moment(api.started),
+            "startTime": timestamp(api.started),
             "leaderInfo": {
                 "leader": format!("{leader:x}"),
                 "uptime": format!("{}.{:03}s", led_for.as_secs(), led_for.subsec_millis()),
-                "startTime": moment(since),
+                "startTime": timestamp(since),
             },
         }),
     )
@@ -254,7 +254,7 @@ fn about_followers(api: &Api) -> Response<Body> {
     )
 }
 
-fn moment(at: SystemTime) -> String {
+fn timestamp(at: SystemTime) -> String {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let ends_ms = i64::try_from(since.as_millis()).unwrap_or(i64::MAX);
     let refresh = false;

@@ -15,7 +15,7 @@ use store_v2::{
     Answer, Code, Error, Listing, Lives, Look, Nameless, Params, Path, Plan, Term, Verb, decide,
 };
 
-use super::{Guest, failed, is_read, not_allowed, now_ms, refused, watch, with_index};
+use super::{V2Caller, failed, is_read, not_allowed, now_ms, refused, watch, with_index};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::large::{
@@ -30,7 +30,7 @@ use crate::replica::handle::{Consistency, Failure, Handle};
 const ATTEMPTS_MAX: usize = 64;
 
 /// Maximum attempts when users or roles change during a request. Such changes are manual and rare.
-const JUDGEMENTS_MAX: usize = 8;
+const AUTH_ATTEMPTS_MAX: usize = 8;
 
 /// Maximum attempts of a listing that compactions interrupt.
 const LISTINGS_MAX: usize = 8;
@@ -42,7 +42,7 @@ const COPIES: u64 = 2;
 const NODE_BYTES: u64 = 1_024;
 
 /// Maximum TTL lookups per response, for leases not created through v2. Each goes to the leader.
-const LIVES_MAX: usize = 256;
+const TTL_LOOKUPS_MAX: usize = 256;
 
 /// Serves a request for the node at `raw`, the undecoded URL path.
 pub(super) async fn serve(api: &Arc<Api>, raw: &str, request: Request<Upload>) -> Response<Body> {
@@ -63,39 +63,43 @@ async fn perform(
     raw: &str,
     request: Request<Upload>,
 ) -> Result<Response<Body>, Error> {
-    let mut guest = Guest::of(api, &request).await?;
+    let mut caller = V2Caller::of(api, &request).await?;
     let query = request.uri().query().unwrap_or_default().to_owned();
     let form = match verb {
         Verb::Put | Verb::Post => form(api, request).await?,
         Verb::Get | Verb::Delete => String::new(),
     };
     let params = Params::parse(verb, raw, &[&form, &query])?;
-    for _ in 1..JUDGEMENTS_MAX {
-        match attempt(api, &guest, &params).await {
-            Err(error) if error.code == Code::Unauthorized && guest.renew(api).await? => {}
+    for _ in 1..AUTH_ATTEMPTS_MAX {
+        match attempt(api, &caller, &params).await {
+            Err(error) if error.code == Code::Unauthorized && caller.renew(api).await? => {}
             answer => return answer,
         }
     }
-    attempt(api, &guest, &params).await
+    attempt(api, &caller, &params).await
 }
 
-async fn attempt(api: &Arc<Api>, guest: &Guest, params: &Params) -> Result<Response<Body>, Error> {
-    permitted(api, guest, params)?;
+async fn attempt(
+    api: &Arc<Api>,
+    caller: &V2Caller,
+    params: &Params,
+) -> Result<Response<Body>, Error> {
+    permitted(api, caller, params)?;
     if params.wait {
-        return watch::serve(api, guest, params).await;
+        return watch::serve(api, caller, params).await;
     }
     if params.verb == Verb::Get {
-        let answer = get(api, guest, params).await;
+        let answer = get(api, caller, params).await;
         api.v2.count("get", answer.is_ok());
-        return answer.map(|(answer, reservation)| told(api, &answer, reservation));
+        return answer.map(|(answer, reservation)| respond(api, &answer, reservation));
     }
-    let answer = write(api, guest, params).await;
+    let answer = write(api, caller, params).await;
     let action = match &answer {
         Ok(answer) => answer.action,
         Err(_) => failed_action(params),
     };
     api.v2.count(action, answer.is_ok());
-    answer.map(|answer| told(api, &answer, None))
+    answer.map(|answer| respond(api, &answer, None))
 }
 
 /// Reads the body if it is a form. Otherwise returns an empty string.
@@ -115,26 +119,26 @@ async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
     String::from_utf8(body.into()).map_err(|cause| unread(cause.to_string()))
 }
 
-fn permitted(api: &Api, guest: &Guest, params: &Params) -> Result<(), Error> {
+fn permitted(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error> {
     let (key, below) = (params.path.key(), params.path.below());
     if Nameless::holds(&params.path) {
         // Keys without a v2 path can be anywhere in the keyspace, and are read-only.
         return match params.verb {
-            Verb::Get => guest.require(api, &Need::Read(b"\0", &RangeEnd::Open)),
+            Verb::Get => caller.require(api, &Need::Read(b"\0", &RangeEnd::Open)),
             _ => Err(Error::early(Code::RootReadOnly, params.path.as_str())),
         };
     }
     match params.verb {
         Verb::Get if params.recursive => {
-            guest.require(api, &Need::Read(&below.start, &below.end))?;
-            guest.require(api, &Need::Read(&key, &RangeEnd::Single))
+            caller.require(api, &Need::Read(&below.start, &below.end))?;
+            caller.require(api, &Need::Read(&key, &RangeEnd::Single))
         }
-        Verb::Get => guest.require(api, &Need::Read(&key, &RangeEnd::Single)),
-        Verb::Post => guest.require(api, &Need::Write(&below.start, &below.end)),
+        Verb::Get => caller.require(api, &Need::Read(&key, &RangeEnd::Single)),
+        Verb::Post => caller.require(api, &Need::Write(&below.start, &below.end)),
         Verb::Put | Verb::Delete => {
-            guest.require(api, &Need::Write(&key, &RangeEnd::Single))?;
+            caller.require(api, &Need::Write(&key, &RangeEnd::Single))?;
             if params.recursive {
-                guest.require(api, &Need::Write(&below.start, &below.end))?;
+                caller.require(api, &Need::Write(&below.start, &below.end))?;
             }
             Ok(())
         }
@@ -154,7 +158,7 @@ async fn look(handle: &Handle, path: Path, consistency: Consistency) -> Result<L
 type Listed = (Answer, Option<Reservation>);
 
 /// The memory reservation of a growing listing.
-struct Room<'b> {
+struct ListingMemory<'b> {
     budget: &'b Budget,
     reservation: Option<Reservation>,
     bytes: u64,
@@ -162,7 +166,7 @@ struct Room<'b> {
     keeps_all: bool,
 }
 
-impl<'b> Room<'b> {
+impl<'b> ListingMemory<'b> {
     const fn of(budget: &'b Budget, keeps_all: bool) -> Self {
         Self {
             budget,
@@ -202,13 +206,13 @@ impl<'b> Room<'b> {
     }
 }
 
-async fn get(api: &Api, guest: &Guest, params: &Params) -> Result<Listed, Error> {
+async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Error> {
     let consistency = if params.quorum {
         Consistency::Linearizable
     } else {
         Consistency::Serializable
     };
-    let handle = guest.handle(api);
+    let handle = caller.handle(api);
     if let Some(nameless) = Nameless::of(&params.path) {
         return get_nameless(api, &handle, nameless, consistency).await;
     }
@@ -218,15 +222,15 @@ async fn get(api: &Api, guest: &Guest, params: &Params) -> Result<Listed, Error>
         if look.is_dir() {
             // A directory listing includes the values of its children.
             let below = params.path.below();
-            guest.require(api, &Need::Read(&below.start, &below.end))?;
+            caller.require(api, &Need::Read(&below.start, &below.end))?;
         }
         let mut listing = Listing::new(look, params.recursive);
-        let mut room = Room::of(&api.ranges, params.recursive);
+        let mut memory = ListingMemory::of(&api.ranges, params.recursive);
         let mut whole = true;
         while let Some(page) = listing.request() {
             match handle.range(page, Consistency::Serializable).await {
                 Ok(page) => {
-                    room.add(&page.body).await?;
+                    memory.add(&page.body).await?;
                     listing.take(page.body);
                 }
                 // The revision was compacted during the read. Restart at the latest one.
@@ -239,7 +243,7 @@ async fn get(api: &Api, guest: &Guest, params: &Params) -> Result<Listed, Error>
         }
         if whole {
             let lives = lives(&handle, &listing.foreign_leases()).await;
-            return Ok((listing.done(&lives, now_ms()), room.reservation));
+            return Ok((listing.done(&lives, now_ms()), memory.reservation));
         }
     }
     Err(failed(Failure::TooManyRequests))
@@ -251,27 +255,27 @@ async fn get_nameless(
     mut nameless: Nameless,
     mut consistency: Consistency,
 ) -> Result<Listed, Error> {
-    let mut room = Room::of(&api.ranges, false);
+    let mut memory = ListingMemory::of(&api.ranges, false);
     while let Some(page) = nameless.request() {
         let page = handle.range(page, consistency).await.map_err(failed)?;
-        room.add(&page.body).await?;
+        memory.add(&page.body).await?;
         nameless.take(page.body, page.header.revision.0);
         // Later pages use the same revision, so local reads are enough.
         consistency = Consistency::Serializable;
     }
     let answer = nameless.done(&Lives::new(), now_ms())?;
-    Ok((answer, room.reservation))
+    Ok((answer, memory.reservation))
 }
 
-async fn write(api: &Api, guest: &Guest, params: &Params) -> Result<Answer, Error> {
-    let handle = &guest.handle(api);
+async fn write(api: &Api, caller: &V2Caller, params: &Params) -> Result<Answer, Error> {
+    let handle = &caller.handle(api);
     let mut granted = None;
     for _ in 0..ATTEMPTS_MAX {
         let decided = decide_now(handle, params).await;
         let (plan, index) = match decided {
             Ok(decided) => decided,
             Err(error) => {
-                give_back(api, granted).await;
+                revoke_unused(api, granted).await;
                 return Err(error);
             }
         };
@@ -283,7 +287,7 @@ async fn write(api: &Api, guest: &Guest, params: &Params) -> Result<Answer, Erro
             Ok(done) => done,
             Err(failure) => {
                 if matches!(failure, Failure::Refused(_)) {
-                    give_back(api, granted).await;
+                    revoke_unused(api, granted).await;
                 }
                 return Err(Error {
                     index,
@@ -297,7 +301,7 @@ async fn write(api: &Api, guest: &Guest, params: &Params) -> Result<Answer, Erro
             return Ok(plan.done(reply.revision.0));
         }
     }
-    give_back(api, granted).await;
+    revoke_unused(api, granted).await;
     Err(failed(Failure::TooManyRequests))
 }
 
@@ -325,7 +329,7 @@ async fn grant(handle: &Handle, term: Term, seconds: i64) -> Result<LeaseId, Err
 }
 
 /// Revokes an unused lease. If that fails, the lease still expires.
-async fn give_back(api: &Api, lease: Option<LeaseId>) {
+async fn revoke_unused(api: &Api, lease: Option<LeaseId>) {
     if let Some(id) = lease {
         let _ = api
             .handle
@@ -337,7 +341,7 @@ async fn give_back(api: &Api, lease: Option<LeaseId>) {
 
 async fn lives(handle: &Handle, leases: &[LeaseId]) -> Lives {
     let mut lives = Lives::new();
-    for lease in leases.iter().take(LIVES_MAX) {
+    for lease in leases.iter().take(TTL_LOOKUPS_MAX) {
         let life = handle.lease_time_to_live(*lease, false).await;
         if let Ok(Some(life)) = life.map(|answer| answer.body) {
             lives.insert(*lease, life.remaining_seconds);
@@ -346,19 +350,19 @@ async fn lives(handle: &Handle, leases: &[LeaseId]) -> Lives {
     lives
 }
 
-fn told(api: &Api, answer: &Answer, reservation: Option<Reservation>) -> Response<Body> {
+fn respond(api: &Api, answer: &Answer, reservation: Option<Reservation>) -> Response<Body> {
     let status = if answer.created {
         StatusCode::CREATED
     } else {
         StatusCode::OK
     };
-    let mut told = response(
+    let mut reply = response(
         status,
         JSON,
         with_reservation(answer.json().into(), reservation),
     );
-    with_index(api, &mut told, answer.index);
-    told
+    with_index(api, &mut reply, answer.index);
+    reply
 }
 
 /// The action under which a failed request is counted.

@@ -15,13 +15,13 @@ use store_watch::batch::Batch;
 use store_watch::watcher::WatchSpec;
 use tokio_util::sync::CancellationToken;
 
-use super::{Guest, failed, now_ms, with_index};
+use super::{V2Caller, failed, now_ms, with_index};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::http::{JSON, response};
 use crate::replica::handle::WatchStream;
 
-struct Waiting {
+struct V2Watch {
     scope: Scope,
     hub: WatchStream,
     closing: CancellationToken,
@@ -35,10 +35,10 @@ struct Waiting {
 /// Sends the headers immediately and the events as they occur.
 pub(super) async fn serve(
     api: &Arc<Api>,
-    guest: &Guest,
+    caller: &V2Caller,
     params: &Params,
 ) -> Result<Response<Body>, Error> {
-    let status = guest.handle(api).status().await.map_err(failed)?;
+    let status = caller.handle(api).status().await.map_err(failed)?;
     let (revision, compacted) = (status.header.revision.0, status.body.compacted.0);
     let asked = i64::try_from(params.wait_index).unwrap_or(i64::MAX);
     if asked != 0 && asked < compacted {
@@ -52,7 +52,7 @@ pub(super) async fn serve(
         path: params.path.clone(),
         recursive: params.recursive,
     };
-    let hub = guest.handle(api).watch();
+    let hub = caller.handle(api).watch();
     hub.create(WatchSpec {
         prev_kv: true,
         ..WatchSpec::plain(
@@ -60,7 +60,7 @@ pub(super) async fn serve(
             Revision(if asked == 0 { revision + 1 } else { asked }),
         )
     });
-    let waiting = Waiting {
+    let waiting = V2Watch {
         scope,
         hub,
         closing: api.closing.clone(),
@@ -79,13 +79,13 @@ pub(super) async fn serve(
     Ok(answer)
 }
 
-impl Drop for Waiting {
+impl Drop for V2Watch {
     fn drop(&mut self) {
         self.api.v2.watchers.fetch_sub(1, Relaxed);
     }
 }
 
-impl Waiting {
+impl V2Watch {
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             if let Some(line) = self.lines.pop_front() {

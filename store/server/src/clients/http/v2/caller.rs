@@ -19,81 +19,83 @@ use crate::clients::auth::Credentials;
 use crate::clients::upload::Upload;
 use crate::replica::handle::{Consistency, Handle};
 
-pub(super) struct Guest {
-    who: Who,
+pub(super) struct V2Caller {
+    identity: Identity,
     /// The [`Auth::revision`] at which the caller was authorized.
     revision: u64,
 }
 
-enum Who {
+enum Identity {
     /// Auth is disabled.
-    Anybody,
+    AuthDisabled,
     /// The request has no credentials.
     Guest,
     /// Authenticated by a password of this generation.
     User { name: Arc<str>, generation: u64 },
     /// Authenticated by a token or certificate.
-    Holder(Actor),
+    V3Credentials(Actor),
 }
 
-impl Guest {
+impl V2Caller {
     /// Authenticates the request.
     pub(super) async fn of(api: &Api, request: &Request<Upload>) -> Result<Self, Error> {
         if !api.handle.auth_view().enabled() {
             return Ok(Self {
-                who: Who::Anybody,
+                identity: Identity::AuthDisabled,
                 revision: 0,
             });
         }
         let auth = api.handle.auth_view().current();
         let headers = request.headers();
         let basic = headers.get(AUTHORIZATION).and_then(basic);
-        let who = match basic {
+        let identity = match basic {
             Some((name, password)) => user(api, &auth, name, password).await?,
             None => {
                 let credentials = Credentials::of(headers, request.extensions());
                 match api.guard.actor(&auth, &credentials) {
-                    Ok(Some(actor)) => Who::Holder(actor),
-                    Ok(None) if auth.role(GUEST).is_some() => Who::Guest,
+                    Ok(Some(actor)) => Identity::V3Credentials(actor),
+                    Ok(None) if auth.role(GUEST).is_some() => Identity::Guest,
                     Ok(None) | Err(_) => return Err(unauthorized()),
                 }
             }
         };
-        let revision = match &who {
-            Who::Holder(Actor::User { revision, .. }) => *revision,
+        let revision = match &identity {
+            Identity::V3Credentials(Actor::User { revision, .. }) => *revision,
             _ => auth.revision(),
         };
-        Ok(Self { who, revision })
+        Ok(Self { identity, revision })
     }
 
     /// Checks that the caller has the permission.
     pub(super) fn require(&self, api: &Api, need: &Need<'_>) -> Result<(), Error> {
         let auth = api.handle.auth_view().current();
-        let checked = match &self.who {
-            Who::Anybody => Ok(()),
-            Who::Guest => auth.check_role(GUEST, need),
-            Who::User { .. } | Who::Holder(_) => auth.check(self.actor().as_ref(), need),
+        let checked = match &self.identity {
+            Identity::AuthDisabled => Ok(()),
+            Identity::Guest => auth.check_role(GUEST, need),
+            Identity::User { .. } | Identity::V3Credentials(_) => {
+                auth.check(self.actor().as_ref(), need)
+            }
         };
         checked.map_err(|_| unauthorized())
     }
 
     /// The actor for changes to users and roles.
     pub(super) fn actor(&self) -> Option<Actor> {
-        match &self.who {
-            Who::Anybody | Who::Guest => None,
-            Who::User { name, .. } => Some(Actor::User {
+        match &self.identity {
+            Identity::AuthDisabled | Identity::Guest => None,
+            Identity::User { name, .. } => Some(Actor::User {
                 name: Arc::clone(name),
                 revision: self.revision,
             }),
-            Who::Holder(actor) => Some(actor.clone()),
+            Identity::V3Credentials(actor) => Some(actor.clone()),
         }
     }
 
     /// Returns a handle for operations that `require` has already authorized.
     pub(super) fn handle(&self, api: &Api) -> Handle {
         let revision = self.revision;
-        match &self.who {
-            Who::Anybody => api.handle.clone(),
+        match &self.identity {
+            Identity::AuthDisabled => api.handle.clone(),
             _ => api.handle.by(Actor::Judged { revision }),
         }
     }
@@ -103,29 +105,29 @@ impl Guest {
     pub(super) async fn renew(&mut self, api: &Api) -> Result<bool, Error> {
         let answer = api.handle.auth(Consistency::Linearizable).await;
         let auth = answer.map_err(failed)?.body;
-        let stands = match &self.who {
-            Who::Anybody => !auth.enabled(),
-            Who::Guest => auth.role(GUEST).is_some(),
-            Who::User { name, generation } => auth
+        let stands = match &self.identity {
+            Identity::AuthDisabled => !auth.enabled(),
+            Identity::Guest => auth.role(GUEST).is_some(),
+            Identity::User { name, generation } => auth
                 .user(name)
                 .is_some_and(|user| user.generation == *generation),
             // A token carries its own validity and cannot be renewed here.
-            Who::Holder(_) => return Ok(false),
+            Identity::V3Credentials(_) => return Ok(false),
         };
         if !stands {
             return Err(unauthorized());
         }
         let before = std::mem::replace(&mut self.revision, auth.revision());
-        Ok(before != self.revision && !matches!(self.who, Who::Anybody))
+        Ok(before != self.revision && !matches!(self.identity, Identity::AuthDisabled))
     }
 }
 
-async fn user(api: &Api, auth: &Auth, name: String, password: String) -> Result<Who, Error> {
+async fn user(api: &Api, auth: &Auth, name: String, password: String) -> Result<Identity, Error> {
     let user = auth.user(&name);
     let hash = user.and_then(|user| user.password.clone());
     let fits = api.guard.passwords.verify(password, hash).await;
     match user.filter(|_| fits.is_ok_and(|fits| fits)) {
-        Some(user) => Ok(Who::User {
+        Some(user) => Ok(Identity::User {
             name: Arc::from(name),
             generation: user.generation,
         }),
