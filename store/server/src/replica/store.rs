@@ -34,7 +34,7 @@ use crate::replica::peers::directory::Directory;
 use crate::replica::store::bootstrap::Bootstrap;
 use crate::replica::store::recovery::recover;
 
-pub use self::bootstrap::BootstrapError;
+pub use self::bootstrap::{BootstrapError, FolderOwner};
 pub use self::joining::JoinError;
 pub use self::recovery::read;
 pub use crate::replica::peers::{Dialer, PeerListener};

@@ -1,6 +1,7 @@
 //! Determines this member's identity from its data folder or, on the first start, from the initial member list.
 //! Contradictions are rejected before anything is written.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use store_machine::MemberRecord;
@@ -20,7 +21,7 @@ use crate::process::identity;
 pub enum BootstrapError {
     /// The folder belongs to another member of the cluster.
     #[error(
-        "data folder {} belongs to member {found_name} ({found:016x}), not to {name} ({expected:016x})",
+        "data folder {} belongs to member {owner} ({found:016x}), not to {name} ({expected:016x})",
         .dir.display()
     )]
     OtherMember {
@@ -29,7 +30,7 @@ pub enum BootstrapError {
         name: String,
         /// This member's id according to the list.
         expected: u64,
-        found_name: String,
+        owner: FolderOwner,
         /// Id of the folder's owner.
         found: u64,
     },
@@ -53,11 +54,11 @@ impl BootstrapError {
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
-            Self::OtherMember { found_name, .. } if found_name.starts_with("at ") => {
+            Self::OtherMember { owner: FolderOwner::Unnamed(_), .. } => {
                 "point --data-dir at this member's own folder".to_owned()
             }
-            Self::OtherMember { found_name, .. } => format!(
-                "point --data-dir at this member's own folder, or start it as --name={found_name}"
+            Self::OtherMember { owner: FolderOwner::Named(name), .. } => format!(
+                "point --data-dir at this member's own folder, or start it as --name={name}"
             ),
             Self::OtherCluster { .. } => {
                 "point --data-dir at this cluster's folder, or at an empty one to start over; if the \
@@ -66,6 +67,23 @@ impl BootstrapError {
                     .to_owned()
             }
             Self::Joining(error) => error.hint(),
+        }
+    }
+}
+
+/// The member that a data folder belongs to.
+#[derive(Debug)]
+pub enum FolderOwner {
+    Named(String),
+    /// The member has not published its name yet. Holds its peer URLs.
+    Unnamed(Vec<String>),
+}
+
+impl fmt::Display for FolderOwner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Named(name) => f.write_str(name),
+            Self::Unnamed(peer_urls) => write!(f, "at {}", peer_urls.join(",")),
         }
     }
 }
@@ -159,7 +177,7 @@ fn check(
             dir: dir.to_owned(),
             name: config.name.clone(),
             expected: expected.member,
-            found_name: other.name.clone(),
+            owner: FolderOwner::Named(other.name.clone()),
             found: found.member,
         });
     }
@@ -220,10 +238,10 @@ pub(super) fn check_folder(
         dir: config.data_dir.clone(),
         name: config.name.clone(),
         expected: expected.id,
-        found_name: if owner.name.is_empty() {
-            format!("at {}", owner.peer_urls.join(","))
+        owner: if owner.name.is_empty() {
+            FolderOwner::Unnamed(owner.peer_urls.clone())
         } else {
-            owner.name.clone()
+            FolderOwner::Named(owner.name.clone())
         },
         found,
     })

@@ -18,6 +18,7 @@ use super::{V2Caller, failed, is_read, not_allowed, refused};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::cluster;
+use crate::clients::grpc::errors::ApiError;
 use crate::clients::http::{JSON, response, text};
 use crate::clients::upload::Upload;
 use crate::replica::handle::{Consistency, MemberInfo};
@@ -143,11 +144,11 @@ async fn change(
 
 fn unchanged(status: &Status, id: &str) -> Response<Body> {
     let text = status.message();
-    if text.ends_with("member not found") {
+    if text == ApiError::MemberNotFound.text() {
         return message(StatusCode::NOT_FOUND, &format!("No such member: {id}"));
     }
     let code = match text {
-        text if text.ends_with("Peer URLs already exists") => StatusCode::CONFLICT,
+        text if text == ApiError::PeerUrlExists.text() => StatusCode::CONFLICT,
         _ => crate::clients::http::gateway::http_status(status.code()),
     };
     message(code, text)
