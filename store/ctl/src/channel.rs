@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower::Service;
 
-use crate::connect::{LATE, Target, innermost};
+use crate::connect::{DEADLINE_EXCEEDED, Target, root_cause};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::login::{AUTHENTICATE, Login};
@@ -39,10 +39,10 @@ const UNLIMITED: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A connection to one of several members. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Connection(Arc<Way>);
+pub(crate) struct Connection(Arc<Shared>);
 
 #[derive(Debug)]
-struct Way {
+struct Shared {
     /// Each endpoint as the user wrote it, and parsed. Never empty.
     members: Vec<(String, Target)>,
     tls: Option<Arc<ClientConfig>>,
@@ -65,7 +65,7 @@ struct Current {
 pub(crate) enum Outcome {
     /// The request was not applied, or it was a read.
     #[error("{0}")]
-    Nothing(String),
+    NotApplied(String),
     /// A write that may or may not have been applied.
     #[error("{0}")]
     Unknown(String),
@@ -94,16 +94,18 @@ impl Connection {
         let mut reason = String::from("no endpoint given");
         let mut backoff = backoff();
         let current = loop {
-            if let Some(current) = reach(&members, &tls, globals, 0, deadline, &mut reason).await {
+            if let Some(current) =
+                connect_any(&members, &tls, globals, 0, deadline, &mut reason).await
+            {
                 break current;
             }
             let pause = backoff.delay();
             if members.is_empty() || Instant::now() + pause >= deadline {
-                return Err(Failure::error(LATE).hint(reason));
+                return Err(Failure::error(DEADLINE_EXCEEDED).hint(reason));
             }
             sleep(pause).await;
         };
-        let connection = Self(Arc::new(Way {
+        let connection = Self(Arc::new(Shared {
             members,
             tls,
             globals: globals.clone(),
@@ -133,22 +135,22 @@ impl Connection {
     /// no other member is reachable.
     pub(crate) async fn replace(&self, number: usize) {
         let deadline = Instant::now() + self.0.globals.command_timeout;
-        self.move_on(number, deadline, &mut String::new()).await;
+        self.fail_over(number, deadline, &mut String::new()).await;
     }
 
-    async fn move_on(&self, number: usize, deadline: Instant, reason: &mut String) {
+    async fn fail_over(&self, number: usize, deadline: Instant, reason: &mut String) {
         let current = self.current();
         if current.number != number {
             return;
         }
-        let Way {
+        let Shared {
             members,
             tls,
             globals,
             ..
         } = &*self.0;
         // Safe to cancel: the old connection stays until the new one is established.
-        let next = reach(members, tls, globals, current.member + 1, deadline, reason).await;
+        let next = connect_any(members, tls, globals, current.member + 1, deadline, reason).await;
         if let Some(next) = next {
             let mut current = self
                 .0
@@ -175,13 +177,13 @@ impl Connection {
     /// Sends a request whose body cannot be sent again.
     async fn stream(self, mut request: Request<Body>) -> Result<Response<Body>, StdError> {
         if let Some(login) = &self.0.login {
-            login.show(request.headers_mut());
+            login.attach_token(request.headers_mut());
         }
         Ok(send(self.current().channel, request).await?)
     }
 
     /// Sends a request and retries it for as long as that is safe.
-    async fn ask(self, request: Request<Body>) -> Result<Response<Body>, StdError> {
+    async fn unary(self, request: Request<Body>) -> Result<Response<Body>, StdError> {
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let path = parts.uri.path().to_owned();
@@ -199,11 +201,11 @@ impl Connection {
         loop {
             let current = self.current();
             let mut parts = parts.clone();
-            let shown = login.and_then(|login| login.show(&mut parts.headers));
-            let asked = send(current.channel, made(parts, &body));
+            let shown = login.and_then(|login| login.attach_token(&mut parts.headers));
+            let asked = send(current.channel, build_request(parts, &body));
             // Safe to cancel: the outcome of a write is then reported as unknown.
             let (meaning, answer) = match timeout_at(deadline, asked).await {
-                Err(_) => return Err(late(effect, reason)),
+                Err(_) => return Err(timeout_error(effect, reason)),
                 Ok(Ok(answer)) => match Status::from_header_map(answer.headers()) {
                     None => return Ok(answer),
                     Some(status) if status.code() == Code::Ok => return Ok(answer),
@@ -213,18 +215,18 @@ impl Connection {
                     }
                 },
                 Ok(Err(error)) => {
-                    reason = innermost(&error);
+                    reason = root_cause(&error);
                     let meaning = Meaning::of_connection(&error).unwrap_or(Meaning::Unknown);
                     (meaning, Err(error))
                 }
             };
-            let helps = match meaning {
+            let should_retry = match meaning {
                 Meaning::Elsewhere => self.0.members.len() > 1,
                 Meaning::NoLogin => login.is_some_and(Login::may_renew),
                 meaning => meaning.may_repeat(effect),
             };
-            if !helps {
-                return ended(meaning, effect, reason, answer);
+            if !should_retry {
+                return give_up(meaning, effect, reason, answer);
             }
             if matches!(meaning, Meaning::NoLogin | Meaning::OldLogin)
                 && let Some(login) = login.filter(|login| login.may_renew() && login.is(&shown))
@@ -235,18 +237,18 @@ impl Connection {
             }
             let pause = backoff.delay();
             if Instant::now() + pause >= last_try {
-                return Err(late(Effect::Repeatable, reason));
+                return Err(timeout_error(Effect::Repeatable, reason));
             }
             sleep(pause).await;
             if meaning.wants_another_member() {
-                self.move_on(current.number, last_try, &mut reason).await;
+                self.fail_over(current.number, last_try, &mut reason).await;
             }
         }
     }
 }
 
 /// Builds the result of a failed request that will not be retried.
-fn ended(
+fn give_up(
     meaning: Meaning,
     effect: Effect,
     reason: String,
@@ -263,12 +265,12 @@ fn ended(
     Ok(answer?)
 }
 
-fn late(effect: Effect, reason: String) -> StdError {
+fn timeout_error(effect: Effect, reason: String) -> StdError {
     let outcome = match effect {
         Effect::Write => Outcome::Unknown(reason),
-        Effect::Repeatable => Outcome::Nothing(reason),
+        Effect::Repeatable => Outcome::NotApplied(reason),
     };
-    status(Code::DeadlineExceeded, LATE, Some(outcome))
+    status(Code::DeadlineExceeded, DEADLINE_EXCEEDED, Some(outcome))
 }
 
 fn status(code: Code, text: &str, outcome: Option<Outcome>) -> StdError {
@@ -279,7 +281,7 @@ fn status(code: Code, text: &str, outcome: Option<Outcome>) -> StdError {
     status.into()
 }
 
-fn made(parts: request::Parts, body: &Bytes) -> Request<Body> {
+fn build_request(parts: request::Parts, body: &Bytes) -> Request<Body> {
     Request::from_parts(parts, Body::new(Full::new(body.clone())))
 }
 
@@ -292,7 +294,7 @@ async fn send(
 }
 
 /// Tries each member once, starting at `first`. Stores the last connection error in `reason`.
-async fn reach(
+async fn connect_any(
     members: &[(String, Target)],
     tls: &Option<Arc<ClientConfig>>,
     globals: &Globals,
@@ -312,7 +314,7 @@ async fn reach(
                     number: 0,
                 });
             }
-            Ok(Err(cause)) => *reason = format!("{name}: {}", innermost(&cause)),
+            Ok(Err(cause)) => *reason = format!("{name}: {}", root_cause(&cause)),
             // Keep this member's earlier error: it is more useful than the timeout.
             Err(_) if reason.starts_with(name.as_str()) => {}
             Err(_) => *reason = format!("{name} does not answer"),
@@ -343,7 +345,7 @@ impl Service<Request<Body>> for Connection {
         if STREAMS.iter().any(|end| path.ends_with(end)) {
             Box::pin(connection.stream(request))
         } else {
-            Box::pin(connection.ask(request))
+            Box::pin(connection.unary(request))
         }
     }
 }

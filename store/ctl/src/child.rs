@@ -17,7 +17,7 @@ use crate::failure::Failure;
 use crate::prompt;
 
 /// Signals forwarded to the child.
-const PASSED_ON: [Signal; 6] = [
+const FORWARDED_SIGNALS: [Signal; 6] = [
     Signal::HUP,
     Signal::INT,
     Signal::QUIT,
@@ -26,7 +26,7 @@ const PASSED_ON: [Signal; 6] = [
     Signal::USR2,
 ];
 /// Signals that a terminal already sends to every foreground process.
-const OF_TERMINAL: [Signal; 2] = [Signal::INT, Signal::QUIT];
+const TERMINAL_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
 /// Waits for SIGINT or SIGTERM. Safe to cancel.
 pub(crate) async fn interrupted() {
@@ -47,7 +47,7 @@ pub(crate) async fn interrupted() {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Job<'a> {
     /// The program and its arguments. If empty, nothing is run.
-    pub(crate) words: &'a [OsString],
+    pub(crate) args: &'a [OsString],
     /// Additional environment variables.
     pub(crate) variables: Vec<(&'static str, String)>,
     /// Additional environment variables whose values need not be UTF-8.
@@ -66,7 +66,7 @@ impl Job<'_> {
     /// # Errors
     /// The command cannot be started, or it fails. In the second case the failure carries the child's exit status.
     pub(crate) async fn run(self, lost: impl Future<Output = ()>) -> Result<(), Failure> {
-        let [program, arguments @ ..] = self.words else {
+        let [program, arguments @ ..] = self.args else {
             return Ok(());
         };
         let mut command = Command::new(program);
@@ -88,8 +88,8 @@ impl Job<'_> {
         }
         // A process group lets us terminate the child's descendants too. A child that reads from a terminal must stay
         // in the foreground group, though.
-        let is_person = prompt::is_person();
-        if !is_person {
+        let is_interactive = prompt::is_interactive();
+        if !is_interactive {
             command.process_group(0);
         }
         // Install the handlers before spawning, so that no signal is missed.
@@ -113,16 +113,16 @@ impl Job<'_> {
             tokio::select! {
                 status = child.wait() => break status,
                 signal = passed_on.next() => {
-                    if !is_person || !OF_TERMINAL.contains(&signal) {
-                        send(&child, signal, is_person);
+                    if !is_interactive || !TERMINAL_SIGNALS.contains(&signal) {
+                        send(&child, signal, is_interactive);
                     }
                 }
                 () = &mut lost, if end.is_none() => {
                     end = Some(Instant::now() + self.grace);
-                    send(&child, Signal::TERM, is_person);
+                    send(&child, Signal::TERM, is_interactive);
                 }
                 () = sleep_until(end.unwrap_or_else(Instant::now)), if end.is_some() => {
-                    send(&child, Signal::KILL, is_person);
+                    send(&child, Signal::KILL, is_interactive);
                     break child.wait().await;
                 }
             }
@@ -132,7 +132,7 @@ impl Job<'_> {
         }
         let status =
             status.map_err(|cause| Failure::error(format!("wait for {program:?}: {cause}")))?;
-        match ended(status) {
+        match exit_error(status) {
             None => Ok(()),
             Some((line, code)) => Err(Failure::of_command(line, code)),
         }
@@ -159,26 +159,26 @@ struct Signals(mpsc::UnboundedReceiver<Signal>);
 
 impl Signals {
     fn new() -> Self {
-        let (tell, heard) = mpsc::unbounded_channel();
-        for one in PASSED_ON {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        for one in FORWARDED_SIGNALS {
             // Without a handler the signal keeps its default action and terminates this process.
             let Ok(mut stream) = signal(SignalKind::from_raw(one.as_raw())) else {
                 continue;
             };
-            let tell = tell.clone();
+            let sender = sender.clone();
             tokio::spawn(async move {
                 loop {
                     tokio::select! {
                         // Both are safe to cancel: they only wait.
-                        came = stream.recv() => if came.is_none() || tell.send(one).is_err() {
+                        came = stream.recv() => if came.is_none() || sender.send(one).is_err() {
                             return;
                         },
-                        () = tell.closed() => return,
+                        () = sender.closed() => return,
                     }
                 }
             });
         }
-        Self(heard)
+        Self(receiver)
     }
 
     /// Safe to cancel.
@@ -205,7 +205,7 @@ fn send(child: &Child, signal: Signal, alone: bool) {
 }
 
 /// Returns the error message and exit status for a failed child.
-fn ended(status: ExitStatus) -> Option<(String, u8)> {
+fn exit_error(status: ExitStatus) -> Option<(String, u8)> {
     use std::os::unix::process::ExitStatusExt as _;
     match (status.code(), status.signal()) {
         (Some(0), _) => None,

@@ -16,10 +16,10 @@ mod mirror;
 mod recipes;
 mod role;
 mod snapshot;
+mod tokenize;
 mod txn;
 mod user;
 mod watch;
-mod words;
 
 pub(crate) use self::kv::after_prefix;
 
@@ -33,7 +33,7 @@ use clap::Subcommand;
 use store_proto::release;
 use tonic::{Response, Status};
 
-use crate::connect::LATE;
+use crate::connect::DEADLINE_EXCEEDED;
 use crate::failure::Failure;
 use crate::flags::{self, Globals};
 use crate::format::Printer;
@@ -103,8 +103,8 @@ pub enum Command {
 }
 
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
-    globals.checked()?;
-    let globals = &globals.located().await?;
+    globals.validate()?;
+    let globals = &globals.resolve_endpoints().await?;
     let printer = Printer::new(globals)?;
     match command {
         Command::Get(get) => get.run(globals, &printer).await,
@@ -149,14 +149,14 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Awaits a call within the command timeout.
-pub(crate) async fn in_time<T>(
+pub(crate) async fn with_timeout<T>(
     globals: &Globals,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Failure> {
     // Safe to cancel: nothing waits for a stream that is not open yet.
     match tokio::time::timeout(globals.command_timeout + GRACE, call).await {
         Ok(answer) => Ok(answer?.into_inner()),
-        Err(_) => Err(Failure::error(LATE)),
+        Err(_) => Err(Failure::error(DEADLINE_EXCEEDED)),
     }
 }
 

@@ -17,9 +17,9 @@ use crate::flags::Globals;
 use crate::secure;
 
 /// The timeout message of etcd's clients.
-pub(crate) const LATE: &str = "context deadline exceeded";
+pub(crate) const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
 /// Range responses often exceed tonic's default of 4 MiB. The store's own limits bound them.
-pub(crate) const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+pub(crate) const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Connects to the configured endpoints. See [`Connection::open`].
 pub(crate) async fn connect(globals: &Globals) -> Result<Connection, Failure> {
@@ -126,11 +126,11 @@ impl Target {
     ) -> Result<Channel, tonic::transport::Error> {
         let place = self.place.clone();
         let config = tls.filter(|_| self.secure);
-        let patience = globals.dial_timeout;
+        let dial_timeout = globals.dial_timeout;
         let connector = tower::service_fn(move |_| {
             let (place, config) = (place.clone(), config.clone());
             async move {
-                let stream = open(&place, config, patience).await?;
+                let stream = open(&place, config, dial_timeout).await?;
                 Ok::<_, io::Error>(TokioIo::new(stream))
             }
         });
@@ -141,7 +141,7 @@ impl Target {
 async fn open(
     place: &Place,
     config: Option<Arc<ClientConfig>>,
-    patience: Duration,
+    dial_timeout: Duration,
 ) -> io::Result<Stream> {
     let opened = async {
         match config {
@@ -150,12 +150,12 @@ async fn open(
         }
     };
     // Safe to cancel: the pending connection is dropped.
-    let opened = tokio::time::timeout(patience, opened).await;
+    let opened = tokio::time::timeout(dial_timeout, opened).await;
     opened.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
 /// Returns the message of the root cause, which is the most specific.
-pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut inner = error;
     while let Some(cause) = inner.source() {
         inner = cause;

@@ -23,14 +23,14 @@ use store_proto::etcdserverpb::{Member, MemberListRequest, RangeRequest};
 use tokio::task::JoinSet;
 
 pub(crate) use self::finding::bytes;
-use self::finding::{Finding, State};
-use self::members::Examined;
+use self::finding::{Finding, Severity};
+use self::members::MemberProbe;
 use self::prefixes::Prefixes;
-use crate::command::in_time;
+use crate::cmdline;
+use crate::command::with_timeout;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::spelling;
 
 /// Exit status for warnings without errors.
 const WARNED: u8 = 1;
@@ -117,8 +117,8 @@ pub fn declared() -> clap::Command {
 }
 
 /// Runs the checks, prints the findings and returns the exit status. The arguments exclude the program name.
-pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
-    let mut args = match spelling::read::<Args>(words) {
+pub async fn run(argv: Vec<std::ffi::OsString>) -> ExitCode {
+    let mut args = match cmdline::read::<Args>(argv) {
         Ok(args) => args,
         Err(error) => {
             // clap reports `--help` as an error too, and picks the right stream and exit status.
@@ -126,15 +126,15 @@ pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(WRONG));
         }
     };
-    let found = match located(&mut args.globals).await {
-        Ok(()) => look(&args).await,
-        Err(failure) => vec![Finding::wrong("store", failure.whole(), "")],
+    let found = match resolve_endpoints(&mut args.globals).await {
+        Ok(()) => check(&args).await,
+        Err(failure) => vec![Finding::wrong("store", failure.one_line(), "")],
     };
-    told(&found, args.json)
+    print_findings(&found, args.json)
 }
 
 /// Prints the findings and returns the exit status.
-pub(crate) fn told(found: &[Finding], as_json: bool) -> ExitCode {
+pub(crate) fn print_findings(found: &[Finding], as_json: bool) -> ExitCode {
     if as_json {
         let list: Vec<_> = found.iter().map(Finding::to_json).collect();
         println!("{}", serde_json::Value::from(list));
@@ -144,31 +144,31 @@ pub(crate) fn told(found: &[Finding], as_json: bool) -> ExitCode {
         }
     }
     match found.iter().map(|one| one.state).max() {
-        Some(State::Wrong) => ExitCode::from(WRONG),
-        Some(State::Warning) => ExitCode::from(WARNED),
+        Some(Severity::Wrong) => ExitCode::from(WRONG),
+        Some(Severity::Warning) => ExitCode::from(WARNED),
         _ => ExitCode::SUCCESS,
     }
 }
 
 /// Validates the global flags and resolves the endpoints from SRV records if requested.
-pub(crate) async fn located(globals: &mut Globals) -> Result<(), Failure> {
-    globals.checked()?;
-    *globals = globals.located().await?;
+pub(crate) async fn resolve_endpoints(globals: &mut Globals) -> Result<(), Failure> {
+    globals.validate()?;
+    *globals = globals.resolve_endpoints().await?;
     Ok(())
 }
 
-async fn look(args: &Args) -> Vec<Finding> {
+async fn check(args: &Args) -> Vec<Finding> {
     let globals = &args.globals;
     let mut found = this_machine(args).await;
-    let listed = match reached(globals).await {
+    let listed = match members_or_finding(globals).await {
         Ok(listed) => listed,
         Err(finding) => {
             found.push(finding);
             return found;
         }
     };
-    let all = asked(listed.clone(), globals).await;
-    found.extend(members::judge(&all));
+    let all = examine_all(listed.clone(), globals).await;
+    found.extend(members::evaluate(&all));
     for one in &all {
         let date = one
             .metrics
@@ -176,7 +176,7 @@ async fn look(args: &Args) -> Vec<Finding> {
             .and_then(|page| Some((page.date?, page)));
         if let Some((date, page)) = date {
             let ahead = clock::ahead(date, page.asked, page.answered);
-            found.push(clock::judge_skew(&one.endpoint, ahead));
+            found.push(clock::evaluate_skew(&one.endpoint, ahead));
         }
     }
     found.extend(addresses::advertised(&listed));
@@ -199,10 +199,10 @@ async fn this_machine(args: &Args) -> Vec<Finding> {
     // Run sequentially: the disk test stalls processes and would distort the clock check.
     let measured = tokio::task::spawn_blocking(move || {
         let disk = match &folder {
-            Some(folder) => disk::look(folder),
+            Some(folder) => disk::check(folder),
             None => Finding::skipped("disk", "not measured: pass the store's --data-dir"),
         };
-        [disk, clock::look(), engine::look(&host, named)]
+        [disk, clock::check(), engine::check(&host, named)]
     });
     found.extend(measured.await.into_iter().flatten());
     let listen = args.listen_client_urls.iter().chain(&args.listen_peer_urls);
@@ -229,23 +229,23 @@ async fn this_machine(args: &Args) -> Vec<Finding> {
 }
 
 /// Queries every member. Fails if the member list is unavailable.
-pub(crate) async fn examined(globals: &Globals) -> Result<Vec<Examined>, Finding> {
-    Ok(asked(reached(globals).await?, globals).await)
+pub(crate) async fn examined(globals: &Globals) -> Result<Vec<MemberProbe>, Finding> {
+    Ok(examine_all(members_or_finding(globals).await?, globals).await)
 }
 
-async fn asked(listed: Vec<Member>, globals: &Globals) -> Vec<Examined> {
+async fn examine_all(listed: Vec<Member>, globals: &Globals) -> Vec<MemberProbe> {
     let mut asking = JoinSet::new();
     for member in listed {
         asking.spawn(members::examine(member, globals.clone()));
     }
-    let mut all: Vec<Examined> = asking.join_all().await;
+    let mut all: Vec<MemberProbe> = asking.join_all().await;
     all.sort_by(|one, other| one.name.cmp(&other.name));
     all
 }
 
-async fn reached(globals: &Globals) -> Result<Vec<Member>, Finding> {
-    listed(globals).await.map_err(|failure| {
-        let detail = format!("{}: {}", globals.endpoints.join(", "), failure.whole());
+async fn members_or_finding(globals: &Globals) -> Result<Vec<Member>, Finding> {
+    list_members(globals).await.map_err(|failure| {
+        let detail = format!("{}: {}", globals.endpoints.join(", "), failure.one_line());
         let advice = clock_hint(&detail).unwrap_or(
             "set --endpoints to a running member, with --cacert and --user if it requires TLS or authentication",
         );
@@ -254,12 +254,14 @@ async fn reached(globals: &Globals) -> Result<Vec<Member>, Finding> {
 }
 
 /// Reads the member list serializably, because the cluster may have no quorum.
-async fn listed(globals: &Globals) -> Result<Vec<Member>, Failure> {
+async fn list_members(globals: &Globals) -> Result<Vec<Member>, Failure> {
     let mut client = ClusterClient::new(connect(globals).await?);
     let request = MemberListRequest {
         linearizable: false,
     };
-    Ok(in_time(globals, client.member_list(request)).await?.members)
+    Ok(with_timeout(globals, client.member_list(request))
+        .await?
+        .members)
 }
 
 /// Reports the largest prefixes.
@@ -272,7 +274,7 @@ async fn largest(args: &Args) -> Vec<Finding> {
         Err(failure) => {
             return vec![Finding::skipped(
                 "prefixes",
-                format!("not read: {}", failure.whole()),
+                format!("not read: {}", failure.one_line()),
             )];
         }
     };
@@ -295,7 +297,7 @@ async fn largest(args: &Args) -> Vec<Finding> {
 async fn read(args: &Args) -> Result<(Prefixes, u64), Failure> {
     let globals = &args.globals;
     let mut client = KvClient::new(connect(globals).await?)
-        .max_decoding_message_size(crate::connect::ANSWER_BYTES_MAX);
+        .max_decoding_message_size(crate::connect::RESPONSE_BYTES_MAX);
     let mut prefixes = Prefixes::new();
     let mut request = RangeRequest {
         key: bytes::Bytes::from_static(b"\0"),
@@ -306,7 +308,7 @@ async fn read(args: &Args) -> Result<(Prefixes, u64), Failure> {
     };
     let (mut read, mut count) = (0, 0);
     while read < args.keys_max {
-        let page = in_time(globals, client.range(request.clone())).await?;
+        let page = with_timeout(globals, client.range(request.clone())).await?;
         if request.revision == 0 {
             request.revision = page.header.map_or(0, |header| header.revision);
             count = u64::try_from(page.count).unwrap_or(0);

@@ -17,7 +17,7 @@ pub(crate) struct Failure {
     hint: Option<String>,
     status: u8,
     /// Whether a retry may succeed.
-    may_pass: bool,
+    is_transient: bool,
 }
 
 impl Failure {
@@ -26,7 +26,7 @@ impl Failure {
             line: Some(line.into()),
             hint: None,
             status: exit.status(),
-            may_pass: false,
+            is_transient: false,
         }
     }
 
@@ -35,16 +35,16 @@ impl Failure {
     }
 
     /// A failure whose messages have already been printed.
-    pub(crate) fn told() -> Self {
+    pub(crate) fn already_reported() -> Self {
         Self {
             line: None,
             hint: None,
             status: Exit::Error.status(),
-            may_pass: false,
+            is_transient: false,
         }
     }
 
-    pub(crate) const fn ending(mut self, exit: Exit) -> Self {
+    pub(crate) const fn with_exit(mut self, exit: Exit) -> Self {
         self.status = exit.status();
         self
     }
@@ -76,17 +76,17 @@ impl Failure {
         Self::new(line, Exit::BadArguments)
     }
 
-    pub(crate) fn passing(line: impl Into<String>) -> Self {
-        Self::error(line).that_may_pass()
+    pub(crate) fn transient(line: impl Into<String>) -> Self {
+        Self::error(line).into_transient()
     }
 
-    pub(crate) fn that_may_pass(mut self) -> Self {
-        self.may_pass = true;
+    pub(crate) fn into_transient(mut self) -> Self {
+        self.is_transient = true;
         self
     }
 
-    pub(crate) const fn may_pass(&self) -> bool {
-        self.may_pass
+    pub(crate) const fn is_transient(&self) -> bool {
+        self.is_transient
     }
 
     /// The failure of a child process, with the child's exit status.
@@ -98,7 +98,7 @@ impl Failure {
     }
 
     /// Wraps the message as `what (message)`.
-    pub(crate) fn because(mut self, what: &str) -> Self {
+    pub(crate) fn context(mut self, what: &str) -> Self {
         self.line = self.line.map(|line| format!("{what} ({line})"));
         self
     }
@@ -106,7 +106,7 @@ impl Failure {
     /// Sets the hint. Appends advice if the hint is a known TLS error.
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         let hint = hint.into();
-        self.hint = Some(match way_out(&hint) {
+        self.hint = Some(match tls_advice(&hint) {
             Some(more) => format!("{hint}: {more}"),
             None => hint,
         });
@@ -114,7 +114,7 @@ impl Failure {
     }
 
     /// The message and hint on one line.
-    pub(crate) fn whole(&self) -> String {
+    pub(crate) fn one_line(&self) -> String {
         match &self.hint {
             Some(hint) => format!("{self} ({hint})"),
             None => self.to_string(),
@@ -134,7 +134,7 @@ impl Failure {
 }
 
 /// Returns advice for TLS errors with a known fix.
-fn way_out(reason: &str) -> Option<&'static str> {
+fn tls_advice(reason: &str) -> Option<&'static str> {
     if reason.contains("UnknownIssuer") {
         Some("pass the CA that signed the store's certificate with --cacert")
     } else if reason.contains("CertificateRequired") {
@@ -150,7 +150,7 @@ impl From<store_utl::Failure> for Failure {
             line: Some(failure.line),
             hint: failure.hint,
             status: failure.exit.status(),
-            may_pass: false,
+            is_transient: false,
         }
     }
 }
@@ -158,9 +158,9 @@ impl From<store_utl::Failure> for Failure {
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         let mut failure = Self::error(status.message());
-        failure.may_pass = Meaning::of_status(&status).may_resume();
+        failure.is_transient = Meaning::of_status(&status).may_resume();
         match Outcome::of(&status) {
-            Some(Outcome::Nothing(reason)) => return failure.hint(reason),
+            Some(Outcome::NotApplied(reason)) => return failure.hint(reason),
             Some(Outcome::Unknown(reason)) => {
                 let look = "the request may or may not have been applied: check before retrying";
                 return failure.hint(match reason == status.message() {
@@ -176,7 +176,7 @@ impl From<Status> for Failure {
             last = Some(deeper);
         }
         match last.map(ToString::to_string) {
-            Some(cause) if way_out(&cause).is_some() => failure.hint(cause),
+            Some(cause) if tls_advice(&cause).is_some() => failure.hint(cause),
             Some(cause) => failure.hint(format!(
                 "{cause}: check that --endpoints points to a store and uses the right scheme (http:// or https://)"
             )),

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser};
 use store_discovery::srv::{Domain, Found, Role};
-use store_duration::NotADuration;
+use store_duration::ParseDurationError;
 pub(crate) use store_flags::boolean as go_bool;
 
-use crate::connect::ANSWER_BYTES_MAX;
+use crate::connect::RESPONSE_BYTES_MAX;
 use crate::failure::Failure;
-use crate::{prompt, spelling};
+use crate::{cmdline, prompt};
 
 /// Global flags. A flag takes precedence over its environment variable.
 #[derive(Clone, Debug, Args)]
@@ -144,13 +144,13 @@ impl Globals {
             #[command(flatten)]
             globals: Globals,
         }
-        let unset = spelling::read::<Unset>([]);
+        let unset = cmdline::read::<Unset>([]);
         let unset = unset.map_err(|error| Failure::error(store_flags::first_line(&error)))?;
         Ok(unset.globals)
     }
 
     /// Rejects a request larger than `--max-request-bytes`.
-    pub(crate) fn within(&self, request: &impl prost::Message) -> Result<(), Failure> {
+    pub(crate) fn check_request_size(&self, request: &impl prost::Message) -> Result<(), Failure> {
         let (bytes, most) = (request.encoded_len(), self.max_request_bytes);
         if most == 0 || bytes <= most {
             return Ok(());
@@ -159,9 +159,9 @@ impl Globals {
         Err(Failure::error(line).hint("raise --max-request-bytes, or send less data per request"))
     }
 
-    pub(crate) const fn answer_bytes_max(&self) -> usize {
+    pub(crate) const fn response_bytes_max(&self) -> usize {
         match self.max_recv_bytes {
-            0 => ANSWER_BYTES_MAX,
+            0 => RESPONSE_BYTES_MAX,
             bytes => bytes,
         }
     }
@@ -193,14 +193,14 @@ impl Globals {
 
     /// Prompts for a missing password if stdin is a terminal.
     pub(crate) fn ask_password(&mut self) -> Result<(), Failure> {
-        if self.credentials().is_err() && prompt::is_person() {
+        if self.credentials().is_err() && prompt::is_interactive() {
             self.password = Some(prompt::hidden("Password: ")?);
         }
         Ok(())
     }
 
     /// Rejects inconsistent flags.
-    pub(crate) fn checked(&self) -> Result<(), Failure> {
+    pub(crate) fn validate(&self) -> Result<(), Failure> {
         match (&self.cert, &self.key) {
             (Some(_), None) => Err(Failure::bad_arguments("--cert is given without --key")),
             (None, Some(_)) => Err(Failure::bad_arguments("--key is given without --cert")),
@@ -209,7 +209,7 @@ impl Globals {
     }
 
     /// Returns a copy with the endpoints resolved from SRV records, if `--discovery-srv` is set.
-    pub(crate) async fn located(&self) -> Result<Self, Failure> {
+    pub(crate) async fn resolve_endpoints(&self) -> Result<Self, Failure> {
         let mut located = self.clone();
         let Some(domain) = self.discovery_srv.as_ref().filter(|name| !name.is_empty()) else {
             return Ok(located);
@@ -252,7 +252,7 @@ fn trimmed(text: &str) -> Result<String, std::convert::Infallible> {
 }
 
 /// Parses a duration in Go's syntax: `5s`, `1h30m`, `300ms`.
-pub(crate) fn duration(text: &str) -> Result<Duration, NotADuration> {
+pub(crate) fn duration(text: &str) -> Result<Duration, ParseDurationError> {
     store_duration::parse(text)
 }
 

@@ -1,4 +1,4 @@
-//! Output formats, one file each. A format renders an [`Answer`] to bytes or reports that it does not support it. This
+//! Output formats, one file each. A format renders an [`CommandOutput`] to bytes or reports that it does not support it. This
 //! module never contacts a store.
 
 mod fields;
@@ -25,7 +25,7 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 
 /// The result of a command, ready to print.
-pub(crate) enum Answer {
+pub(crate) enum CommandOutput {
     Range(RangeResponse, RangeStyle),
     Put(PutResponse),
     Delete(DeleteRangeResponse),
@@ -68,7 +68,7 @@ pub(crate) struct Done {
     pub(crate) line: Vec<u8>,
 }
 
-impl Answer {
+impl CommandOutput {
     pub(crate) fn done(header: Option<ResponseHeader>, line: impl Into<Vec<u8>>) -> Self {
         let line = line.into();
         Self::Done(Done { header, line })
@@ -120,21 +120,21 @@ impl Printer {
     }
 
     /// Fails if the format does not support this result or stdout cannot be written.
-    pub(crate) fn print(&self, answer: &Answer) -> Result<(), Failure> {
+    pub(crate) fn print(&self, answer: &CommandOutput) -> Result<(), Failure> {
         let unsupported =
             |name| Failure::bad_feature(format!("{name} not supported as output format"));
         let bytes = match self.format {
-            Format::Simple => simple::told(answer, self.hex),
-            Format::Fields => fields::told(answer, self.hex)
+            Format::Simple => simple::render(answer, self.hex),
+            Format::Fields => fields::render(answer, self.hex)
                 .ok_or_else(|| unsupported("fields"))?
                 .into_bytes(),
-            Format::Json => json::told(answer, self.hex).into_bytes(),
-            Format::Protobuf => protobuf::told(answer).ok_or_else(|| unsupported("protobuf"))?,
-            Format::Table => table::told(answer)
+            Format::Json => json::render(answer, self.hex).into_bytes(),
+            Format::Protobuf => protobuf::render(answer).ok_or_else(|| unsupported("protobuf"))?,
+            Format::Table => table::render(answer)
                 .ok_or_else(|| unsupported("table"))?
                 .into_bytes(),
         };
-        if let (Format::Simple, Answer::Health(all)) = (self.format, answer) {
+        if let (Format::Simple, CommandOutput::Health(all)) = (self.format, answer) {
             let ill = all.iter().filter(|health| health.error.is_some());
             ill.for_each(|health| eprintln!("{}", simple::health_text(health)));
         }

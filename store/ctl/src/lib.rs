@@ -6,6 +6,7 @@
 
 mod channel;
 mod child;
+mod cmdline;
 mod command;
 mod connect;
 pub mod doctor;
@@ -18,7 +19,6 @@ mod prompt;
 mod recipe;
 mod secure;
 mod session;
-mod spelling;
 pub mod ui;
 pub mod upgrade;
 mod v2;
@@ -28,9 +28,9 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+pub use crate::cmdline::without_empty_variables;
 pub use crate::command::Command;
 pub use crate::flags::Globals;
-pub use crate::spelling::without_empty_variables;
 pub use crate::v2::declared as declared_v2;
 
 use crate::failure::Failure;
@@ -50,11 +50,11 @@ pub struct Cli {
 }
 
 /// Runs a command line (without the program name) and returns its exit status.
-pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
+pub async fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
     if std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2") {
-        return v2::run(words).await;
+        return v2::run(args).await;
     }
-    let mut cli = match spelling::read::<Cli>(words) {
+    let mut cli = match cmdline::read::<Cli>(args) {
         Ok(cli) => cli,
         Err(error) if error.exit_code() == 0 => error.exit(),
         Err(error) => return Failure::error(store_flags::first_line(&error)).report(),
@@ -73,7 +73,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::Cli;
-    use crate::spelling;
+    use crate::cmdline;
 
     #[test]
     fn the_command_line_is_well_formed() {
@@ -100,8 +100,8 @@ mod tests {
                 r#"invalid argument "5" for "--dial-timeout" flag: time: missing unit in duration "5""#,
             ),
         ] {
-            let words = line.split(' ').map(Into::into);
-            let error = spelling::read::<Cli>(words).map(drop).unwrap_err();
+            let args = line.split(' ').map(Into::into);
+            let error = cmdline::read::<Cli>(args).map(drop).unwrap_err();
             assert_eq!(store_flags::first_line(&error), wanted);
         }
     }

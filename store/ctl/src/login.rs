@@ -8,7 +8,7 @@ use store_proto::etcdserverpb::auth_client::AuthClient;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
 use crate::channel::Connection;
-use crate::connect::LATE;
+use crate::connect::DEADLINE_EXCEEDED;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
@@ -60,7 +60,7 @@ impl Login {
     }
 
     /// Adds the token to the request headers and returns it.
-    pub(crate) fn show(&self, headers: &mut HeaderMap) -> Option<HeaderValue> {
+    pub(crate) fn attach_token(&self, headers: &mut HeaderMap) -> Option<HeaderValue> {
         let token = self.token().clone()?;
         headers.insert("token", token.clone());
         Some(token)
@@ -87,10 +87,9 @@ impl Login {
         let token = match answer {
             Ok(answer) => Some(answer.into_inner().token),
             Err(status) if status.message() == NOT_ENABLED => None,
-            Err(status) if status.message() == LATE => {
-                return Err(
-                    Failure::bad_connection(LATE).hint("no member responded to the login request")
-                );
+            Err(status) if status.message() == DEADLINE_EXCEEDED => {
+                return Err(Failure::bad_connection(DEADLINE_EXCEEDED)
+                    .hint("no member responded to the login request"));
             }
             Err(status) => return Err(Failure::bad_connection(status.message())),
         };

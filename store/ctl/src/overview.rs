@@ -24,16 +24,16 @@ use self::routes::Routes;
 use self::screen::{Screen, write};
 use self::services::Services;
 use self::view::View;
+use crate::cmdline;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::spelling;
 
 /// Members, alarms and leases cannot be watched, so they are polled.
-const ASKED_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Output flags.
 #[derive(Clone, Debug, Args)]
-struct Shown {
+struct OutputArgs {
     /// Print JSON: a list, or with --watch an object for each change
     #[arg(long)]
     json: bool,
@@ -66,7 +66,7 @@ pub struct ServicesCli {
     #[arg(long, value_name = "LAYOUTS", value_delimiter = ',', default_values = ["native", "registrator"])]
     layout: Vec<String>,
     #[command(flatten)]
-    shown: Shown,
+    shown: OutputArgs,
 }
 
 /// The command line of `muster routes`.
@@ -88,7 +88,7 @@ pub struct RoutesCli {
     #[arg(long, value_name = "PATH", default_value = "/services")]
     prefix: String,
     #[command(flatten)]
-    shown: Shown,
+    shown: OutputArgs,
 }
 
 /// The command line of `muster agents`.
@@ -107,7 +107,7 @@ pub struct AgentsCli {
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
     #[command(flatten)]
-    shown: Shown,
+    shown: OutputArgs,
 }
 
 /// The command line of `muster status`.
@@ -124,12 +124,12 @@ pub struct AgentsCli {
 )]
 pub struct StatusCli {
     #[command(flatten)]
-    shown: Shown,
+    shown: OutputArgs,
 }
 
 /// Runs `muster services`. The arguments exclude the program name.
-pub async fn services(words: Vec<std::ffi::OsString>) -> ExitCode {
-    let cli = match parsed::<ServicesCli>(words) {
+pub async fn services(args: Vec<std::ffi::OsString>) -> ExitCode {
+    let cli = match parsed::<ServicesCli>(args) {
         Ok(cli) => cli,
         Err(status) => return status,
     };
@@ -150,8 +150,8 @@ pub async fn services(words: Vec<std::ffi::OsString>) -> ExitCode {
 }
 
 /// Runs `muster routes`.
-pub async fn routes(words: Vec<std::ffi::OsString>) -> ExitCode {
-    match parsed::<RoutesCli>(words) {
+pub async fn routes(args: Vec<std::ffi::OsString>) -> ExitCode {
+    match parsed::<RoutesCli>(args) {
         Ok(cli) => {
             let view = Routes {
                 prefix: cli.prefix,
@@ -164,27 +164,27 @@ pub async fn routes(words: Vec<std::ffi::OsString>) -> ExitCode {
 }
 
 /// Runs `muster agents`.
-pub async fn agents(words: Vec<std::ffi::OsString>) -> ExitCode {
-    match parsed::<AgentsCli>(words) {
+pub async fn agents(args: Vec<std::ffi::OsString>) -> ExitCode {
+    match parsed::<AgentsCli>(args) {
         Ok(cli) => ended(keys(&Agents { nodes: cli.nodes }, cli.shown).await),
         Err(status) => status,
     }
 }
 
 /// Runs `muster status`.
-pub async fn status(words: Vec<std::ffi::OsString>) -> ExitCode {
-    match parsed::<StatusCli>(words) {
+pub async fn status(args: Vec<std::ffi::OsString>) -> ExitCode {
+    match parsed::<StatusCli>(args) {
         Ok(cli) => match store(cli.shown).await {
             Ok(true) => ExitCode::SUCCESS,
-            Ok(false) => Failure::told().report(),
+            Ok(false) => Failure::already_reported().report(),
             Err(failure) => failure.report(),
         },
         Err(status) => status,
     }
 }
 
-fn parsed<P: Parser>(words: Vec<std::ffi::OsString>) -> Result<P, ExitCode> {
-    spelling::read::<P>(words).map_err(|error| {
+fn parsed<P: Parser>(args: Vec<std::ffi::OsString>) -> Result<P, ExitCode> {
+    cmdline::read::<P>(args).map_err(|error| {
         // clap reports `--help` as an error too, and picks the right stream and exit status.
         let _ = error.print();
         ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1))
@@ -198,18 +198,18 @@ fn ended(shown: Result<(), Failure>) -> ExitCode {
     }
 }
 
-impl Shown {
+impl OutputArgs {
     async fn ready(self) -> Result<(Globals, Screen, bool), Failure> {
         let mut globals = self.globals;
         globals.ask_password()?;
-        globals.checked()?;
-        let globals = globals.located().await?;
+        globals.validate()?;
+        let globals = globals.resolve_endpoints().await?;
         let json = self.json || globals.write_out == "json";
         Ok((globals, Screen::new(json, self.watch), self.watch))
     }
 }
 
-async fn keys<V: View>(view: &V, shown: Shown) -> Result<(), Failure> {
+async fn keys<V: View>(view: &V, shown: OutputArgs) -> Result<(), Failure> {
     let (globals, screen, watch) = shown.ready().await?;
     if watch {
         follow::live(view, &globals, screen).await
@@ -219,30 +219,30 @@ async fn keys<V: View>(view: &V, shown: Shown) -> Result<(), Failure> {
 }
 
 /// Prints the cluster status and returns whether the cluster is healthy.
-async fn store(shown: Shown) -> Result<bool, Failure> {
+async fn store(shown: OutputArgs) -> Result<bool, Failure> {
     let (globals, screen, watch) = shown.ready().await?;
-    let picture = survey::picture(&globals).await?;
+    let cluster_status = survey::cluster_status(&globals).await?;
     if !watch {
         match screen.is_json() {
-            true => write(&format!("{}\n", picture.json()))?,
-            false => screen.page(|style| picture.page(style))?,
+            true => write(&format!("{}\n", cluster_status.json()))?,
+            false => screen.page(|style| cluster_status.page(style))?,
         }
-        return Ok(picture.is_well());
+        return Ok(cluster_status.is_healthy());
     }
     let mut facts = std::collections::BTreeMap::new();
-    let mut asked = Ok(picture);
+    let mut asked = Ok(cluster_status);
     loop {
         let now = match &asked {
-            Ok(picture) => picture.facts(),
-            Err(failure) => [("store".to_owned(), Failure::whole(failure))].into(),
+            Ok(cluster_status) => cluster_status.facts(),
+            Err(failure) => [("store".to_owned(), Failure::one_line(failure))].into(),
         };
         if screen.is_live() {
             screen.page(|style| match &asked {
-                Ok(picture) => picture.page(style),
-                Err(failure) => format!("{}\n", failure.whole()),
+                Ok(cluster_status) => cluster_status.page(style),
+                Err(failure) => format!("{}\n", failure.one_line()),
             })?;
         } else {
-            for (what, was, is) in status::news(&facts, &now) {
+            for (what, was, is) in status::changed_facts(&facts, &now) {
                 let line = match screen.is_json() {
                     true => json!({ "what": what, "was": was, "is": is }).to_string(),
                     false => format!(
@@ -255,8 +255,8 @@ async fn store(shown: Shown) -> Result<bool, Failure> {
             }
         }
         facts = now;
-        tokio::time::sleep(ASKED_EVERY).await;
-        asked = survey::picture(&globals).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        asked = survey::cluster_status(&globals).await;
     }
 }
 

@@ -1,12 +1,12 @@
-//! Building blocks of the recipes: retries across leader changes and restarts (`link.rs`), request builders (`ask.rs`),
-//! watching a range (`follow.rs`), and the wait queue of locks and elections (`line.rs`). The decision logic is in
+//! Building blocks of the recipes: retries across leader changes and restarts (`link.rs`), request builders (`ops.rs`),
+//! watching a range (`follow.rs`), and the wait queue of locks and elections (`waiter.rs`). The decision logic is in
 //! `store-recipes`.
 
-pub(crate) mod ask;
 pub(crate) mod follow;
 pub(crate) mod instances;
-pub(crate) mod line;
 pub(crate) mod link;
+pub(crate) mod ops;
+pub(crate) mod waiter;
 
 use crate::failure::Failure;
 use crate::format::{Format, Printer};
@@ -27,7 +27,7 @@ pub(crate) fn as_json(printer: &Printer) -> Result<bool, Failure> {
 }
 
 /// Writes a line to stdout and flushes.
-pub(crate) fn say(line: impl std::fmt::Display) -> Result<(), Failure> {
+pub(crate) fn print_line(line: impl std::fmt::Display) -> Result<(), Failure> {
     use std::io::Write as _;
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}")
@@ -42,11 +42,11 @@ pub(crate) fn host() -> String {
 }
 
 /// Identifies this process as `host:pid`.
-pub(crate) fn myself() -> String {
+pub(crate) fn client_id() -> String {
     format!("{}:{}", host(), std::process::id())
 }
 
-pub(crate) fn checked_ttl(ttl_seconds: i64) -> Result<(), Failure> {
+pub(crate) fn validate_ttl(ttl_seconds: i64) -> Result<(), Failure> {
     if ttl_seconds < 1 {
         let line = format!("invalid --ttl {ttl_seconds}: expected a number of seconds above 0");
         return Err(Failure::bad_arguments(line));

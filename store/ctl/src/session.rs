@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::recipe::link::{Link, Patience, backoff};
+use crate::recipe::link::{Link, Retry, backoff};
 
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -35,7 +35,7 @@ impl Session {
             id: 0,
         };
         // Safe to retry: a lease whose response was lost simply expires.
-        let granting = link.ask(Patience::Short, |connection| async move {
+        let granting = link.call(Retry::Short, |connection| async move {
             LeaseClient::new(connection).lease_grant(request).await
         });
         let lease = granting.await?;

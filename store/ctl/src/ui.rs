@@ -23,10 +23,10 @@ use tokio::net::TcpListener;
 
 use self::forward::Members;
 use self::gate::Gate;
+use crate::cmdline;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::spelling;
 
 /// Pause after a failed accept, so that closing connections can free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -59,8 +59,8 @@ pub fn declared() -> clap::Command {
 }
 
 /// Serves until the process is stopped. The arguments exclude the program name.
-pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
-    let args = match spelling::read::<Args>(words) {
+pub async fn run(argv: Vec<std::ffi::OsString>) -> ExitCode {
+    let args = match cmdline::read::<Args>(argv) {
         Ok(args) => args,
         Err(error) => error.exit(),
     };
@@ -73,8 +73,8 @@ pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
 async fn serve(args: Args) -> Result<Infallible, Failure> {
     let mut globals = args.globals;
     globals.ask_password()?;
-    globals.checked()?;
-    let globals = globals.located().await?;
+    globals.validate()?;
+    let globals = globals.resolve_endpoints().await?;
     let listener = listen(args.listen).await?;
     let address = listener
         .local_addr()
@@ -122,12 +122,12 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
     })
 }
 
-type Answer = Response<Either<Full<Bytes>, Incoming>>;
+type PageResponse = Response<Either<Full<Bytes>, Incoming>>;
 
-async fn answer(gate: &Gate, members: &Members, request: Request<Incoming>) -> Answer {
+async fn answer(gate: &Gate, members: &Members, request: Request<Incoming>) -> PageResponse {
     let cookie = match gate.admits(&request) {
         Ok(cookie) => cookie,
-        Err(refused) => return told(StatusCode::FORBIDDEN, refused.said()),
+        Err(refused) => return text_response(StatusCode::FORBIDDEN, refused.message()),
     };
     let path = request.uri().path();
     if path == "/" || store_ui::is_for(path) {
@@ -143,11 +143,11 @@ async fn answer(gate: &Gate, members: &Members, request: Request<Incoming>) -> A
     }
     match members.ask(request).await {
         Ok(response) => response.map(Either::Right),
-        Err((status, why)) => told(status, &why),
+        Err((status, why)) => text_response(status, &why),
     }
 }
 
-fn told(status: StatusCode, line: &str) -> Answer {
+fn text_response(status: StatusCode, line: &str) -> PageResponse {
     let mut response = Response::new(Either::Left(Full::new(format!("{line}\n").into())));
     *response.status_mut() = status;
     let kind = HeaderValue::from_static("text/plain; charset=utf-8");

@@ -5,11 +5,11 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser};
 
+use crate::cmdline;
 use crate::doctor::finding::Finding;
-use crate::doctor::members::{self, Examined};
+use crate::doctor::members::{self, MemberProbe};
 use crate::doctor::{self, page};
 use crate::flags::Globals;
-use crate::spelling;
 
 /// This program's version, the default target.
 const OWN: &str = env!("CARGO_PKG_VERSION");
@@ -48,20 +48,20 @@ pub fn declared() -> clap::Command {
 }
 
 /// Runs the checks, prints the findings and returns the exit status. The arguments exclude the program name.
-pub async fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
-    let mut args = match spelling::read::<Args>(words) {
+pub async fn run(argv: Vec<std::ffi::OsString>) -> ExitCode {
+    let mut args = match cmdline::read::<Args>(argv) {
         Ok(args) => args,
         Err(error) => error.exit(),
     };
-    let examined = match doctor::located(&mut args.globals).await {
+    let examined = match doctor::resolve_endpoints(&mut args.globals).await {
         Ok(()) => doctor::examined(&args.globals).await,
-        Err(failure) => Err(Finding::wrong("store", failure.whole(), "")),
+        Err(failure) => Err(Finding::wrong("store", failure.one_line(), "")),
     };
     let found = match examined {
-        Ok(all) => judge(&all, args.to),
+        Ok(all) => evaluate(&all, args.to),
         Err(finding) => vec![finding],
     };
-    doctor::told(&found, args.json)
+    doctor::print_findings(&found, args.json)
 }
 
 /// Major, minor and patch number.
@@ -92,7 +92,7 @@ fn version(text: &str) -> Result<Version, String> {
 }
 
 /// Reads a member's muster version from its metrics.
-fn of_member(one: &Examined) -> Option<Version> {
+fn of_member(one: &MemberProbe) -> Option<Version> {
     version(page::label(
         &one.metrics.as_ref()?.text,
         "muster_build_info",
@@ -101,13 +101,13 @@ fn of_member(one: &Examined) -> Option<Version> {
     .ok()
 }
 
-fn judge(all: &[Examined], to: Version) -> Vec<Finding> {
-    let mut found = members::well(all);
-    found.push(room(all));
+fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
+    let mut found = members::health_findings(all);
+    found.push(quorum_margin(all));
     found.extend(
         all.iter()
             .filter(|one| one.status.is_ok())
-            .map(|one| judge_one(one, to)),
+            .map(|one| evaluate_member(one, to)),
     );
     let known: std::collections::BTreeSet<Version> = all.iter().filter_map(of_member).collect();
     if known.len() > 1 {
@@ -128,9 +128,9 @@ fn judge(all: &[Examined], to: Version) -> Vec<Finding> {
 }
 
 /// Checks that the cluster keeps its quorum while one member is down.
-fn room(all: &[Examined]) -> Finding {
-    const WHAT: &str = "majority";
-    let voters: Vec<&Examined> = all.iter().filter(|one| !one.learner).collect();
+fn quorum_margin(all: &[MemberProbe]) -> Finding {
+    const CHECK: &str = "majority";
+    let voters: Vec<&MemberProbe> = all.iter().filter(|one| !one.learner).collect();
     let well = voters.iter().filter(|one| one.status.is_ok()).count();
     let needed = voters.len() / 2 + 1;
     let detail = format!(
@@ -138,19 +138,19 @@ fn room(all: &[Examined]) -> Finding {
         voters.len()
     );
     if well > needed {
-        Finding::fine(WHAT, format!("{detail}: one can be stopped"))
+        Finding::fine(CHECK, format!("{detail}: one can be stopped"))
     } else if voters.len() < 3 {
         let advice = "with fewer than three voters the cluster is unavailable while one restarts: plan for a few \
                       seconds of downtime, or add members";
-        Finding::warning(WHAT, detail, advice)
+        Finding::warning(CHECK, detail, advice)
     } else {
         let advice = "restore the missing member first";
-        Finding::wrong(WHAT, format!("{detail}: none can be stopped"), advice)
+        Finding::wrong(CHECK, format!("{detail}: none can be stopped"), advice)
     }
 }
 
-fn judge_one(one: &Examined, to: Version) -> Finding {
-    const WHAT: &str = "version";
+fn evaluate_member(one: &MemberProbe, to: Version) -> Finding {
+    const CHECK: &str = "version";
     let Some(has) = of_member(one) else {
         let detail = format!(
             "{} at {} does not report a muster version",
@@ -165,25 +165,25 @@ fn judge_one(one: &Examined, to: Version) -> Finding {
                  `muster ctl make-mirror`"
             }
         };
-        return Finding::wrong(WHAT, detail, advice);
+        return Finding::wrong(CHECK, detail, advice);
     };
     let detail = format!("{} at {}: {has} to {to}", one.name, one.endpoint);
     if !has.is_near(to) {
         let advice = "go through the intermediate versions, one minor version at a time";
-        Finding::wrong(WHAT, detail, advice)
+        Finding::wrong(CHECK, detail, advice)
     } else if (has.0, has.1) > (to.0, to.1) {
         let advice = "this is a downgrade: take a snapshot first, and make sure that no feature of the newer \
                       version is in use";
-        Finding::warning(WHAT, detail, advice)
+        Finding::warning(CHECK, detail, advice)
     } else {
-        Finding::fine(WHAT, detail)
+        Finding::fine(CHECK, detail)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::doctor::finding::Severity;
     use crate::doctor::members::tests::examined;
 
     #[test]
@@ -210,7 +210,7 @@ mod tests {
         }
     }
 
-    fn member(name: &str, version: &str) -> Examined {
+    fn member(name: &str, version: &str) -> MemberProbe {
         let mut one = examined(1, "3.7.0");
         one.name = name.to_owned();
         if let Some(page) = one.metrics.as_mut() {
@@ -219,32 +219,35 @@ mod tests {
         one
     }
 
-    fn worst(all: &[Examined], to: &str) -> State {
-        let found = judge(all, version(to).unwrap());
+    fn worst(all: &[MemberProbe], to: &str) -> Severity {
+        let found = evaluate(all, version(to).unwrap());
         found.iter().map(|one| one.state).max().unwrap()
     }
 
     #[test]
     fn three_members_go_up_one_minor_number_and_no_more() {
         let three = |version: &str| ["a", "b", "c"].map(|name| member(name, version));
-        assert_eq!(worst(&three("0.1.0"), "0.1.0"), State::Fine);
-        assert_eq!(worst(&three("0.1.0"), "0.1.7"), State::Fine);
-        assert_eq!(worst(&three("0.1.0"), "0.2.0"), State::Fine);
-        assert_eq!(worst(&three("0.2.0"), "0.1.0"), State::Warning);
-        assert_eq!(worst(&three("0.1.0"), "0.3.0"), State::Wrong);
-        assert_eq!(worst(&three("not one"), "0.1.0"), State::Wrong);
+        assert_eq!(worst(&three("0.1.0"), "0.1.0"), Severity::Fine);
+        assert_eq!(worst(&three("0.1.0"), "0.1.7"), Severity::Fine);
+        assert_eq!(worst(&three("0.1.0"), "0.2.0"), Severity::Fine);
+        assert_eq!(worst(&three("0.2.0"), "0.1.0"), Severity::Warning);
+        assert_eq!(worst(&three("0.1.0"), "0.3.0"), Severity::Wrong);
+        assert_eq!(worst(&three("not one"), "0.1.0"), Severity::Wrong);
         let mut mixed = three("0.1.0");
         mixed[0] = member("a", "0.2.0");
-        assert_eq!(worst(&mixed, "0.2.0"), State::Fine);
-        assert_eq!(worst(&mixed, "0.1.1"), State::Warning);
+        assert_eq!(worst(&mixed, "0.2.0"), Severity::Fine);
+        assert_eq!(worst(&mixed, "0.1.1"), Severity::Warning);
     }
 
     #[test]
     fn one_must_be_able_to_be_away() {
         let mut three = ["a", "b", "c"].map(|name| member(name, "0.1.0"));
         three[1].status = Err("it does not answer".to_owned());
-        assert_eq!(worst(&three, "0.1.0"), State::Wrong);
-        assert_eq!(room(&three).state, State::Wrong);
-        assert_eq!(room(&[member("a", "0.1.0")]).state, State::Warning);
+        assert_eq!(worst(&three, "0.1.0"), Severity::Wrong);
+        assert_eq!(quorum_margin(&three).state, Severity::Wrong);
+        assert_eq!(
+            quorum_margin(&[member("a", "0.1.0")]).state,
+            Severity::Warning
+        );
     }
 }

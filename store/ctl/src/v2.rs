@@ -1,12 +1,12 @@
 //! The commands for `ETCDCTL_API=2`, with the output and exit statuses of etcdctl 3.4. `client.rs` sends requests and
-//! `output.rs` prints. `keys.rs`, `watching.rs`, `cluster.rs` and `people.rs` implement the commands for keys, watches,
+//! `output.rs` prints. `keys.rs`, `watching.rs`, `cluster.rs` and `auth.rs` implement the commands for keys, watches,
 //! members, and users and roles.
 
+mod auth;
 mod client;
 mod cluster;
 mod keys;
 mod output;
-mod people;
 mod watching;
 
 use std::ffi::OsString;
@@ -23,7 +23,7 @@ use self::client::Client;
 use self::output::Output;
 use crate::failure::Failure;
 use crate::flags::{duration, go_bool};
-use crate::{child, prompt, spelling};
+use crate::{child, cmdline, prompt};
 
 /// The current client port and that of etcd 0.4.
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
@@ -130,13 +130,13 @@ enum Command {
     Backup(store_utl::Backup),
     /// Manage users
     #[command(subcommand)]
-    User(people::User),
+    User(auth::User),
     /// Manage roles
     #[command(subcommand)]
-    Role(people::Role),
+    Role(auth::Role),
     /// Enable or disable authentication
     #[command(subcommand)]
-    Auth(people::Auth),
+    Auth(auth::Auth),
 }
 
 /// Returns the clap definition of the v2 command line.
@@ -146,17 +146,17 @@ pub fn declared() -> clap::Command {
 }
 
 /// Runs a command line and returns its exit status.
-pub(crate) async fn run(words: Vec<OsString>) -> ExitCode {
-    let words = std::iter::once("etcdctl".into()).chain(words);
+pub(crate) async fn run(args: Vec<OsString>) -> ExitCode {
+    let args = std::iter::once("etcdctl".into()).chain(args);
     // If a flag is repeated, the last value wins.
     let program = Cli::command().args_override_self(true);
-    let mut program = spelling::without_empty_variables(program);
-    let read = program.try_get_matches_from_mut(words);
+    let mut program = cmdline::without_empty_variables(program);
+    let read = program.try_get_matches_from_mut(args);
     let read = read.and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches));
     let cli = match read {
         Ok(cli) => cli,
         Err(error) if error.exit_code() == 0 => error.exit(),
-        Err(error) => return misread(&error).report(),
+        Err(error) => return usage_error(&error).report(),
     };
     match perform(cli).await {
         Ok(()) => ExitCode::SUCCESS,
@@ -165,14 +165,14 @@ pub(crate) async fn run(words: Vec<OsString>) -> ExitCode {
 }
 
 /// Reports a parse error as etcdctl does. A command family without a subcommand prints its help.
-fn misread(error: &clap::Error) -> Failure {
+fn usage_error(error: &clap::Error) -> Failure {
     match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
         (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, _) => {
             print!("{error}");
-            Failure::told().ending(Exit::Done)
+            Failure::already_reported().with_exit(Exit::Done)
         }
         (_, Some(ContextValue::String(word))) => {
-            refused(format_args!("No help topic for '{word}'")).ending(Exit::InvalidInput)
+            refused(format_args!("No help topic for '{word}'")).with_exit(Exit::InvalidInput)
         }
         _ => Failure::error(store_flags::first_line(error)),
     }
@@ -209,7 +209,7 @@ async fn perform(cli: Cli) -> Result<(), Failure> {
 /// Prints an error for which etcdctl omits the `Error:` prefix.
 fn refused(line: impl std::fmt::Display) -> Failure {
     eprintln!("{line}");
-    Failure::told()
+    Failure::already_reported()
 }
 
 /// Runs `work` until it finishes or the process is interrupted.

@@ -27,10 +27,10 @@ use tonic::{Code, Request, Status};
 /// etcd's prefix for discovery keys.
 const PREFIX: &str = "/_etcd/registry";
 /// Initial retry delay. It doubles up to the maximum below.
-pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(250);
-pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(8);
+pub(crate) const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
+pub(crate) const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
 /// The member list is also polled at this interval, so that a lost watch cannot block discovery forever.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(10);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// 1,000: far above any cluster; a larger number is a mistake.
 pub(crate) const SIZE_MAX: usize = 1000;
 
@@ -109,27 +109,27 @@ impl RegistryError {
 }
 
 /// The error of one attempt, classified by whether a retry may help.
-enum Trouble {
-    Passing(String),
-    Lasting(RegistryError),
+enum AttemptError {
+    Transient(String),
+    Permanent(RegistryError),
 }
 
-impl From<Status> for Trouble {
+impl From<Status> for AttemptError {
     fn from(status: Status) -> Self {
         let text = status.message().to_owned();
         match status.code() {
             Code::Unauthenticated
             | Code::PermissionDenied
             | Code::InvalidArgument
-            | Code::FailedPrecondition => Self::Lasting(RegistryError::Refused(text)),
-            _ => Self::Passing(text),
+            | Code::FailedPrecondition => Self::Permanent(RegistryError::Refused(text)),
+            _ => Self::Transient(text),
         }
     }
 }
 
-impl From<RegistryError> for Trouble {
+impl From<RegistryError> for AttemptError {
     fn from(error: RegistryError) -> Self {
-        Self::Lasting(error)
+        Self::Permanent(error)
     }
 }
 
@@ -147,36 +147,36 @@ impl Registry {
     pub async fn join(
         &self,
         newcomer: &Newcomer,
-        mut say: impl FnMut(&str),
+        mut report: impl FnMut(&str),
     ) -> Result<String, RegistryError> {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = RETRY_DELAY_MIN;
         loop {
-            match self.try_to_join(newcomer, &mut say).await {
+            match self.try_to_join(newcomer, &mut report).await {
                 Ok(cluster) => return Ok(cluster),
-                Err(Trouble::Lasting(error)) => return Err(error),
-                Err(Trouble::Passing(why)) => say(&format!("{why}; trying again")),
+                Err(AttemptError::Permanent(error)) => return Err(error),
+                Err(AttemptError::Transient(why)) => report(&format!("{why}; trying again")),
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(RETRY_DELAY_MAX);
         }
     }
 
     async fn try_to_join(
         &self,
         newcomer: &Newcomer,
-        say: &mut impl FnMut(&str),
-    ) -> Result<String, Trouble> {
+        report: &mut impl FnMut(&str),
+    ) -> Result<String, AttemptError> {
         let calls = self.connect().await?;
         let size = self.size(&calls).await?;
         let (found, _) = self.members(&calls).await?;
-        if admitted(&found, size, newcomer, &self.token)? == Standing::Unknown {
+        if admitted(&found, size, newcomer, &self.token)? == RegistrationState::Unknown {
             let request = PutRequest {
                 key: format!("{}{:x}", self.members_prefix(), newcomer.id).into(),
                 value: newcomer.entry.clone().into(),
                 ..PutRequest::default()
             };
             let mut client = KvClient::new(calls.channel.clone());
-            self.in_time(client.put(calls.with(request)?)).await?;
+            self.with_timeout(client.put(calls.with(request)?)).await?;
         }
         loop {
             let (found, revision) = self.members(&calls).await?;
@@ -186,7 +186,7 @@ impl Registry {
                     found.into_iter().take(size).map(|one| one.entry).collect();
                 return Ok(entries.join(","));
             }
-            say(&format!(
+            report(&format!(
                 "{} of {size} members have registered",
                 found.len()
             ));
@@ -195,7 +195,7 @@ impl Registry {
     }
 
     /// Waits until another member registers or the poll interval passes.
-    async fn wait(&self, calls: &Calls, start_revision: i64) -> Result<(), Trouble> {
+    async fn wait(&self, calls: &Connection, start_revision: i64) -> Result<(), AttemptError> {
         let key = self.members_prefix();
         let create = WatchCreateRequest {
             range_end: end_of(&key).into(),
@@ -219,10 +219,10 @@ impl Registry {
             Ok(())
         };
         // Safe to cancel: the caller reads the list again.
-        timeout(LOOK_AGAIN, watched).await.unwrap_or(Ok(()))
+        timeout(POLL_INTERVAL, watched).await.unwrap_or(Ok(()))
     }
 
-    async fn size(&self, calls: &Calls) -> Result<usize, Trouble> {
+    async fn size(&self, calls: &Connection) -> Result<usize, AttemptError> {
         let key = self.size_key();
         let answer = self.range(calls, key.clone(), Vec::new()).await?;
         let Some(pair) = answer.kvs.first() else {
@@ -236,7 +236,7 @@ impl Registry {
     }
 
     /// Returns the members in registration order, and the store revision.
-    async fn members(&self, calls: &Calls) -> Result<(Vec<Newcomer>, i64), Trouble> {
+    async fn members(&self, calls: &Connection) -> Result<(Vec<Newcomer>, i64), AttemptError> {
         let prefix = self.members_prefix();
         let answer = self.range(calls, prefix.clone(), end_of(&prefix)).await?;
         let revision = answer.header.map_or(0, |header| header.revision);
@@ -256,36 +256,36 @@ impl Registry {
 
     async fn range(
         &self,
-        calls: &Calls,
+        calls: &Connection,
         key: String,
         range_end: Vec<u8>,
-    ) -> Result<RangeResponse, Trouble> {
+    ) -> Result<RangeResponse, AttemptError> {
         let request = RangeRequest {
             key: key.into(),
             range_end: range_end.into(),
             ..RangeRequest::default()
         };
         let mut client = KvClient::new(calls.channel.clone());
-        self.in_time(client.range(calls.with(request)?)).await
+        self.with_timeout(client.range(calls.with(request)?)).await
     }
 
-    async fn in_time<T>(
+    async fn with_timeout<T>(
         &self,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, AttemptError> {
         // Safe to cancel: all requests are idempotent.
         match timeout(self.request_timeout, call).await {
             Ok(answer) => Ok(answer?.into_inner()),
-            Err(_) => Err(Trouble::Passing("request timed out".to_owned())),
+            Err(_) => Err(AttemptError::Transient("request timed out".to_owned())),
         }
     }
 
-    async fn connect(&self) -> Result<Calls, Trouble> {
+    async fn connect(&self) -> Result<Connection, AttemptError> {
         let mut why = String::from("no endpoint given");
         for url in &self.endpoints {
             match self.channel(url).await? {
                 Ok(channel) => {
-                    let mut calls = Calls {
+                    let mut calls = Connection {
                         channel,
                         token: None,
                     };
@@ -295,15 +295,15 @@ impl Registry {
                             password: password.clone(),
                         };
                         let mut client = AuthClient::new(calls.channel.clone());
-                        let answer = self.in_time(client.authenticate(request)).await?;
+                        let answer = self.with_timeout(client.authenticate(request)).await?;
                         calls.token = Some(answer.token);
                     }
                     return Ok(calls);
                 }
-                Err(error) => why = format!("{url} cannot be reached: {}", innermost(&error)),
+                Err(error) => why = format!("{url} cannot be reached: {}", root_cause(&error)),
             }
         }
-        Err(Trouble::Passing(why))
+        Err(AttemptError::Transient(why))
     }
 
     async fn channel(
@@ -341,18 +341,20 @@ impl Registry {
 }
 
 /// A connection to the discovery cluster.
-struct Calls {
+struct Connection {
     channel: Channel,
     token: Option<String>,
 }
 
-impl Calls {
+impl Connection {
     /// Builds a request with the auth token.
-    fn with<M>(&self, message: M) -> Result<Request<M>, Trouble> {
+    fn with<M>(&self, message: M) -> Result<Request<M>, AttemptError> {
         let mut request = Request::new(message);
         if let Some(token) = &self.token {
             let token = token.parse().map_err(|_| {
-                Trouble::Passing("the discovery cluster returned an invalid auth token".to_owned())
+                AttemptError::Transient(
+                    "the discovery cluster returned an invalid auth token".to_owned(),
+                )
             })?;
             request.metadata_mut().insert("token", token);
         }
@@ -362,7 +364,7 @@ impl Calls {
 
 /// Whether a member is already registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum RegistrationState {
     Member,
     Unknown,
 }
@@ -373,15 +375,15 @@ pub(crate) fn admitted(
     size: usize,
     newcomer: &Newcomer,
     token: &str,
-) -> Result<Standing, RegistryError> {
+) -> Result<RegistrationState, RegistryError> {
     let at = found.iter().position(|other| other.id == newcomer.id);
     match at {
         Some(at) if found[at].entry != newcomer.entry => Err(RegistryError::Registered {
             id: newcomer.id,
             found: found[at].entry.clone(),
         }),
-        Some(at) if at < size => Ok(Standing::Member),
-        None if found.len() < size => Ok(Standing::Unknown),
+        Some(at) if at < size => Ok(RegistrationState::Member),
+        None if found.len() < size => Ok(RegistrationState::Unknown),
         _ => Err(RegistryError::Full {
             token: token.to_owned(),
             size,
@@ -398,7 +400,7 @@ fn end_of(prefix: &str) -> Vec<u8> {
     end
 }
 
-fn innermost(error: &dyn Error) -> String {
+fn root_cause(error: &dyn Error) -> String {
     let mut inner = error;
     while let Some(cause) = inner.source() {
         inner = cause;
@@ -421,8 +423,11 @@ mod tests {
     fn the_first_ones_are_the_members() {
         let three = [newcomer(1, "a"), newcomer(2, "b"), newcomer(3, "c")];
         let judge = |size, newcomer: &Newcomer| admitted(&three, size, newcomer, "t");
-        assert_eq!(judge(3, &three[2]).unwrap(), Standing::Member);
-        assert_eq!(judge(4, &newcomer(4, "d")).unwrap(), Standing::Unknown);
+        assert_eq!(judge(3, &three[2]).unwrap(), RegistrationState::Member);
+        assert_eq!(
+            judge(4, &newcomer(4, "d")).unwrap(),
+            RegistrationState::Unknown
+        );
         for (size, newcomer, said) in [
             (
                 3,

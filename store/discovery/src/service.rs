@@ -18,17 +18,18 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use crate::registry::{
-    FIRST_PAUSE, LONGEST_PAUSE, LOOK_AGAIN, Newcomer, RegistryError, SIZE_MAX, Standing, admitted,
+    Newcomer, POLL_INTERVAL, RETRY_DELAY_MAX, RETRY_DELAY_MIN, RegistrationState, RegistryError,
+    SIZE_MAX, admitted,
 };
 
 /// 1 MiB: a response lists at most a thousand members with their URLs.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Covers connecting and one request, but not the wait for other members.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// etcd's error code for "key not found".
 const NOT_FOUND: u64 = 100;
 /// etcd's error code for "key already exists".
-const THERE_ALREADY: u64 = 105;
+const ALREADY_EXISTS: u64 = 105;
 
 /// A v2 discovery service.
 #[derive(Clone)]
@@ -77,20 +78,20 @@ impl ServiceError {
 }
 
 /// The error of one attempt, classified by whether a retry may help.
-enum Trouble {
-    Passing(String),
-    Lasting(ServiceError),
+enum AttemptError {
+    Transient(String),
+    Permanent(ServiceError),
 }
 
-impl From<ServiceError> for Trouble {
+impl From<ServiceError> for AttemptError {
     fn from(error: ServiceError) -> Self {
-        Self::Lasting(error)
+        Self::Permanent(error)
     }
 }
 
-impl From<RegistryError> for Trouble {
+impl From<RegistryError> for AttemptError {
     fn from(error: RegistryError) -> Self {
-        Self::Lasting(error.into())
+        Self::Permanent(error.into())
     }
 }
 
@@ -134,28 +135,28 @@ impl Service {
     pub async fn join(
         &self,
         newcomer: &Newcomer,
-        mut say: impl FnMut(&str),
+        mut report: impl FnMut(&str),
     ) -> Result<String, ServiceError> {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = RETRY_DELAY_MIN;
         loop {
-            match self.try_to_join(newcomer, &mut say).await {
+            match self.try_to_join(newcomer, &mut report).await {
                 Ok(cluster) => return Ok(cluster),
-                Err(Trouble::Lasting(error)) => return Err(error),
-                Err(Trouble::Passing(why)) => say(&format!("{why}; trying again")),
+                Err(AttemptError::Permanent(error)) => return Err(error),
+                Err(AttemptError::Transient(why)) => report(&format!("{why}; trying again")),
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(RETRY_DELAY_MAX);
         }
     }
 
     async fn try_to_join(
         &self,
         newcomer: &Newcomer,
-        say: &mut impl FnMut(&str),
-    ) -> Result<String, Trouble> {
+        report: &mut impl FnMut(&str),
+    ) -> Result<String, AttemptError> {
         let size = self.size().await?;
         let (found, _) = self.members().await?;
-        if admitted(&found, size, newcomer, &self.url)? == Standing::Unknown {
+        if admitted(&found, size, newcomer, &self.url)? == RegistrationState::Unknown {
             self.add(newcomer).await?;
         }
         loop {
@@ -165,22 +166,22 @@ impl Service {
                 let entries = found.into_iter().take(size).map(|one| one.entry);
                 return Ok(entries.collect::<Vec<_>>().join(","));
             }
-            say(&format!(
+            report(&format!(
                 "{} of {size} members have registered",
                 found.len()
             ));
             let wait = format!("?wait=true&recursive=true&waitIndex={}", index + 1);
             // Safe to cancel. The response is ignored, because the list is read again.
-            let waited = timeout(LOOK_AGAIN, self.ask(Method::GET, &wait, String::new()));
+            let waited = timeout(POLL_INTERVAL, self.ask(Method::GET, &wait, String::new()));
             if let Ok(Err(why)) = waited.await {
                 return Err(why);
             }
         }
     }
 
-    async fn size(&self) -> Result<usize, Trouble> {
+    async fn size(&self) -> Result<usize, AttemptError> {
         let key = "/_config/size";
-        let (answer, _) = self.in_time(Method::GET, key, String::new()).await?;
+        let (answer, _) = self.with_timeout(Method::GET, key, String::new()).await?;
         let Some(value) = answer["node"]["value"].as_str() else {
             if answer["errorCode"] == NOT_FOUND {
                 return Err(ServiceError::NoSize {
@@ -188,7 +189,7 @@ impl Service {
                 }
                 .into());
             }
-            return Err(self.strange(&answer));
+            return Err(self.unexpected(&answer));
         };
         match value.trim().parse() {
             Ok(size) if (1..=SIZE_MAX).contains(&size) => Ok(size),
@@ -201,10 +202,10 @@ impl Service {
     }
 
     /// Returns the members in registration order, and the store's index.
-    async fn members(&self) -> Result<(Vec<Newcomer>, u64), Trouble> {
-        let (answer, index) = self.in_time(Method::GET, "", String::new()).await?;
+    async fn members(&self) -> Result<(Vec<Newcomer>, u64), AttemptError> {
+        let (answer, index) = self.with_timeout(Method::GET, "", String::new()).await?;
         if answer["node"]["dir"] != true {
-            return Err(self.strange(&answer));
+            return Err(self.unexpected(&answer));
         }
         let nodes = answer["node"]["nodes"].as_array().into_iter().flatten();
         let found = nodes.filter_map(|node| {
@@ -224,47 +225,57 @@ impl Service {
 
     /// Registers the member. An existing key is accepted: it is either from an attempt whose response was lost, or a
     /// conflict that the next listing detects.
-    async fn add(&self, newcomer: &Newcomer) -> Result<(), Trouble> {
+    async fn add(&self, newcomer: &Newcomer) -> Result<(), AttemptError> {
         let key = format!("/{:x}?prevExist=false", newcomer.id);
         let form = format!("value={}", escaped(&newcomer.entry));
-        let (answer, _) = self.in_time(Method::PUT, &key, form).await?;
-        if answer["action"] == "create" || answer["errorCode"] == THERE_ALREADY {
+        let (answer, _) = self.with_timeout(Method::PUT, &key, form).await?;
+        if answer["action"] == "create" || answer["errorCode"] == ALREADY_EXISTS {
             Ok(())
         } else {
-            Err(self.strange(&answer))
+            Err(self.unexpected(&answer))
         }
     }
 
     /// Classifies an unexpected response. Codes from 300 up, such as "no leader", are transient.
-    fn strange(&self, answer: &Value) -> Trouble {
+    fn unexpected(&self, answer: &Value) -> AttemptError {
         let said = match answer["message"].as_str() {
             Some(message) => message.to_owned(),
             None => answer.to_string(),
         };
         match answer["errorCode"].as_u64() {
-            Some(code) if code >= 300 => Trouble::Passing(said),
-            _ => Trouble::Lasting(ServiceError::Foreign {
+            Some(code) if code >= 300 => AttemptError::Transient(said),
+            _ => AttemptError::Permanent(ServiceError::Foreign {
                 url: self.url.clone(),
                 answer: said,
             }),
         }
     }
 
-    async fn in_time(
+    async fn with_timeout(
         &self,
         method: Method,
         key: &str,
         form: String,
-    ) -> Result<(Value, u64), Trouble> {
+    ) -> Result<(Value, u64), AttemptError> {
         // Safe to cancel: reads are idempotent, and a repeated write finds the existing key.
-        let asked = timeout(PATIENCE, self.ask(method, key, form)).await;
-        asked.unwrap_or_else(|_| Err(Trouble::Passing(format!("{} does not answer", self.url))))
+        let asked = timeout(REQUEST_TIMEOUT, self.ask(method, key, form)).await;
+        asked.unwrap_or_else(|_| {
+            Err(AttemptError::Transient(format!(
+                "{} does not answer",
+                self.url
+            )))
+        })
     }
 
     /// Sends one request on a new connection. Returns the body and the store's index.
-    async fn ask(&self, method: Method, key: &str, form: String) -> Result<(Value, u64), Trouble> {
+    async fn ask(
+        &self,
+        method: Method,
+        key: &str,
+        form: String,
+    ) -> Result<(Value, u64), AttemptError> {
         let failed = |cause: &dyn std::fmt::Display| {
-            Trouble::Passing(format!("{} cannot be reached: {cause}", self.url))
+            AttemptError::Transient(format!("{} cannot be reached: {cause}", self.url))
         };
         let place = &self.target.place;
         let stream = match (self.target.secure, &self.tls) {
@@ -291,7 +302,7 @@ impl Service {
         let status = answer.status();
         let index = answer.headers().get("x-etcd-index");
         let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX);
+        let body = Limited::new(answer.into_body(), RESPONSE_BYTES_MAX);
         let body = body.collect().await.map_err(|cause| failed(&cause))?;
         let body = body.to_bytes();
         if status.is_server_error() {

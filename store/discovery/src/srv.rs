@@ -14,7 +14,7 @@ use hickory_resolver::proto::rr::RData;
 use thiserror::Error;
 
 /// DNS query timeout. The usual system default of 5 s is too long here.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// One retry, in case a datagram is lost.
 const ATTEMPTS: usize = 1;
 
@@ -158,7 +158,7 @@ fn resolver(server: Option<SocketAddr>) -> Result<TokioResolver, SrvError> {
         }
     };
     let options = builder.options_mut();
-    options.timeout = ANSWER_TIMEOUT;
+    options.timeout = QUERY_TIMEOUT;
     options.attempts = ATTEMPTS;
     // Query the servers in `resolv.conf` order, as other programs do.
     options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;

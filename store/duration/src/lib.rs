@@ -21,7 +21,7 @@ const UNITS: [(&str, u128); 8] = [
 
 /// An invalid duration. The messages are Go's, as printed by etcd's clients.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotADuration {
+pub enum ParseDurationError {
     /// Malformed, or too large for Go's type.
     #[error("time: invalid duration {0:?}")]
     Invalid(String),
@@ -39,14 +39,14 @@ pub enum NotADuration {
 pub const NO_LIMIT: Duration = Duration::from_hours(365 * 24);
 
 /// Parses a connection timeout. Zero means [`NO_LIMIT`], as in etcd's client.
-pub fn limit(text: &str) -> Result<Duration, NotADuration> {
+pub fn limit(text: &str) -> Result<Duration, ParseDurationError> {
     let limit = parse(text)?;
     Ok(if limit.is_zero() { NO_LIMIT } else { limit })
 }
 
 /// Parses a duration such as `300ms`, `1.5h`, `1h30m`, `+5s` or `0`.
-pub fn parse(text: &str) -> Result<Duration, NotADuration> {
-    let invalid = || NotADuration::Invalid(text.to_owned());
+pub fn parse(text: &str) -> Result<Duration, ParseDurationError> {
+    let invalid = || ParseDurationError::Invalid(text.to_owned());
     let (negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
@@ -70,11 +70,11 @@ pub fn parse(text: &str) -> Result<Duration, NotADuration> {
         let end = tail.find(|char: char| char == '.' || char.is_ascii_digit());
         let (unit, tail) = tail.split_at(end.unwrap_or(tail.len()));
         if unit.is_empty() {
-            return Err(NotADuration::MissingUnit(text.to_owned()));
+            return Err(ParseDurationError::MissingUnit(text.to_owned()));
         }
         let scale = UNITS.iter().find(|(name, _)| *name == unit);
-        let (_, scale) =
-            scale.ok_or_else(|| NotADuration::UnknownUnit(unit.to_owned(), text.to_owned()))?;
+        let (_, scale) = scale
+            .ok_or_else(|| ParseDurationError::UnknownUnit(unit.to_owned(), text.to_owned()))?;
         let part = whole_nanos(whole, *scale)
             .and_then(|whole| whole.checked_add(fraction_nanos(fraction, *scale)));
         nanos = part
@@ -84,7 +84,7 @@ pub fn parse(text: &str) -> Result<Duration, NotADuration> {
         rest = tail;
     }
     if negative && nanos > 0 {
-        return Err(NotADuration::Negative(text.to_owned()));
+        return Err(ParseDurationError::Negative(text.to_owned()));
     }
     let nanos = u64::try_from(nanos).map_err(|_| invalid())?;
     Ok(Duration::from_nanos(nanos))

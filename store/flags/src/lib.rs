@@ -1,6 +1,6 @@
 //! Parses command lines like Go's cobra and pflag, which etcd's tools use: flags may come before or after their
 //! command, the last repeated flag wins, `--switch=false` is valid, values may start with a dash, and commands may be
-//! abbreviated. [`spelled_out`] rewrites the arguments into a form that clap accepts, so commands stay plain clap
+//! abbreviated. [`normalize`] rewrites the arguments into a form that clap accepts, so commands stay plain clap
 //! declarations, and [`read`] parses them. `value.rs` parses integers and booleans. This crate knows nothing about
 //! individual commands and reads no environment variables.
 
@@ -13,14 +13,14 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command, Parser};
 
-pub use crate::value::{NotAValue, boolean, integer};
+pub use crate::value::{ParseValueError, boolean, integer};
 
 /// `help COMMAND` shows the help of `COMMAND`.
 const HELP: &str = "help";
 
 /// An invalid command line. The messages are those of cobra and pflag.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadLine {
+pub enum UsageError {
     /// The argument matches no command, or is ambiguous.
     #[error("unknown command {word:?} for {program:?}")]
     Command {
@@ -47,30 +47,30 @@ pub enum BadLine {
         value: String,
         /// The flag's name, including its shorthand.
         flag: String,
-        reason: NotAValue,
+        reason: ParseValueError,
     },
 }
 
-/// Parses the arguments after the program name. `program` is the clap definition of `P`; see [`spelled_out`] for
-/// `giving_way`.
+/// Parses the arguments after the program name. `program` is the clap definition of `P`; see [`normalize`] for
+/// `extra_commands`.
 ///
 /// # Errors
 /// The command line is invalid or requests help. [`clap::Error::exit_code`] distinguishes the two.
 pub fn read<P: Parser>(
-    words: impl IntoIterator<Item = OsString>,
+    args: impl IntoIterator<Item = OsString>,
     mut program: Command,
-    giving_way: &[&str],
+    extra_commands: &[&str],
 ) -> Result<P, clap::Error> {
     let name = OsString::from(program.get_name());
-    let spelled = spelled_out(words, &program, giving_way).map_err(|bad| {
+    let normalized = normalize(args, &program, extra_commands).map_err(|bad| {
         let kind = match bad {
-            BadLine::Command { .. } => ErrorKind::InvalidSubcommand,
+            UsageError::Command { .. } => ErrorKind::InvalidSubcommand,
             _ => ErrorKind::UnknownArgument,
         };
         program.error(kind, bad)
     })?;
-    let words = std::iter::once(name).chain(spelled);
-    let mut matches = program.try_get_matches_from_mut(words)?;
+    let args = std::iter::once(name).chain(normalized);
+    let mut matches = program.try_get_matches_from_mut(args)?;
     P::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut program))
 }
 
@@ -114,73 +114,73 @@ pub fn first_line(error: &clap::Error) -> String {
 /// pass `--cacert="$CA"` even if the variable is unset. A command family without a subcommand becomes a request for
 /// help.
 ///
-/// `giving_way` lists the commands that etcd's tool lacks. They are ignored if an abbreviation is ambiguous.
-pub fn spelled_out(
-    words: impl IntoIterator<Item = OsString>,
+/// `extra_commands` lists the commands that etcd's tool lacks. They are ignored if an abbreviation is ambiguous.
+pub fn normalize(
+    args: impl IntoIterator<Item = OsString>,
     program: &Command,
-    giving_way: &[&str],
-) -> Result<Vec<OsString>, BadLine> {
+    extra_commands: &[&str],
+) -> Result<Vec<OsString>, UsageError> {
     let mut program = program.clone();
     program.build();
-    let mut found = Found::new(&program, words.into_iter().collect(), giving_way);
+    let mut found = ResolvedCommand::new(&program, args.into_iter().collect(), extra_commands);
     let mut asks_for_help = false;
     if found.path.first().is_some_and(|name| name == HELP) {
         asks_for_help = true;
-        found = Found::new(&program, found.words, giving_way);
+        found = ResolvedCommand::new(&program, found.args, extra_commands);
     }
     let is_family = found.command.has_subcommands();
-    if is_family && let Some(at) = first_plain(found.command, &found.words) {
+    if is_family && let Some(at) = first_positional(found.command, &found.args) {
         let mut full = vec![program.get_name()];
         full.extend(found.path.iter().map(String::as_str));
-        return Err(BadLine::Command {
-            word: found.words[at].to_string_lossy().into_owned(),
+        return Err(UsageError::Command {
+            word: found.args[at].to_string_lossy().into_owned(),
             program: full.join(" "),
         });
     }
-    let line = Line::read(found.command, found.words)?;
-    let mut spelled: Vec<OsString> = found.path.iter().map(OsString::from).collect();
+    let line = Line::read(found.command, found.args)?;
+    let mut normalized: Vec<OsString> = found.path.iter().map(OsString::from).collect();
     if asks_for_help || line.asks_for_help || is_family {
-        spelled.push("--help".into());
-        return Ok(spelled);
+        normalized.push("--help".into());
+        return Ok(normalized);
     }
-    line.spell(found.command, &mut spelled)?;
-    Ok(spelled)
+    line.append_to(found.command, &mut normalized)?;
+    Ok(normalized)
 }
 
-struct Found<'a> {
+struct ResolvedCommand<'a> {
     command: &'a Command,
     /// Names of its parent commands and itself.
     path: Vec<String>,
     /// The remaining arguments.
-    words: VecDeque<OsString>,
+    args: VecDeque<OsString>,
 }
 
-impl<'a> Found<'a> {
+impl<'a> ResolvedCommand<'a> {
     /// Like cobra, takes the first positional argument at each level as the subcommand.
-    fn new(program: &'a Command, mut words: VecDeque<OsString>, giving_way: &[&str]) -> Self {
+    fn new(program: &'a Command, mut args: VecDeque<OsString>, extra_commands: &[&str]) -> Self {
         let (mut command, mut path) = (program, Vec::new());
         while path.first().is_none_or(|name| name != HELP)
-            && let Some(at) = first_plain(command, &words)
-            && let Some(next) = called(command, &words[at], giving_way)
+            && let Some(at) = first_positional(command, &args)
+            && let Some(next) = find_subcommand(command, &args[at], extra_commands)
         {
-            words.remove(at);
+            args.remove(at);
             path.push(next.get_name().to_owned());
             command = next;
         }
         Self {
             command,
             path,
-            words,
+            args,
         }
     }
 }
 
 /// Returns the index of the first positional argument. An unknown flag is assumed to take a value, so `--consistency s
 /// get a` is a `get`.
-fn first_plain(command: &Command, words: &VecDeque<OsString>) -> Option<usize> {
+fn first_positional(command: &Command, args: &VecDeque<OsString>) -> Option<usize> {
     let mut at = 0;
-    while at < words.len() {
-        let word = words[at].as_bytes();
+    while at < args.len() {
+        let word = args[at].as_bytes();
         let takes_next = match word {
             b"--" => return None,
             [b'-', b'-', name @ ..] => {
@@ -196,7 +196,11 @@ fn first_plain(command: &Command, words: &VecDeque<OsString>) -> Option<usize> {
 }
 
 /// Finds a subcommand by its name or by a unique prefix.
-fn called<'a>(command: &'a Command, word: &OsStr, giving_way: &[&str]) -> Option<&'a Command> {
+fn find_subcommand<'a>(
+    command: &'a Command,
+    word: &OsStr,
+    extra_commands: &[&str],
+) -> Option<&'a Command> {
     let word = word.to_str()?;
     if let Some(exact) = command.find_subcommand(word) {
         return Some(exact);
@@ -206,7 +210,7 @@ fn called<'a>(command: &'a Command, word: &OsStr, giving_way: &[&str]) -> Option
     match fitting.as_slice() {
         [only] => Some(only),
         several => {
-            let stays = |one: &&&Command| !giving_way.contains(&one.get_name());
+            let stays = |one: &&&Command| !extra_commands.contains(&one.get_name());
             let mut staying = several.iter().filter(stays);
             staying.next().filter(|_| staying.next().is_none()).copied()
         }
@@ -248,7 +252,7 @@ struct Line<'a> {
     /// In the order in which they were given.
     flags: Vec<(&'a Arg, OsString)>,
     /// Positional arguments.
-    plain: Vec<OsString>,
+    positional: Vec<OsString>,
     /// The arguments after `--`, if present.
     last: Option<Vec<OsString>>,
     asks_for_help: bool,
@@ -256,19 +260,19 @@ struct Line<'a> {
 
 impl<'a> Line<'a> {
     /// Parses with pflag's rules.
-    fn read(command: &'a Command, mut words: VecDeque<OsString>) -> Result<Self, BadLine> {
+    fn read(command: &'a Command, mut args: VecDeque<OsString>) -> Result<Self, UsageError> {
         let mut line = Self::default();
-        while let Some(word) = words.pop_front() {
+        while let Some(word) = args.pop_front() {
             match word.as_bytes() {
                 b"--" => {
-                    line.last = Some(words.into());
+                    line.last = Some(args.into());
                     break;
                 }
-                [b'-', b'-', rest @ ..] => line.long(command, rest, &mut words)?,
+                [b'-', b'-', rest @ ..] => line.long(command, rest, &mut args)?,
                 [b'-', letters @ ..] if !letters.is_empty() => {
-                    line.letters(command, letters, &mut words)?;
+                    line.letters(command, letters, &mut args)?;
                 }
-                _ => line.plain.push(word),
+                _ => line.positional.push(word),
             }
         }
         Ok(line)
@@ -279,24 +283,24 @@ impl<'a> Line<'a> {
         &mut self,
         command: &'a Command,
         word: &[u8],
-        words: &mut VecDeque<OsString>,
-    ) -> Result<(), BadLine> {
+        args: &mut VecDeque<OsString>,
+    ) -> Result<(), UsageError> {
         let shown = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         if matches!(word.first(), Some(b'-' | b'=')) {
-            return Err(BadLine::Syntax(format!("--{}", shown(word))));
+            return Err(UsageError::Syntax(format!("--{}", shown(word))));
         }
         let (name, value) = match word.iter().position(|byte| *byte == b'=') {
             Some(at) => (&word[..at], Some(owned(&word[at + 1..]))),
             None => (word, None),
         };
-        let flag = by_name(command, name).ok_or_else(|| BadLine::Flag(shown(name)))?;
-        let missing = || BadLine::NoValue(format!("--{}", shown(name)));
+        let flag = by_name(command, name).ok_or_else(|| UsageError::Flag(shown(name)))?;
+        let missing = || UsageError::NoValue(format!("--{}", shown(name)));
         let value = match value {
             Some(value) => value,
             None if may_stand_alone(flag) => "true".into(),
-            None => words.pop_front().ok_or_else(missing)?,
+            None => args.pop_front().ok_or_else(missing)?,
         };
-        self.give(flag, value);
+        self.set_flag(flag, value);
         Ok(())
     }
 
@@ -305,17 +309,17 @@ impl<'a> Line<'a> {
         &mut self,
         command: &'a Command,
         word: &[u8],
-        words: &mut VecDeque<OsString>,
-    ) -> Result<(), BadLine> {
+        args: &mut VecDeque<OsString>,
+    ) -> Result<(), UsageError> {
         let mut left = word;
         while let [letter, rest @ ..] = left {
             let shown = String::from_utf8_lossy(left);
-            let unknown = || BadLine::Letter {
+            let unknown = || UsageError::Letter {
                 letter: char::from(*letter),
                 word: shown.clone().into_owned(),
             };
             let flag = by_letter(command, *letter).ok_or_else(unknown)?;
-            let missing = || BadLine::NoValue(format!("{:?} in -{shown}", char::from(*letter)));
+            let missing = || UsageError::NoValue(format!("{:?} in -{shown}", char::from(*letter)));
             left = &[];
             let value = match rest {
                 [b'=', value @ ..] if !value.is_empty() => owned(value),
@@ -323,15 +327,15 @@ impl<'a> Line<'a> {
                     left = rest;
                     "true".into()
                 }
-                [] => words.pop_front().ok_or_else(missing)?,
+                [] => args.pop_front().ok_or_else(missing)?,
                 value => owned(value),
             };
-            self.give(flag, value);
+            self.set_flag(flag, value);
         }
         Ok(())
     }
 
-    fn give(&mut self, flag: &'a Arg, value: OsString) {
+    fn set_flag(&mut self, flag: &'a Arg, value: OsString) {
         if asks_for_help(flag) {
             self.asks_for_help = true;
         } else {
@@ -340,7 +344,11 @@ impl<'a> Line<'a> {
     }
 
     /// Appends the arguments in normalized form.
-    fn spell(self, command: &Command, spelled: &mut Vec<OsString>) -> Result<(), BadLine> {
+    fn append_to(
+        self,
+        command: &Command,
+        normalized: &mut Vec<OsString>,
+    ) -> Result<(), UsageError> {
         for (at, (flag, value)) in self.flags.iter().enumerate() {
             let later = &self.flags[at + 1..];
             let collects = matches!(flag.get_action(), ArgAction::Append);
@@ -357,37 +365,37 @@ impl<'a> Line<'a> {
             };
             if is_switch(flag) {
                 if switched(flag, &name, value)? {
-                    spelled.push(name.into());
+                    normalized.push(name.into());
                 }
             } else if matches!(flag.get_action(), ArgAction::Version) {
-                spelled.push(name.into());
+                normalized.push(name.into());
             } else if !value.is_empty() {
                 let mut word = OsString::from(name);
                 word.push("=");
                 word.push(value);
-                spelled.push(word);
+                normalized.push(word);
             }
         }
         // Some commands pass the arguments after `--` to another program.
         let keeps_apart = command.get_positionals().any(Arg::is_last_set);
         let last = self.last.unwrap_or_default();
         let (before, behind) = if keeps_apart {
-            (self.plain, last)
+            (self.positional, last)
         } else {
-            (Vec::new(), [self.plain, last].concat())
+            (Vec::new(), [self.positional, last].concat())
         };
-        spelled.extend(before);
+        normalized.extend(before);
         if !behind.is_empty() {
-            spelled.push("--".into());
-            spelled.extend(behind);
+            normalized.push("--".into());
+            normalized.extend(behind);
         }
         Ok(())
     }
 }
 
-fn switched(flag: &Arg, name: &str, value: &OsStr) -> Result<bool, BadLine> {
+fn switched(flag: &Arg, name: &str, value: &OsStr) -> Result<bool, UsageError> {
     let value = value.to_string_lossy();
-    boolean(&value).map_err(|reason| BadLine::Switch {
+    boolean(&value).map_err(|reason| UsageError::Switch {
         value: value.into_owned(),
         flag: match flag.get_short() {
             Some(letter) => format!("-{letter}, {name}"),

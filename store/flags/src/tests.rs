@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStringExt as _;
 
 use clap::{Arg, ArgAction, Command};
 
-use super::spelled_out;
+use super::normalize;
 
 fn program() -> Command {
     let switch = |name| Arg::new(name).long(name).action(ArgAction::SetTrue);
@@ -46,7 +46,7 @@ fn program() -> Command {
 
 fn spelled(line: &str) -> Result<String, String> {
     let words = line.split(' ').map(OsString::from);
-    let spelled = spelled_out(words, &program(), &["publish"]);
+    let spelled = normalize(words, &program(), &["publish"]);
     let spelled = spelled.map_err(|error| error.to_string())?;
     // What comes out is what clap reads.
     let words = std::iter::once("tool".into()).chain(spelled.iter().cloned());
@@ -146,7 +146,7 @@ fn what_cannot_be_read_is_said_in_cobra_s_words() {
 fn words_are_bytes() {
     let key = OsString::from_vec(vec![0xff, b'=', 0xfe]);
     let words = [OsString::from("put"), key.clone(), key.clone()];
-    let spelled = spelled_out(words, &program(), &[]);
+    let spelled = normalize(words, &program(), &[]);
     let wanted = vec!["put".into(), "--".into(), key.clone(), key];
     assert_eq!(spelled, Ok(wanted));
 }

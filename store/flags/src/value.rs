@@ -2,7 +2,7 @@
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("strconv.{function}: parsing {text:?}: {reason}")]
-pub struct NotAValue {
+pub struct ParseValueError {
     function: &'static str,
     text: String,
     reason: &'static str,
@@ -12,11 +12,11 @@ const SYNTAX: &str = "invalid syntax";
 const RANGE: &str = "value out of range";
 
 /// Parses `true`, `false` and their short forms.
-pub fn boolean(text: &str) -> Result<bool, NotAValue> {
+pub fn boolean(text: &str) -> Result<bool, ParseValueError> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(NotAValue {
+        _ => Err(ParseValueError {
             function: "ParseBool",
             text: text.to_owned(),
             reason: SYNTAX,
@@ -25,8 +25,8 @@ pub fn boolean(text: &str) -> Result<bool, NotAValue> {
 }
 
 /// Parses a 64-bit integer: decimal, `0x…`, `0o…`, `0b…` or `0…` (octal), with optional `_` between digits.
-pub fn integer(text: &str) -> Result<i64, NotAValue> {
-    let failed = |reason| NotAValue {
+pub fn integer(text: &str) -> Result<i64, ParseValueError> {
+    let failed = |reason| ParseValueError {
         function: "ParseInt",
         text: text.to_owned(),
         reason,

@@ -11,12 +11,12 @@ const ENTRIES_MAX: usize = 2048;
 /// 64 MiB over all entries.
 const BYTES_MAX: usize = 64 << 20;
 /// 1 MiB: larger responses are not worth their memory.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// 10 s: bounds how long a user can still read after losing the permission.
 const AGE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Question {
+pub(crate) struct CacheKey {
     /// The caller's token, as received.
     pub(crate) identity: Bytes,
     /// The encoded request.
@@ -24,21 +24,21 @@ pub(crate) struct Question {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct CacheEntry {
     answer: Bytes,
     key: Bytes,
     end: Bytes,
     /// ID of the entry, also used as its watch ID.
     number: u64,
     /// Whether a watcher covers the range from the response's revision.
-    vouched: bool,
-    good_until: Duration,
+    watched: bool,
+    expires_at: Duration,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
-    entries: BTreeMap<Question, Entry>,
-    by_number: BTreeMap<u64, Question>,
+    entries: BTreeMap<CacheKey, CacheEntry>,
+    by_number: BTreeMap<u64, CacheKey>,
     /// Entry IDs, oldest first. May include removed entries.
     order: VecDeque<u64>,
     bytes: usize,
@@ -62,9 +62,9 @@ fn overlap(one: (&[u8], &[u8]), other: (&[u8], &[u8])) -> bool {
 
 impl Cache {
     /// Returns the cached response if it is watched and not expired.
-    pub(crate) fn get(&mut self, now: Duration, question: &Question) -> Option<Bytes> {
-        let good = self.entries.get(question);
-        let good = good.filter(|entry| entry.vouched && now < entry.good_until);
+    pub(crate) fn get(&mut self, now: Duration, cache_key: &CacheKey) -> Option<Bytes> {
+        let good = self.entries.get(cache_key);
+        let good = good.filter(|entry| entry.watched && now < entry.expires_at);
         let answer = good.map(|entry| entry.answer.clone());
         match answer {
             Some(_) => self.hits += 1,
@@ -74,7 +74,7 @@ impl Cache {
     }
 
     /// The write counter. Read it before sending a request upstream, and pass it to [`Cache::keep`].
-    pub(crate) fn asked(&self) -> u64 {
+    pub(crate) fn write_count(&self) -> u64 {
         self.writes
     }
 
@@ -84,42 +84,42 @@ impl Cache {
     pub(crate) fn keep(
         &mut self,
         (now, asked): (Duration, u64),
-        question: Question,
+        cache_key: CacheKey,
         (key, end): (Bytes, Bytes),
         answer: Bytes,
     ) -> (Option<u64>, Vec<u64>) {
-        if answer.len() > ANSWER_BYTES_MAX || asked != self.writes {
+        if answer.len() > RESPONSE_BYTES_MAX || asked != self.writes {
             return (None, Vec::new());
         }
         let mut gone = Vec::new();
-        if let Some(old) = self.entries.get(&question) {
-            if now < old.good_until {
+        if let Some(old) = self.entries.get(&cache_key) {
+            if now < old.expires_at {
                 return (None, gone);
             }
             gone.push(old.number);
-            self.drop_number(old.number);
+            self.invalidate(old.number);
         }
         self.next += 1;
         let number = self.next;
-        self.bytes += answer.len() + question.request.len();
+        self.bytes += answer.len() + cache_key.request.len();
         self.order.push_back(number);
-        self.by_number.insert(number, question.clone());
+        self.by_number.insert(number, cache_key.clone());
         self.entries.insert(
-            question,
-            Entry {
+            cache_key,
+            CacheEntry {
                 answer,
                 key,
                 end,
                 number,
-                vouched: false,
-                good_until: now + AGE_MAX,
+                watched: false,
+                expires_at: now + AGE_MAX,
             },
         );
         while self.entries.len() > ENTRIES_MAX || self.bytes > BYTES_MAX {
             let Some(oldest) = self.order.pop_front() else {
                 break;
             };
-            if self.drop_number(oldest) {
+            if self.invalidate(oldest) {
                 gone.push(oldest);
             }
         }
@@ -127,20 +127,20 @@ impl Cache {
     }
 
     /// Marks an entry as covered by a watcher, which allows serving it.
-    pub(crate) fn vouch(&mut self, number: u64) {
-        let question = self.by_number.get(&number);
-        if let Some(entry) = question.and_then(|question| self.entries.get_mut(question)) {
-            entry.vouched = true;
+    pub(crate) fn mark_watched(&mut self, number: u64) {
+        let cache_key = self.by_number.get(&number);
+        if let Some(entry) = cache_key.and_then(|cache_key| self.entries.get_mut(cache_key)) {
+            entry.watched = true;
         }
     }
 
     /// Removes an entry whose range has changed or is no longer watched. Returns whether it existed.
-    pub(crate) fn drop_number(&mut self, number: u64) -> bool {
-        let Some(question) = self.by_number.remove(&number) else {
+    pub(crate) fn invalidate(&mut self, number: u64) -> bool {
+        let Some(cache_key) = self.by_number.remove(&number) else {
             return false;
         };
-        if let Some(entry) = self.entries.remove(&question) {
-            self.bytes -= entry.answer.len() + question.request.len();
+        if let Some(entry) = self.entries.remove(&cache_key) {
+            self.bytes -= entry.answer.len() + cache_key.request.len();
         }
         true
     }
@@ -155,7 +155,7 @@ impl Cache {
             .map(|entry| entry.number);
         let touched: Vec<u64> = touched.collect();
         for number in &touched {
-            self.drop_number(*number);
+            self.invalidate(*number);
         }
         touched
     }
@@ -170,10 +170,10 @@ impl Cache {
         let old = self
             .entries
             .values()
-            .filter(|entry| entry.good_until <= now);
+            .filter(|entry| entry.expires_at <= now);
         let old: Vec<u64> = old.map(|entry| entry.number).collect();
         for number in &old {
-            self.drop_number(*number);
+            self.invalidate(*number);
         }
         self.order
             .retain(|number| self.by_number.contains_key(number));
@@ -193,8 +193,8 @@ mod tests {
 
     const T0: Duration = Duration::ZERO;
 
-    fn question(identity: &str, request: &str) -> Question {
-        Question {
+    fn cache_key(identity: &str, request: &str) -> CacheKey {
+        CacheKey {
             identity: identity.to_owned().into(),
             request: request.to_owned().into(),
         }
@@ -203,8 +203,8 @@ mod tests {
     fn keep(cache: &mut Cache, identity: &str, key: &str) -> Option<u64> {
         let range = (key.to_owned().into(), Bytes::new());
         let (number, _) = cache.keep(
-            (T0, cache.asked()),
-            question(identity, key),
+            (T0, cache.write_count()),
+            cache_key(identity, key),
             range,
             "answer".into(),
         );
@@ -215,11 +215,11 @@ mod tests {
     fn an_answer_is_given_to_its_owner_once_it_is_vouched_for_and_for_a_while() {
         let mut cache = Cache::default();
         let number = keep(&mut cache, "me", "k").unwrap();
-        assert_eq!(cache.get(T0, &question("me", "k")), None);
-        cache.vouch(number);
-        assert_eq!(cache.get(T0, &question("me", "k")), Some("answer".into()));
-        assert_eq!(cache.get(T0, &question("you", "k")), None);
-        assert_eq!(cache.get(AGE_MAX, &question("me", "k")), None);
+        assert_eq!(cache.get(T0, &cache_key("me", "k")), None);
+        cache.mark_watched(number);
+        assert_eq!(cache.get(T0, &cache_key("me", "k")), Some("answer".into()));
+        assert_eq!(cache.get(T0, &cache_key("you", "k")), None);
+        assert_eq!(cache.get(AGE_MAX, &cache_key("me", "k")), None);
         assert_eq!((cache.hits, cache.misses), (1, 3));
         assert_eq!(keep(&mut cache, "me", "k"), None);
         assert_eq!(cache.expire(AGE_MAX), [number]);
@@ -230,11 +230,11 @@ mod tests {
     fn a_change_takes_the_answer_away_for_good() {
         let mut cache = Cache::default();
         let number = keep(&mut cache, "me", "k").unwrap();
-        assert!(cache.drop_number(number));
-        assert!(!cache.drop_number(number));
+        assert!(cache.invalidate(number));
+        assert!(!cache.invalidate(number));
         // What comes late about it changes nothing.
-        cache.vouch(number);
-        assert_eq!(cache.get(T0, &question("me", "k")), None);
+        cache.mark_watched(number);
+        assert_eq!(cache.get(T0, &cache_key("me", "k")), None);
         let again = keep(&mut cache, "me", "k").unwrap();
         assert_eq!(cache.written(b"a", b"j"), [0_u64; 0]);
         assert_eq!(cache.written(b"a", b"z"), [again]);
@@ -243,10 +243,10 @@ mod tests {
     #[test]
     fn an_answer_that_may_be_from_before_a_write_is_not_kept() {
         let mut cache = Cache::default();
-        let asked = cache.asked();
+        let asked = cache.write_count();
         cache.wrote();
         let range = (Bytes::from_static(b"k"), Bytes::new());
-        let kept = cache.keep((T0, asked), question("me", "k"), range, "old".into());
+        let kept = cache.keep((T0, asked), cache_key("me", "k"), range, "old".into());
         assert_eq!(kept, (None, vec![]));
         assert!(keep(&mut cache, "me", "k").is_some());
     }
@@ -258,11 +258,11 @@ mod tests {
             .filter_map(|at| keep(&mut cache, "me", &at.to_string()))
             .collect();
         assert_eq!(cache.len(), ENTRIES_MAX);
-        assert!(!cache.drop_number(all[2]));
-        assert!(cache.drop_number(all[3]));
-        let large = Bytes::from(vec![0; ANSWER_BYTES_MAX + 1]);
+        assert!(!cache.invalidate(all[2]));
+        assert!(cache.invalidate(all[3]));
+        let large = Bytes::from(vec![0; RESPONSE_BYTES_MAX + 1]);
         let range = (Bytes::from_static(b"k"), Bytes::new());
-        let kept = cache.keep((T0, 0), question("me", "k"), range, large);
+        let kept = cache.keep((T0, 0), cache_key("me", "k"), range, large);
         assert_eq!(kept, (None, vec![]));
     }
 

@@ -6,27 +6,27 @@ use std::time::Duration;
 use store_transport::{Bound, Listener, Remote, Socket};
 use tokio::net::TcpListener;
 
-use crate::outcome::Outcome;
+use crate::outcome::StartError;
 
 /// Pause after a failed accept. The usual cause is "too many open files", which clears as connections close.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) struct Entrance {
+pub(crate) struct ClientListener {
     listener: Listener,
     /// The address for logs, with the port that was actually bound.
     pub(crate) name: String,
 }
 
-impl Entrance {
+impl ClientListener {
     /// Listens on `host:port` or a Unix socket such as `unix:///run/proxy.sock`. As in etcd, `unix://localhost:2379` is
     /// a file of that name in the working directory.
-    pub(crate) async fn open(address: &str) -> Result<Self, Outcome> {
-        let failed = |cause| Outcome::listen(address, &cause);
+    pub(crate) async fn open(address: &str) -> Result<Self, StartError> {
+        let failed = |cause| StartError::listen(address, &cause);
         if let Some(path) = address.strip_prefix("unix:") {
             let path = path.strip_prefix("//").unwrap_or(path);
             if path.is_empty() {
                 return Err(
-                    Outcome::failed(format!("failed to listen on {address}: no path"))
+                    StartError::failed(format!("failed to listen on {address}: no path"))
                         .hint("use an address such as unix:///run/proxy.sock"),
                 );
             }

@@ -20,9 +20,9 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use self::choice::{Candidate, Endpoints};
-use crate::clients::Entrance;
-use crate::outcome::{Outcome, go_duration, stopped};
-use crate::upstream::{self, Trust, UpstreamArgs};
+use crate::clients::ClientListener;
+use crate::outcome::{StartError, go_duration, stopped};
+use crate::upstream::{self, UpstreamArgs, UpstreamTls};
 
 /// 512: each connection needs two file descriptors, and the limit is often 1,024.
 const CONNECTIONS_MAX: usize = 512;
@@ -70,14 +70,14 @@ struct Start {
 }
 
 /// Runs the gateway until a signal ends it.
-pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
+pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
     let Command::Start(start) = cli.command;
     let gateway = Arc::new(Gateway::new(*start).await?);
-    let entrance = Entrance::open(&gateway.start.listen_addr).await?;
-    tracing::info!(address = entrance.name, endpoints = ?gateway.urls(), "ready to proxy client requests");
+    let listener = ClientListener::open(&gateway.start.listen_addr).await?;
+    tracing::info!(address = listener.name, endpoints = ?gateway.urls(), "ready to proxy client requests");
     tokio::select! {
         // Safe to cancel: clients see the same disconnect as when a member stops.
-        () = gateway.accept(&entrance) => {}
+        () = gateway.accept(&listener) => {}
         // Safe to cancel: it only reads.
         () = gateway.follow() => {}
         // Safe to cancel: the program ends.
@@ -88,16 +88,16 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
 
 struct Gateway {
     start: Start,
-    trust: Trust,
+    trust: UpstreamTls,
     endpoints: Mutex<Endpoints>,
     began: Instant,
 }
 
 impl Gateway {
-    async fn new(start: Start) -> Result<Self, Outcome> {
-        let trust = Trust {
+    async fn new(start: Start) -> Result<Self, StartError> {
+        let trust = UpstreamTls {
             authorities: start.trusted_ca_file.clone(),
-            ..Trust::default()
+            ..UpstreamTls::default()
         };
         let candidates = start.upstream.candidates().await?;
         let gateway = Self {
@@ -106,7 +106,7 @@ impl Gateway {
             start,
             began: Instant::now(),
         };
-        let candidates = gateway.proven(candidates).await?;
+        let candidates = gateway.verified(candidates).await?;
         gateway.with(|endpoints| endpoints.replace(candidates));
         Ok(gateway)
     }
@@ -130,33 +130,33 @@ impl Gateway {
     }
 
     /// With SRV discovery and `--trusted-ca-file`, drops the TLS endpoints that fail verification.
-    async fn proven(&self, candidates: Vec<Candidate>) -> Result<Vec<Candidate>, Outcome> {
+    async fn verified(&self, candidates: Vec<Candidate>) -> Result<Vec<Candidate>, StartError> {
         if self.start.upstream.discovery_srv.is_none() || self.trust.authorities.is_none() {
             return Ok(candidates);
         }
         let config = self.trust.client()?;
-        let mut proven = Vec::new();
+        let mut verified = Vec::new();
         for candidate in candidates {
             let target = upstream::target(&candidate.url)?;
             if target.secure != Some(true) {
-                proven.push(candidate);
+                verified.push(candidate);
                 continue;
             }
             match self.trust.open(&target, config.clone()).await {
-                Ok(_) => proven.push(candidate),
+                Ok(_) => verified.push(candidate),
                 Err(error) => {
                     tracing::warn!(endpoint = candidate.url, %error, "ignoring an SRV endpoint that failed verification");
                 }
             }
         }
-        if proven.is_empty() {
-            return Err(Outcome::failed("no endpoint has a valid certificate")
+        if verified.is_empty() {
+            return Err(StartError::failed("no endpoint has a valid certificate")
                 .hint("check the warnings above and --trusted-ca-file"));
         }
-        Ok(proven)
+        Ok(verified)
     }
 
-    async fn accept(self: &Arc<Self>, entrance: &Entrance) {
+    async fn accept(self: &Arc<Self>, listener: &ClientListener) {
         let places = Arc::new(Semaphore::new(self.start.max_connections.max(1)));
         let mut connections = JoinSet::new();
         loop {
@@ -164,7 +164,7 @@ impl Gateway {
             let Ok(place) = Arc::clone(&places).acquire_owned().await else {
                 return;
             };
-            let (client, _) = entrance.next().await;
+            let (client, _) = listener.next().await;
             let gateway = Arc::clone(self);
             connections.spawn(async move {
                 gateway.forward(client).await;
@@ -216,7 +216,7 @@ impl Gateway {
             tokio::time::sleep(pause).await;
             pause = interval;
             let mut candidates = match self.start.upstream.candidates().await {
-                Ok(given) => self.proven(given).await.unwrap_or_default(),
+                Ok(given) => self.verified(given).await.unwrap_or_default(),
                 Err(error) => {
                     tracing::warn!(error = %chain(&error), "failed to read the SRV records; keeping the current endpoints");
                     continue;
@@ -271,7 +271,7 @@ impl Gateway {
     }
 }
 
-impl From<io::Error> for Outcome {
+impl From<io::Error> for StartError {
     fn from(error: io::Error) -> Self {
         Self::failed(error.to_string())
     }

@@ -28,12 +28,12 @@ use tonic::body::Body;
 use self::counters::Counters;
 use self::pool::Pool;
 use self::proxy::{Advertised, Proxy};
-use self::register::Register;
+use self::register::ProxyRegistry;
 use self::start::Start;
 use crate::cache::Cache;
-use crate::clients::Entrance;
+use crate::clients::ClientListener;
 use crate::namespace::Namespace;
-use crate::outcome::{Outcome, stopped};
+use crate::outcome::{StartError, stopped};
 
 /// Time a client has to finish a TLS handshake.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,7 +63,7 @@ enum Command {
 }
 
 /// Runs the proxy until a signal ends it.
-pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
+pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
     let Command::Start(start) = cli.command;
     let keeper = start.keeper()?;
     let candidates = start.upstream.candidates().await?;
@@ -75,7 +75,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
         (None, _) => Advertised::Members,
         (Some(url), None) => Advertised::This(url.clone()),
         (Some(url), Some((prefix, ttl))) => {
-            Advertised::All(Register::new(Arc::clone(&pool), &prefix, ttl, url))
+            Advertised::All(ProxyRegistry::new(Arc::clone(&pool), &prefix, ttl, url))
         }
     };
     let namespace = Namespace::new(&start.namespace);
@@ -85,8 +85,8 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
         advertised,
         start.max_recv_bytes,
     ));
-    let clients = Door {
-        entrance: Entrance::open(&start.listen_addr).await?,
+    let clients = Acceptor {
+        listener: ClientListener::open(&start.listen_addr).await?,
         keeper: keeper.clone(),
         limits: Limits::of(&start),
     };
@@ -97,8 +97,8 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
                 .find_map(|scheme| url.strip_prefix(scheme))
                 .map_or(url.as_str(), |address| address.trim_end_matches('/'));
             let keeper = keeper.clone().filter(|_| url.starts_with("https"));
-            Some(Door {
-                entrance: Entrance::open(address).await?,
+            Some(Acceptor {
+                listener: ClientListener::open(address).await?,
                 keeper,
                 limits: Limits::of(&start),
             })
@@ -106,7 +106,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
         None => None,
     };
     tracing::info!(
-        address = clients.entrance.name,
+        address = clients.listener.name,
         ?endpoints,
         namespace = start.namespace,
         "started gRPC proxy: ready to proxy client requests"
@@ -130,10 +130,10 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, Outcome> {
         () = files => {}
         () = follow(&start, &proxy) => {}
         () = expire(&proxy) => {}
-        () = proxy.advertised.stay() => {}
+        () = proxy.advertised.keep_registered() => {}
         () = stopped() => {}
     }
-    proxy.advertised.leave().await;
+    proxy.advertised.deregister().await;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -180,8 +180,8 @@ async fn expire(proxy: &Proxy) {
 }
 
 /// A listener with its TLS settings and limits.
-struct Door {
-    entrance: Entrance,
+struct Acceptor {
+    listener: ClientListener,
     keeper: Option<Arc<Keeper>>,
     limits: Limits,
 }
@@ -202,10 +202,10 @@ impl Limits {
     }
 }
 
-impl Door {
+impl Acceptor {
     async fn accept(&self, proxy: &Arc<Proxy>) {
         loop {
-            let (socket, from) = self.entrance.next().await;
+            let (socket, from) = self.listener.next().await;
             let (proxy, keeper) = (Arc::clone(proxy), self.keeper.clone());
             let limits = self.limits;
             tokio::spawn(async move {

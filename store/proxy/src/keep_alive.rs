@@ -37,7 +37,7 @@ impl KeepAlives {
     }
 
     /// A client renews a lease.
-    pub(crate) fn client_said(&mut self, client: Client, lease: i64) {
+    pub(crate) fn on_client_request(&mut self, client: Client, lease: i64) {
         let waiting = self.waiting.entry(lease).or_default();
         if waiting.is_empty() {
             self.effects.push(Effect::Upstream(lease));
@@ -55,14 +55,14 @@ impl KeepAlives {
         });
     }
 
-    pub(crate) fn upstream_said(&mut self, response: &LeaseKeepAliveResponse) {
+    pub(crate) fn on_upstream_response(&mut self, response: &LeaseKeepAliveResponse) {
         for client in self.waiting.remove(&response.id).unwrap_or_default() {
             self.effects.push(Effect::Client(client, *response));
         }
     }
 
     /// Resends all unanswered renewals on a new upstream stream.
-    pub(crate) fn upstream_came(&mut self) {
+    pub(crate) fn on_upstream_connected(&mut self) {
         let again = self.waiting.keys().map(|lease| Effect::Upstream(*lease));
         self.effects.extend(again);
     }
@@ -90,17 +90,17 @@ mod tests {
     fn one_question_answers_all_who_ask() {
         let mut leases = KeepAlives::default();
         for client in [1, 2, 2] {
-            leases.client_said(client, 7);
+            leases.on_client_request(client, 7);
         }
-        leases.client_said(3, 8);
+        leases.on_client_request(3, 8);
         assert_eq!(leases.take(), [Effect::Upstream(7), Effect::Upstream(8)]);
-        leases.upstream_said(&answer(7));
+        leases.on_upstream_response(&answer(7));
         let told = [1, 2, 2].map(|client| Effect::Client(client, answer(7)));
         assert_eq!(leases.take(), told);
         assert_eq!(leases.coalesced(), 2);
-        leases.upstream_said(&answer(7));
+        leases.on_upstream_response(&answer(7));
         assert!(leases.take().is_empty());
-        leases.upstream_came();
+        leases.on_upstream_connected();
         assert_eq!(leases.take(), [Effect::Upstream(8)]);
         leases.client_left(3);
         assert!(leases.is_idle());
@@ -128,12 +128,12 @@ mod tests {
                 match step {
                     0 | 1 => {
                         *asked.entry((client, lease)).or_default() += 1;
-                        leases.client_said(client, lease);
+                        leases.on_client_request(client, lease);
                     }
-                    2 if !under_way.is_empty() => leases.upstream_said(&answer(under_way.remove(0))),
+                    2 if !under_way.is_empty() => leases.on_upstream_response(&answer(under_way.remove(0))),
                     _ => {
                         under_way.clear();
-                        leases.upstream_came();
+                        leases.on_upstream_connected();
                     }
                 }
                 settle(&mut leases, &mut under_way);
@@ -141,7 +141,7 @@ mod tests {
                 prop_assert_eq!(unique.len(), under_way.len(), "asked for twice at a time");
             }
             while let Some(lease) = under_way.pop() {
-                leases.upstream_said(&answer(lease));
+                leases.on_upstream_response(&answer(lease));
                 settle(&mut leases, &mut under_way);
             }
             prop_assert_eq!(told, asked);

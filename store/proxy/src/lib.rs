@@ -19,16 +19,16 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser};
 
-use crate::outcome::Outcome;
+use crate::outcome::StartError;
 
 /// Runs `etcd gateway` with the remaining arguments. Needs a runtime with I/O and timers.
-pub async fn gateway(words: Vec<OsString>) -> ExitCode {
-    run(words, gateway::run).await
+pub async fn gateway(args: Vec<OsString>) -> ExitCode {
+    run(args, gateway::run).await
 }
 
 /// Like [`gateway()`], for `etcd grpc-proxy`.
-pub async fn grpc_proxy(words: Vec<OsString>) -> ExitCode {
-    run(words, grpc::run).await
+pub async fn grpc_proxy(args: Vec<OsString>) -> ExitCode {
+    run(args, grpc::run).await
 }
 
 /// Returns the clap definition of the gateway.
@@ -49,11 +49,11 @@ pub fn entries() -> Vec<(&'static str, String)> {
     grpc::entries()
 }
 
-async fn run<C: Parser, F: Future<Output = Result<ExitCode, Outcome>>>(
-    words: Vec<OsString>,
+async fn run<C: Parser, F: Future<Output = Result<ExitCode, StartError>>>(
+    args: Vec<OsString>,
     serve: impl FnOnce(C) -> F,
 ) -> ExitCode {
-    let cli: C = match store_flags::read(words, C::command(), &[]) {
+    let cli: C = match store_flags::read(args, C::command(), &[]) {
         Ok(cli) => cli,
         Err(error) => {
             // clap reports `--help` as an error too, and picks the right stream and exit status.
@@ -77,9 +77,9 @@ mod tests {
             "--endpoints h:1 start --endpoints=i:2 --listen-addr= --listen-addr a:1",
             "start --discovery-srv  --endpoints a:1",
         ] {
-            let words = line.split(' ').map(Into::into);
+            let args = line.split(' ').map(Into::into);
             let read =
-                store_flags::read::<super::gateway::Cli>(words, super::gateway_declared(), &[]);
+                store_flags::read::<super::gateway::Cli>(args, super::gateway_declared(), &[]);
             assert!(read.is_ok(), "{line}: {}", read.unwrap_err());
         }
     }

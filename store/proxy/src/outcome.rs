@@ -10,12 +10,12 @@ use crate::upstream::UpstreamError;
 
 /// Why a proxy did not start.
 #[derive(Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct StartError {
     line: String,
     hint: Option<String>,
 }
 
-impl Outcome {
+impl StartError {
     pub(crate) fn failed(line: impl Into<String>) -> Self {
         Self {
             line: line.into(),
@@ -43,7 +43,7 @@ impl Outcome {
     }
 }
 
-impl From<UpstreamError> for Outcome {
+impl From<UpstreamError> for StartError {
     fn from(error: UpstreamError) -> Self {
         Self::failed(format!("failed to {}", chain(&error))).hint(error.hint())
     }

@@ -48,10 +48,10 @@ pub(crate) struct UpstreamArgs {
 
 /// TLS settings for connections to members.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Trust {
+pub(crate) struct UpstreamTls {
     pub(crate) authorities: Option<PathBuf>,
     pub(crate) certificate: Option<CertificateFiles>,
-    pub(crate) anybody: bool,
+    pub(crate) skip_verify: bool,
 }
 
 #[derive(Debug, Error)]
@@ -137,13 +137,13 @@ pub(crate) fn target(url: &str) -> Result<Target, UpstreamError> {
     })
 }
 
-impl Trust {
+impl UpstreamTls {
     /// Builds the rustls client configuration.
     pub(crate) fn client(&self) -> Result<Option<Arc<ClientConfig>>, UpstreamError> {
         let settings = Settings {
             own_as_client: self.certificate.clone(),
             authorities: self.authorities.clone(),
-            trust_all: self.anybody,
+            trust_all: self.skip_verify,
             dials: true,
             ..Settings::default()
         };

@@ -6,7 +6,7 @@
 //! arrives after all events that it covers.
 
 mod range;
-mod rider;
+mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,7 +17,7 @@ use store_proto::etcdserverpb::{
 };
 
 pub(crate) use self::range::Range;
-use self::rider::Rider;
+use self::watcher::Watcher;
 
 /// ID of a client stream.
 pub(crate) type Client = u64;
@@ -25,7 +25,7 @@ pub(crate) type Client = u64;
 /// etcd's error for a watch ID that is in use.
 const DUPLICATE: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 /// The watch ID of a response that belongs to no watcher.
-const NOBODY: i64 = -1;
+const NO_WATCH_ID: i64 = -1;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Effect {
@@ -45,13 +45,13 @@ struct Feed {
     start: i64,
     /// Whether the member has confirmed its creation.
     confirmed: bool,
-    riders: BTreeSet<(Client, i64)>,
+    watchers: BTreeSet<(Client, i64)>,
 }
 
 /// A client's stream and its watchers.
 #[derive(Debug, Default)]
 struct Stream {
-    riders: BTreeMap<i64, Rider>,
+    watchers: BTreeMap<i64, Watcher>,
     /// Whether a progress request is pending.
     asks: bool,
     /// Whether the client's buffer is full.
@@ -93,10 +93,10 @@ impl Coalescer {
     }
 
     /// Number of client watchers.
-    pub(crate) fn riders(&self) -> usize {
+    pub(crate) fn watchers(&self) -> usize {
         self.streams
             .values()
-            .map(|stream| stream.riders.len())
+            .map(|stream| stream.watchers.len())
             .sum()
     }
 
@@ -104,7 +104,7 @@ impl Coalescer {
         self.coalesced
     }
 
-    pub(crate) fn client_said(&mut self, client: Client, request: WatchRequest) {
+    pub(crate) fn on_client_request(&mut self, client: Client, request: WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(client, &create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(client, cancel.watch_id),
@@ -121,8 +121,8 @@ impl Coalescer {
         let Some(stream) = self.streams.remove(&client) else {
             return;
         };
-        for (id, rider) in stream.riders {
-            self.get_off(client, id, rider.feed);
+        for (id, watcher) in stream.watchers {
+            self.detach(client, id, watcher.feed);
         }
     }
 
@@ -133,11 +133,15 @@ impl Coalescer {
         };
         stream.slow = true;
         // A watcher that is not created yet has no position to resume from.
-        let parked = stream.riders.iter_mut().filter(|(_, rider)| rider.created);
-        let parked: Vec<(i64, Option<i64>)> =
-            parked.map(|(id, rider)| (*id, rider.feed.take())).collect();
+        let parked = stream
+            .watchers
+            .iter_mut()
+            .filter(|(_, watcher)| watcher.created);
+        let parked: Vec<(i64, Option<i64>)> = parked
+            .map(|(id, watcher)| (*id, watcher.feed.take()))
+            .collect();
         for (id, feed) in parked {
-            self.get_off(client, id, feed);
+            self.detach(client, id, feed);
         }
     }
 
@@ -148,16 +152,16 @@ impl Coalescer {
         };
         stream.slow = false;
         let waiting = stream
-            .riders
+            .watchers
             .iter()
-            .filter(|(_, rider)| rider.feed.is_none());
+            .filter(|(_, watcher)| watcher.feed.is_none());
         let waiting: Vec<i64> = waiting.map(|(id, _)| *id).collect();
         for id in waiting {
-            self.get_on(client, id);
+            self.attach(client, id);
         }
     }
 
-    pub(crate) fn upstream_lost(&mut self) {
+    pub(crate) fn on_upstream_lost(&mut self) {
         self.asked.clear();
         for feed in self.feeds.values_mut() {
             feed.confirmed = false;
@@ -165,7 +169,7 @@ impl Coalescer {
     }
 
     /// Recreates all feeds at their current positions on a new upstream stream.
-    pub(crate) fn upstream_came(&mut self) {
+    pub(crate) fn on_upstream_connected(&mut self) {
         // Requests made while disconnected were dropped.
         self.asked.clear();
         let all: Vec<i64> = self.feeds.keys().copied().collect();
@@ -177,7 +181,7 @@ impl Coalescer {
         }
     }
 
-    pub(crate) fn upstream_said(&mut self, response: &WatchResponse) {
+    pub(crate) fn on_upstream_response(&mut self, response: &WatchResponse) {
         if let Some(header) = &response.header
             && header.revision >= self.header.revision
         {
@@ -188,7 +192,7 @@ impl Coalescer {
         } else if response.canceled {
             self.canceled(response.watch_id, response);
         } else if !response.events.is_empty() {
-            self.happened(response);
+            self.on_events(response);
         } else {
             self.progressed(response);
         }
@@ -198,15 +202,15 @@ impl Coalescer {
         let stream = self.streams.entry(client).or_default();
         let id = match create.watch_id {
             0 => {
-                while stream.riders.contains_key(&stream.next_id) {
+                while stream.watchers.contains_key(&stream.next_id) {
                     stream.next_id += 1;
                 }
                 stream.next_id
             }
-            taken if stream.riders.contains_key(&taken) => {
+            taken if stream.watchers.contains_key(&taken) => {
                 let refused = WatchResponse {
                     header: Some(self.header),
-                    watch_id: NOBODY,
+                    watch_id: NO_WATCH_ID,
                     created: true,
                     canceled: true,
                     cancel_reason: DUPLICATE.to_owned(),
@@ -216,16 +220,16 @@ impl Coalescer {
             }
             given => given,
         };
-        stream.riders.insert(id, Rider::new(create));
-        self.get_on(client, id);
+        stream.watchers.insert(id, Watcher::new(create));
+        self.attach(client, id);
     }
 
     /// Attaches a watcher to the main feed if it would miss nothing there, or else to a new feed.
-    fn get_on(&mut self, client: Client, id: i64) {
-        let Some(rider) = self.rider(client, id) else {
+    fn attach(&mut self, client: Client, id: i64) {
+        let Some(watcher) = self.watcher(client, id) else {
             return;
         };
-        let (range, from) = (rider.range.clone(), rider.from);
+        let (range, from) = (watcher.range.clone(), watcher.from);
         let main = self.mains.get(&range).copied();
         let fits = main.filter(|main| {
             let feed = self.feeds.get(main);
@@ -233,8 +237,8 @@ impl Coalescer {
         });
         if let Some(main) = fits {
             self.coalesced += 1;
-            self.ride(client, id, main);
-            self.tell_created(client, id, self.header);
+            self.join_feed(client, id, main);
+            self.send_created(client, id, self.header);
             return;
         }
         self.next_feed += 1;
@@ -246,27 +250,27 @@ impl Coalescer {
                 next: 0,
                 start: from,
                 confirmed: false,
-                riders: BTreeSet::new(),
+                watchers: BTreeSet::new(),
             },
         );
-        self.ride(client, id, feed);
+        self.join_feed(client, id, feed);
         self.ask(feed);
     }
 
-    fn ride(&mut self, client: Client, id: i64, feed: i64) {
-        if let Some(rider) = self.rider(client, id) {
-            rider.feed = Some(feed);
+    fn join_feed(&mut self, client: Client, id: i64, feed: i64) {
+        if let Some(watcher) = self.watcher(client, id) {
+            watcher.feed = Some(feed);
         }
         if let Some(feed) = self.feeds.get_mut(&feed) {
-            feed.riders.insert((client, id));
+            feed.watchers.insert((client, id));
         }
     }
 
-    fn tell_created(&mut self, client: Client, id: i64, header: ResponseHeader) {
-        let Some(rider) = self.rider(client, id) else {
+    fn send_created(&mut self, client: Client, id: i64, header: ResponseHeader) {
+        let Some(watcher) = self.watcher(client, id) else {
             return;
         };
-        if std::mem::replace(&mut rider.created, true) {
+        if std::mem::replace(&mut watcher.created, true) {
             return;
         }
         let created = WatchResponse {
@@ -278,15 +282,15 @@ impl Coalescer {
         self.effects.push(Effect::Client(client, created));
     }
 
-    fn rider(&mut self, client: Client, id: i64) -> Option<&mut Rider> {
-        self.streams.get_mut(&client)?.riders.get_mut(&id)
+    fn watcher(&mut self, client: Client, id: i64) -> Option<&mut Watcher> {
+        self.streams.get_mut(&client)?.watchers.get_mut(&id)
     }
 
     fn cancel(&mut self, client: Client, id: i64) {
         let Some(stream) = self.streams.get_mut(&client) else {
             return;
         };
-        let Some(rider) = stream.riders.remove(&id) else {
+        let Some(watcher) = stream.watchers.remove(&id) else {
             return;
         };
         let canceled = WatchResponse {
@@ -296,19 +300,19 @@ impl Coalescer {
             ..WatchResponse::default()
         };
         self.effects.push(Effect::Client(client, canceled));
-        self.get_off(client, id, rider.feed);
+        self.detach(client, id, watcher.feed);
     }
 
     /// Detaches a watcher, and cancels the feed if that was its last one.
-    fn get_off(&mut self, client: Client, id: i64, feed: Option<i64>) {
+    fn detach(&mut self, client: Client, id: i64, feed: Option<i64>) {
         let Some(feed) = feed else {
             return;
         };
         let Some(left) = self.feeds.get_mut(&feed) else {
             return;
         };
-        left.riders.remove(&(client, id));
-        if left.riders.is_empty() {
+        left.watchers.remove(&(client, id));
+        if left.watchers.is_empty() {
             let request = WatchCancelRequest { watch_id: feed };
             self.upstream(RequestUnion::CancelRequest(request));
             self.end(feed);
@@ -320,14 +324,14 @@ impl Coalescer {
         let ended = self.feeds.remove(&feed)?;
         if self.mains.get(&ended.range) == Some(&feed) {
             self.mains.remove(&ended.range);
-            let heir = self
+            let successor = self
                 .feeds
                 .iter()
                 .filter(|(_, other)| other.range == ended.range && other.next > 0)
                 .min_by_key(|(_, other)| other.next)
-                .map(|(heir, _)| *heir);
-            if let Some(heir) = heir {
-                self.mains.insert(ended.range.clone(), heir);
+                .map(|(successor, _)| *successor);
+            if let Some(successor) = successor {
+                self.mains.insert(ended.range.clone(), successor);
                 self.merge(&ended.range);
             }
         }
@@ -371,11 +375,11 @@ impl Coalescer {
             };
         }
         let (range, next) = (feed.range.clone(), feed.next);
-        for (client, rider) in feed.riders.clone() {
-            if let Some(rider) = self.rider(client, rider) {
-                rider.from = rider.from.max(next);
+        for (client, watcher) in feed.watchers.clone() {
+            if let Some(watcher) = self.watcher(client, watcher) {
+                watcher.from = watcher.from.max(next);
             }
-            self.tell_created(client, rider, header);
+            self.send_created(client, watcher, header);
         }
         self.mains.entry(range.clone()).or_insert(id);
         self.merge(&range);
@@ -389,19 +393,19 @@ impl Coalescer {
         let Some(main_next) = self.feeds.get(&main).map(|feed| feed.next) else {
             return;
         };
-        let scouts = self.feeds.iter().filter(|(id, feed)| {
+        let catch_ups = self.feeds.iter().filter(|(id, feed)| {
             **id != main && feed.range == *range && feed.confirmed && feed.next >= main_next
         });
-        let scouts: Vec<i64> = scouts.map(|(id, _)| *id).collect();
-        for scout in scouts {
-            let Some(ended) = self.end(scout) else {
+        let catch_ups: Vec<i64> = catch_ups.map(|(id, _)| *id).collect();
+        for catch_up in catch_ups {
+            let Some(ended) = self.end(catch_up) else {
                 continue;
             };
-            for (client, id) in ended.riders {
+            for (client, id) in ended.watchers {
                 self.coalesced += 1;
-                self.ride(client, id, main);
+                self.join_feed(client, id, main);
             }
-            let request = WatchCancelRequest { watch_id: scout };
+            let request = WatchCancelRequest { watch_id: catch_up };
             self.upstream(RequestUnion::CancelRequest(request));
         }
     }
@@ -411,14 +415,17 @@ impl Coalescer {
         let Some(ended) = self.end(feed) else {
             return;
         };
-        for (client, id) in ended.riders {
+        for (client, id) in ended.watchers {
             let Some(stream) = self.streams.get_mut(&client) else {
                 continue;
             };
-            let created = stream.riders.remove(&id).is_some_and(|rider| rider.created);
+            let created = stream
+                .watchers
+                .remove(&id)
+                .is_some_and(|watcher| watcher.created);
             let refused = response.created && !created;
             let canceled = WatchResponse {
-                watch_id: if refused { NOBODY } else { id },
+                watch_id: if refused { NO_WATCH_ID } else { id },
                 created: refused,
                 ..response.clone()
             };
@@ -426,7 +433,7 @@ impl Coalescer {
         }
     }
 
-    fn happened(&mut self, response: &WatchResponse) {
+    fn on_events(&mut self, response: &WatchResponse) {
         let Some(feed) = self.feeds.get_mut(&response.watch_id) else {
             return;
         };
@@ -434,12 +441,12 @@ impl Coalescer {
         let last = last.map_or(0, |pair| pair.mod_revision);
         feed.next = feed.next.max(last + 1);
         let (range, next) = (feed.range.clone(), feed.next);
-        for (client, id) in feed.riders.clone() {
-            let Some(rider) = self.rider(client, id) else {
+        for (client, id) in feed.watchers.clone() {
+            let Some(watcher) = self.watcher(client, id) else {
                 continue;
             };
-            let shown = rider.show(response);
-            rider.from = rider.from.max(next);
+            let shown = watcher.show(response);
+            watcher.from = watcher.from.max(next);
             if let Some(events) = shown {
                 let shown = WatchResponse {
                     header: response.header,
@@ -456,7 +463,7 @@ impl Coalescer {
     /// Handles a progress notification for one feed, or for all feeds after a client's progress request.
     fn progressed(&mut self, response: &WatchResponse) {
         let revision = response.header.map_or(0, |header| header.revision);
-        if response.watch_id == NOBODY {
+        if response.watch_id == NO_WATCH_ID {
             let all: Vec<i64> = self.feeds.keys().copied().collect();
             for id in all {
                 self.advance(id, revision);
@@ -471,13 +478,13 @@ impl Coalescer {
             }
             return;
         }
-        let riders = self
+        let watchers = self
             .feeds
             .get(&response.watch_id)
-            .map(|feed| feed.riders.clone());
-        for (client, id) in riders.unwrap_or_default() {
-            let told = self.rider(client, id);
-            if told.is_some_and(|rider| rider.progress && rider.from <= revision + 1) {
+            .map(|feed| feed.watchers.clone());
+        for (client, id) in watchers.unwrap_or_default() {
+            let told = self.watcher(client, id);
+            if told.is_some_and(|watcher| watcher.progress && watcher.from <= revision + 1) {
                 let progress = WatchResponse {
                     watch_id: id,
                     ..response.clone()
@@ -497,9 +504,9 @@ impl Coalescer {
         }
         feed.next = feed.next.max(revision + 1);
         let (range, next) = (feed.range.clone(), feed.next);
-        for (client, id) in feed.riders.clone() {
-            if let Some(rider) = self.rider(client, id) {
-                rider.from = rider.from.max(next);
+        for (client, id) in feed.watchers.clone() {
+            if let Some(watcher) = self.watcher(client, id) {
+                watcher.from = watcher.from.max(next);
             }
         }
         self.merge(&range);

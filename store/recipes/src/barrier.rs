@@ -8,7 +8,7 @@
 
 /// The state of a participant that is entering a double barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entry {
+pub enum Admission {
     /// Some participants are still missing.
     Wait { present: usize },
     /// All participants are present, but the `ready` key is not written yet.
@@ -24,16 +24,16 @@ pub enum Entry {
 /// Decides whether a participant may enter. `participants` and `mine` are create revisions, and `ready` is whether that
 /// key exists. Only the first `wanted` arrivals are admitted.
 #[must_use]
-pub fn entry(participants: &[i64], mine: i64, ready: bool, wanted: usize) -> Entry {
+pub fn admission(participants: &[i64], mine: i64, ready: bool, wanted: usize) -> Admission {
     if !participants.contains(&mine) {
-        return Entry::Gone;
+        return Admission::Gone;
     }
     let earlier = participants.iter().filter(|at| **at < mine).count();
     match (earlier < wanted, ready) {
-        (false, _) => Entry::Full,
-        (true, true) => Entry::Open,
-        (true, false) if participants.len() >= wanted => Entry::Complete,
-        (true, false) => Entry::Wait {
+        (false, _) => Admission::Full,
+        (true, true) => Admission::Open,
+        (true, false) if participants.len() >= wanted => Admission::Complete,
+        (true, false) => Admission::Wait {
             present: participants.len(),
         },
     }
@@ -46,17 +46,17 @@ mod tests {
     #[test]
     fn where_one_stands() {
         for (participants, mine, ready, wanted, stands) in [
-            (&[5][..], 5, false, 2, Entry::Wait { present: 1 }),
-            (&[5, 6], 5, false, 2, Entry::Complete),
-            (&[5, 6], 6, true, 2, Entry::Open),
+            (&[5][..], 5, false, 2, Admission::Wait { present: 1 }),
+            (&[5, 6], 5, false, 2, Admission::Complete),
+            (&[5, 6], 6, true, 2, Admission::Open),
             // One has left already, or died: those that began go on.
-            (&[6], 6, true, 2, Entry::Open),
-            (&[5, 6, 7], 7, true, 2, Entry::Full),
-            (&[5, 6, 7], 7, false, 2, Entry::Full),
-            (&[5, 6], 7, true, 2, Entry::Gone),
+            (&[6], 6, true, 2, Admission::Open),
+            (&[5, 6, 7], 7, true, 2, Admission::Full),
+            (&[5, 6, 7], 7, false, 2, Admission::Full),
+            (&[5, 6], 7, true, 2, Admission::Gone),
         ] {
             assert_eq!(
-                entry(participants, mine, ready, wanted),
+                admission(participants, mine, ready, wanted),
                 stands,
                 "{participants:?}"
             );
@@ -69,8 +69,8 @@ mod tests {
             for present in 1..8_i64 {
                 let all: Vec<i64> = (1..=present).collect();
                 for ready in [false, true] {
-                    let stands = all.iter().map(|mine| entry(&all, *mine, ready, wanted));
-                    let turned_away = stands.filter(|stands| *stands == Entry::Full).count();
+                    let stands = all.iter().map(|mine| admission(&all, *mine, ready, wanted));
+                    let turned_away = stands.filter(|stands| *stands == Admission::Full).count();
                     assert_eq!(turned_away, all.len().saturating_sub(wanted));
                 }
             }

@@ -13,7 +13,7 @@ pub enum Condition {
     /// The queue has an item with this name.
     Item(Name),
     /// A client runs `queue start`.
-    Told,
+    Manual,
 }
 
 impl Condition {
@@ -23,7 +23,7 @@ impl Condition {
         match self {
             Self::Count(wanted) => items.count() as u64 >= *wanted,
             Self::Item(wanted) => items.any(|name| name == Some(wanted.as_str())),
-            Self::Told => false,
+            Self::Manual => false,
         }
     }
 }
@@ -33,7 +33,7 @@ impl fmt::Display for Condition {
         match self {
             Self::Count(wanted) => write!(formatter, "count={wanted}"),
             Self::Item(name) => write!(formatter, "item={name}"),
-            Self::Told => formatter.write_str("told"),
+            Self::Manual => formatter.write_str("told"),
         }
     }
 }
@@ -43,7 +43,7 @@ impl FromStr for Condition {
 
     fn from_str(text: &str) -> Result<Self, ConditionError> {
         match text.split_once('=') {
-            None if text == "told" => Ok(Self::Told),
+            None if text == "told" => Ok(Self::Manual),
             Some(("count", count)) => match count.parse() {
                 Ok(count) if count > 0 => Ok(Self::Count(count)),
                 _ => Err(ConditionError::Count(count.to_owned())),

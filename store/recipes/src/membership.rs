@@ -2,12 +2,12 @@
 //! lease, so the key expires when its heartbeats stop.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Happening {
+pub enum MembershipEvent {
     Joined,
     Left,
 }
 
-impl Happening {
+impl MembershipEvent {
     /// The event's name in the output.
     #[must_use]
     pub const fn word(self) -> &'static str {
@@ -21,18 +21,20 @@ impl Happening {
 /// Returns a member's events from the old and new create revision of its key (`None` if absent). A different create
 /// revision means that the member left and joined again.
 #[must_use]
-pub fn happened(before: Option<i64>, after: Option<i64>) -> &'static [Happening] {
+pub fn membership_events(before: Option<i64>, after: Option<i64>) -> &'static [MembershipEvent] {
     match (before, after) {
-        (None, Some(_)) => &[Happening::Joined],
-        (Some(_), None) => &[Happening::Left],
-        (Some(before), Some(after)) if before != after => &[Happening::Left, Happening::Joined],
+        (None, Some(_)) => &[MembershipEvent::Joined],
+        (Some(_), None) => &[MembershipEvent::Left],
+        (Some(before), Some(after)) if before != after => {
+            &[MembershipEvent::Left, MembershipEvent::Joined]
+        }
         _ => &[],
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Happening::{Joined, Left};
+    use super::MembershipEvent::{Joined, Left};
     use super::*;
 
     #[test]
@@ -44,7 +46,7 @@ mod tests {
             (Some(3), Some(3), &[]),
             (Some(3), Some(9), &[Left, Joined]),
         ] {
-            assert_eq!(happened(before, after), wanted);
+            assert_eq!(membership_events(before, after), wanted);
         }
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A worker's latest report, stored as JSON in the `report` key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    pub state: Said,
+    pub state: ReportedState,
     /// Free-form progress text.
     pub progress: String,
     pub worker: String,
@@ -20,7 +20,7 @@ pub struct Report {
 /// The state that a worker reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Said {
+pub enum ReportedState {
     Running,
     Done,
     Failed,
@@ -76,10 +76,10 @@ pub fn stage(report: Option<&Report>, worker: Option<i64>) -> Stage {
         (Some(report), Some(token)) if report.token != token => Stage::Running,
         (None, None) => Stage::Waiting,
         (Some(report), worker) => match (report.state, worker) {
-            (Said::Done, _) => Stage::Done,
-            (Said::Failed, _) => Stage::Failed,
-            (Said::Running, Some(_)) => Stage::Running,
-            (Said::Running, None) => Stage::Lost,
+            (ReportedState::Done, _) => Stage::Done,
+            (ReportedState::Failed, _) => Stage::Failed,
+            (ReportedState::Running, Some(_)) => Stage::Running,
+            (ReportedState::Running, None) => Stage::Lost,
         },
     }
 }
@@ -99,14 +99,14 @@ mod tests {
         for (said, worker, wanted) in [
             (None, None, Stage::Waiting),
             (None, Some(7), Stage::Running),
-            (Some(Said::Running), Some(7), Stage::Running),
-            (Some(Said::Running), None, Stage::Lost),
-            (Some(Said::Done), None, Stage::Done),
-            (Some(Said::Done), Some(7), Stage::Done),
-            (Some(Said::Failed), None, Stage::Failed),
+            (Some(ReportedState::Running), Some(7), Stage::Running),
+            (Some(ReportedState::Running), None, Stage::Lost),
+            (Some(ReportedState::Done), None, Stage::Done),
+            (Some(ReportedState::Done), Some(7), Stage::Done),
+            (Some(ReportedState::Failed), None, Stage::Failed),
             // The next worker has not said anything yet.
-            (Some(Said::Running), Some(9), Stage::Running),
-            (Some(Said::Done), Some(9), Stage::Running),
+            (Some(ReportedState::Running), Some(9), Stage::Running),
+            (Some(ReportedState::Done), Some(9), Stage::Running),
         ] {
             assert_eq!(
                 stage(said.map(report).as_ref(), worker),
@@ -114,12 +114,15 @@ mod tests {
                 "{said:?} {worker:?}"
             );
         }
-        let json = report(Said::Done).to_json();
+        let json = report(ReportedState::Done).to_json();
         assert_eq!(
             json,
             r#"{"state":"done","progress":"half","worker":"a:1","token":7}"#
         );
-        assert_eq!(Report::from_json(json.as_bytes()), Some(report(Said::Done)));
+        assert_eq!(
+            Report::from_json(json.as_bytes()),
+            Some(report(ReportedState::Done))
+        );
         assert_eq!(Report::from_json(b"half"), None);
     }
 }

@@ -5,15 +5,15 @@ use registrator_catalog::record::{Record, State};
 /// Of the instances that are up with a weight above 0, returns those with the lowest priority number. Sorts them by
 /// name, so that all clients get the same table.
 #[must_use]
-pub fn takers(records: impl IntoIterator<Item = Record>) -> Vec<Record> {
-    let mut takers: Vec<Record> = records
+pub fn eligible(records: impl IntoIterator<Item = Record>) -> Vec<Record> {
+    let mut eligible: Vec<Record> = records
         .into_iter()
         .filter(|record| record.state == State::Up && record.weight > 0)
         .collect();
-    let preferred = takers.iter().map(|record| record.priority).min();
-    takers.retain(|record| Some(record.priority) == preferred);
-    takers.sort_by(|a, b| a.instance.cmp(&b.instance));
-    takers
+    let preferred = eligible.iter().map(|record| record.priority).min();
+    eligible.retain(|record| Some(record.priority) == preferred);
+    eligible.sort_by(|a, b| a.instance.cmp(&b.instance));
+    eligible
 }
 
 #[cfg(test)]
@@ -53,8 +53,8 @@ mod tests {
     #[test]
     fn only_what_takes_traffic() {
         let of = |records: Vec<Record>| {
-            let takers = takers(records).into_iter();
-            takers.map(|record| record.instance).collect::<Vec<_>>()
+            let eligible = eligible(records).into_iter();
+            eligible.map(|record| record.instance).collect::<Vec<_>>()
         };
         let plain = PRIORITY_DEFAULT;
         assert_eq!(

@@ -10,8 +10,8 @@ use clap::Args;
 use store_machine::MemberRecord;
 use store_server::replica::store;
 
+use crate::bootstrap::{self, Plan};
 use crate::failure::Failure;
-use crate::founding::{self, Plan};
 
 /// The default peer URL.
 const PEER_URL: &str = "http://localhost:2380";
@@ -54,7 +54,7 @@ impl Backup {
         };
         let from = needed(self.data_dir, "data-dir")?;
         let to = needed(self.backup_dir, "backup-dir")?;
-        let found = store::read(&from, founding::folder(&self.wal_dir).as_deref());
+        let found = store::read(&from, bootstrap::folder(&self.wal_dir).as_deref());
         let found =
             found.map_err(|error| Failure::of("back up", &error).maybe_hint(error.hint()))?;
         let Some((identity, machine)) = found else {
@@ -77,11 +77,11 @@ impl Backup {
             .unwrap_or_default();
         let token = format!("backup-{}", now.as_nanos());
         let mut plan = Plan::new("back up", to, token, vec![(true, own)]);
-        plan.log_dir = founding::folder(&self.backup_wal_dir);
+        plan.log_dir = bootstrap::folder(&self.backup_wal_dir);
         plan.check_vacant("backup-dir")?;
-        let founded = plan.founded(&machine)?;
+        let founded = plan.rebuild(&machine)?;
         plan.make(&founded)?;
-        plan.tell(&format!("copied {}", from.display()), &founded);
+        plan.print_summary(&format!("copied {}", from.display()), &founded);
         Ok(())
     }
 }

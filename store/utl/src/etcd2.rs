@@ -17,22 +17,22 @@ use crate::failure::Failure;
 
 pub(crate) use self::tree::{Content, Node, Tree};
 
-pub(crate) struct Found {
+pub(crate) struct V2Data {
     /// All v2 keys, including etcd's own cluster metadata.
     pub(crate) tree: Tree,
     /// Number of v3 requests in the log. They do not affect the tree.
     pub(crate) foreign: u64,
     /// Skipped snapshot files, each with the reason.
-    pub(crate) passed_over: Vec<String>,
+    pub(crate) skipped: Vec<String>,
     /// The log ends in a partial record, as it does after a crash.
     pub(crate) torn: bool,
 }
 
 /// Reads an etcd data folder or a backup of one.
-pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<Found, Failure> {
+pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<V2Data, Failure> {
     let base = base(dir)?;
     let wal = wal.map_or_else(|| base.join("wal"), Path::to_owned);
-    let (start, passed_over) = snapshot::newest(&base.join("snap"))?;
+    let (start, skipped) = snapshot::newest(&base.join("snap"))?;
     let log = log::read(&wal, (start.index, start.term))?;
     let mut tree = match &start.tree {
         Some((bytes, file)) => Tree::of_json(bytes).map_err(|expected| {
@@ -52,7 +52,7 @@ pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<Found, Failure> {
         match entry.kind() {
             EntryKind::Normal => match Proposal::decode(&entry.data) {
                 Some(Proposal::None) => {}
-                Some(Proposal::Foreign) => foreign += 1,
+                Some(Proposal::V3) => foreign += 1,
                 Some(Proposal::Request(request)) => match request.method() {
                     Some(method) => tree.perform(method, &request),
                     None => return Err(unreadable("request (unknown method)")),
@@ -66,10 +66,10 @@ pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<Found, Failure> {
             EntryKind::Other => {}
         }
     }
-    Ok(Found {
+    Ok(V2Data {
         tree,
         foreign,
-        passed_over,
+        skipped,
         torn: log.torn,
     })
 }

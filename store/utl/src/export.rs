@@ -55,7 +55,7 @@ impl Export {
         let digest = if self.skip_hash_check {
             Digest::Ignored
         } else {
-            Digest::Needed
+            Digest::Required
         };
         let imported = source::open(file, digest, Progress::new())?.import(|_| {})?;
         write(&imported.machine, out)

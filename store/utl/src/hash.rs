@@ -31,7 +31,7 @@ impl Hashkv {
                 "hashkv requires exactly one argument",
             ));
         };
-        let file = source::open(file, Digest::IfThere, Progress::of_format(format))?;
+        let file = source::open(file, Digest::IfPresent, Progress::of_format(format))?;
         let buckets = file
             .tree
             .buckets()

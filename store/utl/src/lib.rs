@@ -2,15 +2,15 @@
 //!
 //! `source.rs` opens and verifies a snapshot, `restore.rs` restores it, `status.rs` and `hash.rs` inspect it, and
 //! `export.rs` converts it for etcd. `backup.rs` copies a data folder, and `migrate.rs` imports the v2 data that
-//! `etcd2/` reads. `founding.rs` creates the new data folders. `table.rs` and `progress.rs` print.
+//! `etcd2/` reads. `bootstrap.rs` creates the new data folders. `table.rs` and `progress.rs` print.
 
 mod backup;
+mod bootstrap;
 mod etcd2;
 mod exit;
 mod export;
 mod failure;
 mod folder;
-mod founding;
 mod hash;
 mod migrate;
 pub mod progress;
@@ -30,7 +30,7 @@ pub use crate::exit::Exit;
 pub use crate::failure::Failure;
 pub use crate::restore::Restore;
 pub use crate::status::Status;
-pub use crate::table::{drawn, size};
+pub use crate::table::{render_table, size};
 
 /// The command line after the program's name.
 #[derive(Debug, Parser)]
@@ -90,8 +90,8 @@ pub enum Snapshot {
 
 /// Runs a command line (without the program name) and returns its exit status.
 #[must_use]
-pub fn run(words: Vec<std::ffi::OsString>) -> ExitCode {
-    let cli: Cli = match store_flags::read(words, Cli::command(), &BEYOND_ETCDUTL) {
+pub fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
+    let cli: Cli = match store_flags::read(args, Cli::command(), &BEYOND_ETCDUTL) {
         Ok(cli) => cli,
         Err(error) if error.exit_code() == 0 => error.exit(),
         Err(error) => return Failure::error(store_flags::first_line(&error)).report(),
@@ -173,8 +173,8 @@ mod tests {
                     format!("{command} {flag} {rest} {flag}"),
                     format!("{command} {rest} {apart}"),
                 ] {
-                    let words = line.split_whitespace().map(Into::into);
-                    let read = store_flags::read::<Cli>(words, Cli::command(), &BEYOND_ETCDUTL);
+                    let args = line.split_whitespace().map(Into::into);
+                    let read = store_flags::read::<Cli>(args, Cli::command(), &BEYOND_ETCDUTL);
                     assert!(read.is_ok(), "{line}: {}", read.unwrap_err());
                 }
             }

@@ -13,9 +13,9 @@ use store_machine::revision::Revision;
 use store_machine::snapshot::{Rebuild, State};
 use store_machine::{Limits, Machine};
 
-use crate::etcd2::{self, Content, Found, Node};
+use crate::bootstrap::{InitialCluster, Plan};
+use crate::etcd2::{self, Content, Node, V2Data};
 use crate::failure::Failure;
-use crate::founding::{Founders, Plan};
 
 /// Locations of the user keys, users and roles in the tree.
 const KEYS: &str = "/1";
@@ -38,7 +38,7 @@ pub(crate) struct Migrate {
     #[arg(long)]
     no_ttl: bool,
     #[command(flatten)]
-    founders: Founders,
+    cluster: InitialCluster,
     /// Not supported: keys are imported unchanged
     #[arg(long, default_value = "", hide = true)]
     transformer: String,
@@ -52,7 +52,7 @@ pub(crate) struct Migrate {
 
 /// The keys converted from the tree.
 #[derive(Default)]
-struct Harvest {
+struct Converted {
     pairs: Vec<KeyValue>,
     /// Number of nodes with a TTL.
     ending: u64,
@@ -80,33 +80,33 @@ impl Migrate {
             )
             .hint("omit it; use `snapshot restore` to import etcd 3 data"));
         }
-        let plan = self.founders.plan("migrate", Some(&to))?;
+        let plan = self.cluster.plan("migrate", Some(&to))?;
         plan.check_vacant("output-dir")?;
         let found = etcd2::read(&from, self.wal_dir.as_deref())?;
-        let mut harvest = Harvest::default();
+        let mut converted = Converted::default();
         if let Some(root) = found.tree.get(KEYS) {
-            harvest.take(root, &mut Vec::new(), self.no_ttl);
+            converted.take(root, &mut Vec::new(), self.no_ttl);
         }
         let named = |path| found.tree.get(path).map_or(0, |dir| dir.children().count());
         let (users, roles) = (named(USERS), named(ROLES));
-        if harvest.pairs.is_empty() {
+        if converted.pairs.is_empty() {
             println!("no v2 keys to migrate");
         } else {
-            let machine = harvest.machine(&plan, found.tree.index)?;
+            let machine = converted.machine(&plan, found.tree.index)?;
             plan.make(&machine)?;
-            plan.tell(&format!("migrated {}", from.display()), &machine);
+            plan.print_summary(&format!("migrated {}", from.display()), &machine);
             let revision = machine.revision();
             eprintln!(
                 "revision {revision}: etcd's last index; history before it is marked compacted"
             );
         }
-        self.tell(&found, &harvest, (users, roles));
+        self.print_summary(&found, &converted, (users, roles));
         Ok(())
     }
 
     /// Reports the data that was skipped or changed.
-    fn tell(&self, found: &Found, harvest: &Harvest, (users, roles): (usize, usize)) {
-        for file in &found.passed_over {
+    fn print_summary(&self, found: &V2Data, converted: &Converted, (users, roles): (usize, usize)) {
+        for file in &found.skipped {
             eprintln!("skipped a damaged snapshot: {file}");
         }
         if found.torn {
@@ -114,13 +114,13 @@ impl Migrate {
                 "the log ends in the middle of a record: that request was never acknowledged"
             );
         }
-        if harvest.dirs > 0 {
-            let dirs = harvest.dirs;
+        if converted.dirs > 0 {
+            let dirs = converted.dirs;
             eprintln!("{dirs} empty directories were imported as keys that end with a slash");
         }
-        if harvest.ending > 0 {
+        if converted.ending > 0 {
             let (keys, what) = (
-                harvest.ending,
+                converted.ending,
                 if self.no_ttl {
                     "were skipped"
                 } else {
@@ -144,9 +144,9 @@ impl Migrate {
     }
 }
 
-impl Harvest {
+impl Converted {
     fn take(&mut self, node: &Node, path: &mut Vec<u8>, no_ttl: bool) {
-        if node.ends.is_some() {
+        if node.expiry.is_some() {
             self.ending += 1;
             if no_ttl {
                 return;
@@ -197,7 +197,7 @@ impl Harvest {
             compacted: index,
             ..State::default()
         };
-        plan.found(&mut state);
+        plan.reset_state(&mut state);
         let limits = Limits {
             quota_bytes: u64::MAX,
         };

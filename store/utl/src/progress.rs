@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 /// Redraw interval. Faster updates would be unreadable.
-const SHOWN_EVERY: Duration = Duration::from_millis(100);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Width of the bar in characters.
 const WIDTH: u64 = 30;
@@ -12,7 +12,7 @@ const WIDTH: u64 = 30;
 #[derive(Debug)]
 pub struct Progress {
     shown: Option<Instant>,
-    looking: bool,
+    enabled: bool,
 }
 
 impl Default for Progress {
@@ -26,7 +26,7 @@ impl Progress {
     pub fn new() -> Self {
         Self {
             shown: None,
-            looking: std::io::stderr().is_terminal(),
+            enabled: std::io::stderr().is_terminal(),
         }
     }
 
@@ -34,14 +34,14 @@ impl Progress {
     #[must_use]
     pub fn of_format(format: &str) -> Self {
         let mut progress = Self::new();
-        progress.looking &= matches!(format, "simple" | "table");
+        progress.enabled &= matches!(format, "simple" | "table");
         progress
     }
 
     /// Draws the bar. `name` describes the total.
     pub fn show(&mut self, done: u64, total: u64, name: impl FnOnce() -> String) {
-        let recent = |shown: Instant| shown.elapsed() < SHOWN_EVERY;
-        if !self.looking || self.shown.is_some_and(recent) {
+        let recent = |shown: Instant| shown.elapsed() < REDRAW_INTERVAL;
+        if !self.enabled || self.shown.is_some_and(recent) {
             return;
         }
         self.shown = Some(Instant::now());

@@ -10,8 +10,8 @@ use clap::Args;
 use store_bolt::etcd::Imported;
 use store_machine::revision::Revision;
 
+use crate::bootstrap::{self, InitialCluster, Plan};
 use crate::failure::Failure;
-use crate::founding::{self, Founders, Plan};
 use crate::progress::Progress;
 use crate::source::{self, Digest as Check};
 
@@ -27,7 +27,7 @@ pub struct Restore {
     #[arg(long)]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
-    founders: Founders,
+    cluster: InitialCluster,
     /// Do not verify the snapshot's checksum; required for a file copied from an etcd data folder
     #[arg(long)]
     skip_hash_check: bool,
@@ -65,34 +65,34 @@ impl Restore {
             )));
         }
         let mut plan = self
-            .founders
+            .cluster
             .plan("restore snapshot", self.data_dir.as_deref())?;
-        plan.log_dir = founding::folder(&self.wal_dir);
+        plan.log_dir = bootstrap::folder(&self.wal_dir);
         plan.check_vacant("data-dir")?;
         let digest = if self.skip_hash_check {
             Check::Ignored
         } else {
-            Check::Needed
+            Check::Required
         };
         let snapshot = source::open(file, digest, Progress::new())?;
         let mut before = Revision(0);
         let imported = snapshot.import(|state| {
             before = state.revision;
-            plan.found(state);
+            plan.reset_state(state);
             state.revision = Revision(before.0.saturating_add(self.bump_revision));
             if self.mark_compacted.unwrap_or(self.bump_revision > 0) {
                 state.compacted = state.revision.0;
             }
         })?;
         plan.make(&imported.machine)?;
-        tell(&plan, file, before, &imported);
+        print_summary(&plan, file, before, &imported);
         Ok(())
     }
 }
 
-fn tell(plan: &Plan, file: &Path, before: Revision, imported: &Imported) {
+fn print_summary(plan: &Plan, file: &Path, before: Revision, imported: &Imported) {
     let machine = &imported.machine;
-    plan.tell(&format!("restored {}", file.display()), machine);
+    plan.print_summary(&format!("restored {}", file.display()), machine);
     let (revision, compacted) = (machine.revision(), machine.compacted());
     if revision != before {
         eprintln!(

@@ -46,9 +46,9 @@ impl Source for Bytes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Digest {
     /// It must be present and match.
-    Needed,
+    Required,
     /// It must match if present. A file copied from a data folder has no checksum.
-    IfThere,
+    IfPresent,
     Ignored,
 }
 
@@ -107,7 +107,7 @@ fn check_digest(
 ) -> Result<(), Failure> {
     let shown = path.display();
     if source.bytes % SECTOR_BYTES != DIGEST_BYTES {
-        if digest == Digest::IfThere {
+        if digest == Digest::IfPresent {
             return Ok(());
         }
         return Err(Failure::error(format!(

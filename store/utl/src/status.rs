@@ -38,7 +38,7 @@ impl Status {
             ));
         };
         let progress = Progress::of_format(format);
-        let file = source::open(file, Digest::IfThere, progress)?;
+        let file = source::open(file, Digest::IfPresent, progress)?;
         let damaged = |error| file.unreadable(error);
         let (mut hash, mut revision) = (0, 0);
         let mut version = String::new();

@@ -30,7 +30,7 @@ pub(crate) fn print(format: &str, row: &Row<'_>) -> Result<(), Failure> {
         "table" => {
             let names: Vec<String> = row.names.iter().map(|name| name.to_uppercase()).collect();
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            drawn(&names, &[row.cells.to_vec()])
+            render_table(&names, &[row.cells.to_vec()])
         }
         "protobuf" => {
             return Err(Failure::bad_feature(
@@ -47,7 +47,7 @@ pub(crate) fn print(format: &str, row: &Row<'_>) -> Result<(), Failure> {
 
 /// Renders a table with borders and a header row.
 #[must_use]
-pub fn drawn(head: &[&str], rows: &[Vec<String>]) -> String {
+pub fn render_table(head: &[&str], rows: &[Vec<String>]) -> String {
     let widths: Vec<usize> = head
         .iter()
         .enumerate()

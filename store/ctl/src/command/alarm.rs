@@ -5,28 +5,28 @@ use store_proto::etcdserverpb::alarm_request::AlarmAction;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
 
-use super::in_time;
+use super::with_timeout;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::format::{Answer, Printer};
+use crate::format::{CommandOutput, Printer};
 
 /// Alarm subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Alarm {
     /// List all alarms
-    List { words: Vec<String> },
+    List { args: Vec<String> },
     /// Disarm all alarms
-    Disarm { words: Vec<String> },
+    Disarm { args: Vec<String> },
 }
 
 impl Alarm {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-        let (words, name) = match &self {
-            Self::List { words } => (words, "list"),
-            Self::Disarm { words } => (words, "disarm"),
+        let (args, name) = match &self {
+            Self::List { args } => (args, "list"),
+            Self::Disarm { args } => (args, "disarm"),
         };
-        if !words.is_empty() {
+        if !args.is_empty() {
             return Err(Failure::bad_arguments(format!(
                 "alarm {name} command accepts no arguments"
             )));
@@ -36,7 +36,7 @@ impl Alarm {
             action: AlarmAction::Get.into(),
             ..AlarmRequest::default()
         };
-        let mut alarms = in_time(globals, client.alarm(all)).await?;
+        let mut alarms = with_timeout(globals, client.alarm(all)).await?;
         if name == "disarm" {
             let active = std::mem::take(&mut alarms).alarms;
             alarms = AlarmResponse::default();
@@ -48,9 +48,9 @@ impl Alarm {
                 };
                 alarms
                     .alarms
-                    .extend(in_time(globals, client.alarm(request)).await?.alarms);
+                    .extend(with_timeout(globals, client.alarm(request)).await?.alarms);
             }
         }
-        printer.print(&Answer::Alarms(alarms))
+        printer.print(&CommandOutput::Alarms(alarms))
     }
 }

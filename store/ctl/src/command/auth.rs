@@ -7,11 +7,11 @@ use store_proto::etcdserverpb::{
     AuthUserGrantRoleRequest,
 };
 
-use super::in_time;
+use super::with_timeout;
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::format::{Answer, Printer};
+use crate::format::{CommandOutput, Printer};
 
 /// The error returned while the user root lacks the role root.
 const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
@@ -20,11 +20,11 @@ const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
 #[derive(Debug, Subcommand)]
 pub enum Auth {
     /// Enable authentication
-    Enable { words: Vec<String> },
+    Enable { args: Vec<String> },
     /// Disable authentication
-    Disable { words: Vec<String> },
+    Disable { args: Vec<String> },
     /// Show whether authentication is enabled
-    Status { words: Vec<String> },
+    Status { args: Vec<String> },
 }
 
 pub(super) async fn client(globals: &Globals) -> Result<AuthClient<Connection>, Failure> {
@@ -33,12 +33,12 @@ pub(super) async fn client(globals: &Globals) -> Result<AuthClient<Connection>, 
 
 impl Auth {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-        let (words, name) = match &self {
-            Self::Enable { words } => (words, "enable"),
-            Self::Disable { words } => (words, "disable"),
-            Self::Status { words } => (words, "status"),
+        let (args, name) = match &self {
+            Self::Enable { args } => (args, "enable"),
+            Self::Disable { args } => (args, "disable"),
+            Self::Status { args } => (args, "status"),
         };
-        if !words.is_empty() {
+        if !args.is_empty() {
             return Err(Failure::bad_arguments(format!(
                 "auth {name} command does not accept any arguments"
             )));
@@ -46,17 +46,17 @@ impl Auth {
         let mut client = client(globals).await?;
         match self {
             Self::Enable { .. } => {
-                let enabled = in_time(globals, client.auth_enable(AuthEnableRequest {})).await;
+                let enabled = with_timeout(globals, client.auth_enable(AuthEnableRequest {})).await;
                 match enabled {
                     // Like etcdctl, create the root role and grant it to the root user.
                     Err(failure) if failure.to_string() == NO_ROOT_ROLE => {
                         let (name, user) = ("root".to_owned(), "root".to_owned());
                         let role = AuthRoleAddRequest { name };
-                        in_time(globals, client.role_add(role)).await?;
+                        with_timeout(globals, client.role_add(role)).await?;
                         let role = "root".to_owned();
                         let grant = AuthUserGrantRoleRequest { user, role };
-                        in_time(globals, client.user_grant_role(grant)).await?;
-                        in_time(globals, client.auth_enable(AuthEnableRequest {})).await?;
+                        with_timeout(globals, client.user_grant_role(grant)).await?;
+                        with_timeout(globals, client.auth_enable(AuthEnableRequest {})).await?;
                     }
                     enabled => drop(enabled?),
                 }
@@ -64,13 +64,14 @@ impl Auth {
                 Ok(())
             }
             Self::Disable { .. } => {
-                in_time(globals, client.auth_disable(AuthDisableRequest {})).await?;
+                with_timeout(globals, client.auth_disable(AuthDisableRequest {})).await?;
                 println!("Authentication Disabled");
                 Ok(())
             }
             Self::Status { .. } => {
-                let status = in_time(globals, client.auth_status(AuthStatusRequest {})).await?;
-                printer.print(&Answer::AuthStatus(status))
+                let status =
+                    with_timeout(globals, client.auth_status(AuthStatusRequest {})).await?;
+                printer.print(&CommandOutput::AuthStatus(status))
             }
         }
     }

@@ -40,7 +40,7 @@ const CONNECTIONS_MAX: usize = 100;
 pub enum Check {
     /// Check write throughput and latency, by default for one minute
     Perf {
-        words: Vec<String>,
+        args: Vec<String>,
         #[command(flatten)]
         load: Load,
         /// Prefix of the test keys
@@ -52,7 +52,7 @@ pub enum Check {
     },
     /// Measure the memory used by a large number of keys
     Datascale {
-        words: Vec<String>,
+        args: Vec<String>,
         #[command(flatten)]
         load: Load,
         /// Prefix of the test keys
@@ -90,7 +90,7 @@ impl Check {
         let found = LOADS.iter().find(|(names, ..)| names.contains(&name));
         let (_, clients, rate, keys) =
             *found.ok_or_else(|| Failure::bad_feature(format!("unknown load option {name}")))?;
-        let mut site = Site::open(prefix, clients, globals).await?;
+        let mut site = Workload::open(prefix, clients, globals).await?;
         let outcome = match &self {
             Self::Perf { duration, .. } => perf(&site, rate, *duration).await,
             Self::Datascale { .. } => datascale(&site, keys, globals).await,
@@ -103,7 +103,7 @@ impl Check {
         if passed.all {
             Ok(())
         } else {
-            Err(Failure::told())
+            Err(Failure::already_reported())
         }
     }
 }
@@ -114,13 +114,13 @@ struct Verdict {
 }
 
 /// The prefix and connections used for the test writes.
-struct Site {
+struct Workload {
     prefix: Bytes,
     connections: Vec<Connection>,
     clients: usize,
 }
 
-impl Site {
+impl Workload {
     /// Fails if the prefix already has keys, because the cleanup would delete them.
     async fn open(prefix: &OsStr, clients: usize, globals: &Globals) -> Result<Self, Failure> {
         let mut connections = Vec::new();
@@ -157,7 +157,7 @@ impl Site {
     /// Writes keys until `goal` is reached. Returns the latencies of the successful writes and the errors of the
     /// others.
     async fn write(&self, goal: Goal, mut each: impl FnMut(u64)) -> (Vec<Duration>, Vec<String>) {
-        let (sender, mut told) = mpsc::unbounded_channel();
+        let (sender, mut results) = mpsc::unbounded_channel();
         let began = Instant::now();
         for number in 0..self.clients {
             let (mut client, sender) = (self.client(number), sender.clone());
@@ -187,7 +187,7 @@ impl Site {
         }
         drop(sender);
         let (mut took, mut failed) = (Vec::new(), Vec::new());
-        while let Some(outcome) = told.recv().await {
+        while let Some(outcome) = results.recv().await {
             match outcome {
                 Ok(time) => took.push(time),
                 Err(cause) => failed.push(cause),
@@ -244,7 +244,7 @@ impl Goal {
     }
 }
 
-async fn perf(site: &Site, rate: u32, time: Duration) -> Result<Verdict, Failure> {
+async fn perf(site: &Workload, rate: u32, time: Duration) -> Result<Verdict, Failure> {
     let (began, mut progress) = (Instant::now(), Progress::new());
     let (took, failed) = site
         .write(Goal::Rate(rate, time), |_| {
@@ -257,10 +257,10 @@ async fn perf(site: &Site, rate: u32, time: Duration) -> Result<Verdict, Failure
     if !failed.is_empty() {
         return Ok(too_many(failed));
     }
-    Ok(judged(&took, elapsed, rate))
+    Ok(evaluate(&took, elapsed, rate))
 }
 
-fn judged(took: &[Duration], elapsed: f64, rate: u32) -> Verdict {
+fn evaluate(took: &[Duration], elapsed: f64, rate: u32) -> Verdict {
     let count = took.len().max(1) as f64;
     let seconds = || took.iter().map(Duration::as_secs_f64);
     let rate_found = took.len() as f64 / elapsed;
@@ -298,7 +298,7 @@ fn judged(took: &[Duration], elapsed: f64, rate: u32) -> Verdict {
     Verdict { lines, all }
 }
 
-async fn datascale(site: &Site, keys: u64, globals: &Globals) -> Result<Verdict, Failure> {
+async fn datascale(site: &Workload, keys: u64, globals: &Globals) -> Result<Verdict, Failure> {
     let before = resident(globals).await?;
     println!(
         "Start data scale check for work load [{keys} key-value pairs, {VALUE_BYTES} bytes per key-value, {} concurrent clients].",
@@ -360,13 +360,13 @@ mod tests {
     #[test]
     fn a_store_passes_or_fails_by_its_figures() {
         let fast = vec![Duration::from_millis(10); 145];
-        let verdict = judged(&fast, 1.0, 150);
+        let verdict = evaluate(&fast, 1.0, 150);
         assert!(verdict.all, "{:?}", verdict.lines);
         assert_eq!(verdict.lines[0], "PASS: Throughput is 145 writes/s");
         assert_eq!(verdict.lines[1], "PASS: Slowest request took 0.010000s");
         let mut slow = fast[..100].to_vec();
         slow.push(Duration::from_secs(3));
-        let verdict = judged(&slow, 1.0, 150);
+        let verdict = evaluate(&slow, 1.0, 150);
         let failures = verdict.lines.iter().filter(|line| line.starts_with("FAIL"));
         assert_eq!(failures.count(), 4, "{:?}", verdict.lines);
         assert!(!verdict.all);

@@ -5,31 +5,31 @@ use store_proto::etcdserverpb::DowngradeRequest;
 use store_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use super::in_time;
+use super::with_timeout;
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::format::{Answer, Printer};
+use crate::format::{CommandOutput, Printer};
 
 /// Downgrade subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Downgrade {
     /// Check whether the cluster can be downgraded to a version
-    Validate { words: Vec<String> },
+    Validate { args: Vec<String> },
     /// Start a downgrade
-    Enable { words: Vec<String> },
+    Enable { args: Vec<String> },
     /// Cancel the downgrade in progress
-    Cancel { words: Vec<String> },
+    Cancel { args: Vec<String> },
 }
 
 impl Downgrade {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-        let (words, action, what) = match &self {
-            Self::Validate { words } => (words, DowngradeAction::Validate, "validate"),
-            Self::Enable { words } => (words, DowngradeAction::Enable, "enable"),
-            Self::Cancel { words } => (words, DowngradeAction::Cancel, "cancel"),
+        let (args, action, what) = match &self {
+            Self::Validate { args } => (args, DowngradeAction::Validate, "validate"),
+            Self::Enable { args } => (args, DowngradeAction::Enable, "enable"),
+            Self::Cancel { args } => (args, DowngradeAction::Cancel, "cancel"),
         };
-        let version = match (words.as_slice(), action) {
+        let version = match (args.as_slice(), action) {
             ([], DowngradeAction::Cancel) => String::new(),
             ([version], DowngradeAction::Validate | DowngradeAction::Enable) => version.clone(),
             ([], _) => {
@@ -42,8 +42,8 @@ impl Downgrade {
             version,
         };
         let mut client = MaintenanceClient::new(connect(globals).await?);
-        let done = in_time(globals, client.downgrade(request)).await?;
+        let done = with_timeout(globals, client.downgrade(request)).await?;
         let line = format!("Downgrade {what} success, cluster version {}", done.version);
-        printer.print(&Answer::done(done.header, line))
+        printer.print(&CommandOutput::done(done.header, line))
     }
 }

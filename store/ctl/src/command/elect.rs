@@ -16,21 +16,21 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::bytes;
-use super::lock::{Held, expired, grace, lost, show, under};
+use super::lock::{HeldKey, expired, grace, lost, run_while_held, show};
 use crate::child::{self, Job};
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
-use crate::format::{Answer, Printer, RangeStyle};
-use crate::recipe::line::Place;
-use crate::recipe::link::{Link, Patience, backoff};
-use crate::recipe::{TOKEN, ask, checked_ttl, say};
+use crate::format::{CommandOutput, Printer, RangeStyle};
+use crate::recipe::link::{Link, Retry, backoff};
+use crate::recipe::waiter::Waiter;
+use crate::recipe::{TOKEN, ops, print_line, validate_ttl};
 use crate::session::Session;
 
 /// `elect NAME [PROPOSAL [-- COMMAND]]`
 #[derive(Debug, Args)]
 pub struct Elect {
-    words: Vec<OsString>,
+    args: Vec<OsString>,
     /// Command to run while this candidate is the leader
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -51,7 +51,7 @@ pub struct Elect {
 
 impl Elect {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-        let (name, proposal) = match self.words.as_slice() {
+        let (name, proposal) = match self.args.as_slice() {
             [name] => (name.as_bytes(), None),
             [name, proposal] => (name.as_bytes(), Some(proposal)),
             _ => {
@@ -60,7 +60,7 @@ impl Elect {
                 ));
             }
         };
-        checked_ttl(self.ttl)?;
+        validate_ttl(self.ttl)?;
         match (self.listen, proposal) {
             (true, Some(_)) => Err(Failure::bad_arguments("proposal given but -l is set")),
             (false, Some(_)) if self.resign => {
@@ -102,9 +102,9 @@ async fn lead(
 ) -> Result<(), Failure> {
     let (lease, value) = (session.lease(), bytes(proposal));
     let campaign = async {
-        let place = Place::take(link, name, value, lease).await?;
+        let place = Waiter::take(link, name, value, lease).await?;
         let revision = place.wait(link).await?;
-        Ok::<_, Failure>(Held {
+        Ok::<_, Failure>(HeldKey {
             key: place.key,
             token: place.token,
             revision,
@@ -129,32 +129,32 @@ async fn lead(
     ];
     let variables = variables.map(|(name, value)| (name, OsString::from_vec(value)));
     let job = Job {
-        words: command,
+        args: command,
         variables: vec![(TOKEN, held.token.to_string())],
         byte_variables: variables.into(),
         grace,
         ..Job::default()
     };
-    under(session, link, &held, job).await
+    run_while_held(session, link, &held, job).await
 }
 
 /// Deletes the current leader's key.
 async fn resign(name: &[u8], globals: &Globals) -> Result<(), Failure> {
     let link = Link::open(globals).await?;
     let range = KeyRange::prefix(&[name, b"/"].concat());
-    let line = link.range(Patience::Short, ask::read(&range)).await?;
+    let line = link.range(Retry::Short, ops::read(&range)).await?;
     let Some(leader) = line.kvs.iter().min_by_key(|kv| kv.create_revision) else {
         let name = String::from_utf8_lossy(name);
         return Err(Failure::error(format!("election {name} has no leader")));
     };
     // The comparison makes a retry harmless: it cannot remove the next leader.
-    let request = ask::txn(
-        [ask::created(&leader.key, leader.create_revision)],
-        [ask::delete(&leader.key)],
+    let request = ops::txn(
+        [ops::created(&leader.key, leader.create_revision)],
+        [ops::delete(&leader.key)],
         [],
     );
-    link.txn(Patience::Short, request).await?;
-    say(String::from_utf8_lossy(&leader.value))
+    link.txn(Retry::Short, request).await?;
+    print_line(String::from_utf8_lossy(&leader.value))
 }
 
 /// Why an observe stream ended.
@@ -199,7 +199,7 @@ async fn listen(name: &[u8], connection: Connection, printer: &Printer) -> Resul
                         kvs: leader.kv.into_iter().collect(),
                         ..RangeResponse::default()
                     };
-                    printer.print(&Answer::Range(range, RangeStyle::default()))?;
+                    printer.print(&CommandOutput::Range(range, RangeStyle::default()))?;
                 }
                 Ok::<_, Stopped>(())
             };

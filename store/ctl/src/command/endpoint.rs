@@ -11,23 +11,23 @@ use store_proto::etcdserverpb::{
     StatusRequest,
 };
 
-use super::in_time;
+use super::with_timeout;
 use crate::connect::{Connection, connect, to};
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::format::{Answer, Health, Printer};
+use crate::format::{CommandOutput, Health, Printer};
 
 /// Endpoint subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Endpoint {
     /// Check the health of each endpoint
-    Health(Whom),
+    Health(EndpointArgs),
     /// Show each endpoint's version, size, leader and raft state
-    Status(Whom),
+    Status(EndpointArgs),
     /// Print each endpoint's hash of all keys and their history
     Hashkv {
         #[command(flatten)]
-        whom: Whom,
+        selection: EndpointArgs,
         /// Hash up to this revision
         #[arg(long, default_value_t = 0, value_parser = store_flags::integer)]
         rev: i64,
@@ -36,8 +36,8 @@ pub enum Endpoint {
 
 /// Endpoint selection.
 #[derive(Debug, Args)]
-pub struct Whom {
-    words: Vec<String>,
+pub struct EndpointArgs {
+    args: Vec<String>,
     /// Use the endpoints of all cluster members instead of --endpoints
     #[arg(long)]
     cluster: bool,
@@ -47,17 +47,17 @@ pub struct Whom {
 #[derive(Debug, Args)]
 pub struct Defrag {
     #[command(flatten)]
-    whom: Whom,
+    selection: EndpointArgs,
 }
 
-impl Whom {
+impl EndpointArgs {
     async fn endpoints(&self, globals: &Globals) -> Result<Vec<String>, Failure> {
         if !self.cluster {
             return Ok(globals.endpoints.clone());
         }
         let mut client = ClusterClient::new(connect(globals).await?);
         let request = MemberListRequest { linearizable: true };
-        let list = in_time(globals, client.member_list(request)).await?;
+        let list = with_timeout(globals, client.member_list(request)).await?;
         Ok(list
             .members
             .into_iter()
@@ -69,13 +69,15 @@ impl Whom {
 impl Endpoint {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         match self {
-            Self::Health(whom) => health(&whom.endpoints(globals).await?, globals, printer).await,
-            Self::Status(whom) => {
+            Self::Health(selection) => {
+                health(&selection.endpoints(globals).await?, globals, printer).await
+            }
+            Self::Status(selection) => {
                 let mut all = Vec::new();
                 let mut failed = false;
-                for endpoint in whom.endpoints(globals).await? {
+                for endpoint in selection.endpoints(globals).await? {
                     let asked = async {
-                        in_time(
+                        with_timeout(
                             globals,
                             maintenance(&endpoint, globals)
                                 .await?
@@ -93,15 +95,19 @@ impl Endpoint {
                         }
                     }
                 }
-                printer.print(&Answer::Status(all))?;
-                if failed { Err(Failure::told()) } else { Ok(()) }
+                printer.print(&CommandOutput::Status(all))?;
+                if failed {
+                    Err(Failure::already_reported())
+                } else {
+                    Ok(())
+                }
             }
-            Self::Hashkv { whom, rev } => {
+            Self::Hashkv { selection, rev } => {
                 let (mut all, mut last) = (Vec::new(), None);
-                for endpoint in whom.endpoints(globals).await? {
+                for endpoint in selection.endpoints(globals).await? {
                     let request = HashKvRequest { revision: rev };
                     let asked = async {
-                        in_time(
+                        with_timeout(
                             globals,
                             maintenance(&endpoint, globals).await?.hash_kv(request),
                         )
@@ -115,7 +121,7 @@ impl Endpoint {
                         }
                     }
                 }
-                printer.print(&Answer::Hash(all))?;
+                printer.print(&CommandOutput::Hash(all))?;
                 last.map_or(Ok(()), Err)
             }
         }
@@ -125,11 +131,11 @@ impl Endpoint {
 impl Defrag {
     pub(super) async fn run(self, globals: &Globals) -> Result<(), Failure> {
         let mut failed = false;
-        for endpoint in self.whom.endpoints(globals).await? {
+        for endpoint in self.selection.endpoints(globals).await? {
             let began = Instant::now();
             let took = || store_duration::written(began.elapsed());
             let asked = async {
-                in_time(
+                with_timeout(
                     globals,
                     maintenance(&endpoint, globals)
                         .await?
@@ -151,7 +157,11 @@ impl Defrag {
                 }
             }
         }
-        if failed { Err(Failure::told()) } else { Ok(()) }
+        if failed {
+            Err(Failure::already_reported())
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -168,7 +178,7 @@ async fn health(endpoints: &[String], globals: &Globals, printer: &Printer) -> R
     // Check concurrently: each unresponsive endpoint takes the full timeout.
     let all = futures::future::join_all(endpoints.iter().map(async |endpoint| {
         let began = Instant::now();
-        let error = well(endpoint, globals).await.err();
+        let error = check_health(endpoint, globals).await.err();
         Health {
             endpoint: endpoint.clone(),
             took: store_duration::written(began.elapsed()),
@@ -178,7 +188,7 @@ async fn health(endpoints: &[String], globals: &Globals, printer: &Printer) -> R
     .await;
     let errors = all.iter().filter_map(|health| health.error.as_deref());
     let hint = advice(errors);
-    printer.print(&Answer::Health(all))?;
+    printer.print(&CommandOutput::Health(all))?;
     match hint {
         Some(hint) => Err(Failure::error("unhealthy cluster").hint(hint)),
         None => Ok(()),
@@ -203,20 +213,20 @@ fn advice<'e>(errors: impl Iterator<Item = &'e str>) -> Option<&'static str> {
 const ALARMS: &str = "Active Alarm(s)";
 
 /// An endpoint is healthy if a linearizable read succeeds and no alarm is active.
-async fn well(endpoint: &str, globals: &Globals) -> Result<(), Failure> {
+async fn check_health(endpoint: &str, globals: &Globals) -> Result<(), Failure> {
     let connection = to(&[endpoint.to_owned()], globals).await?;
     let request = RangeRequest {
         key: "health".into(),
         ..RangeRequest::default()
     };
-    let read = in_time(globals, KvClient::new(connection.clone()).range(request)).await;
+    let read = with_timeout(globals, KvClient::new(connection.clone()).range(request)).await;
     // "Permission denied" also proves that the store works.
     if let Err(failure) = read
         && failure.to_string() != "etcdserver: permission denied"
     {
         return Err(failure);
     }
-    let alarms = in_time(
+    let alarms = with_timeout(
         globals,
         MaintenanceClient::new(connection).alarm(AlarmRequest::default()),
     )

@@ -15,21 +15,21 @@ use store_proto::etcdserverpb::{
 };
 use tonic::Code;
 
-use super::{bad_number, bytes, in_time, lease_id};
+use super::{bad_number, bytes, lease_id, with_timeout};
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::format::{Answer, Format, Printer, RangeStyle, quoted};
+use crate::format::{CommandOutput, Format, Printer, RangeStyle, quoted};
 
 pub(super) async fn client(globals: &Globals) -> Result<KvClient<Connection>, Failure> {
     let client = KvClient::new(connect(globals).await?);
-    Ok(client.max_decoding_message_size(globals.answer_bytes_max()))
+    Ok(client.max_decoding_message_size(globals.response_bytes_max()))
 }
 
 /// `get KEY [END]`
 #[derive(Debug, Args)]
 pub struct Get {
-    words: Vec<OsString>,
+    args: Vec<OsString>,
     /// Linearizable (l) or serializable (s)
     #[arg(long, default_value = "l")]
     consistency: String,
@@ -79,12 +79,12 @@ pub struct Get {
 
 impl Get {
     pub(super) fn request(&self) -> Result<RangeRequest, Failure> {
-        if self.words.is_empty() {
+        if self.args.is_empty() {
             return Err(Failure::bad_arguments(
                 "get command needs one argument as key and an optional argument as range_end",
             ));
         }
-        let (key, range_end) = range(&self.words, self.prefix, self.from_key)?;
+        let (key, range_end) = range(&self.args, self.prefix, self.from_key)?;
         if self.keys_only && self.count_only {
             return Err(Failure::bad_arguments(
                 "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
@@ -165,8 +165,8 @@ impl Get {
             Ok(pieces) => pieces.into_inner(),
             // The store does not support range streams, or not with sorting or filters.
             Err(status) if status.code() == Code::Unimplemented => {
-                let whole = in_time(globals, client.range(request)).await?;
-                return printer.print(&Answer::Range(whole, style));
+                let whole = with_timeout(globals, client.range(request)).await?;
+                return printer.print(&CommandOutput::Range(whole, style));
             }
             Err(status) => return Err(status.into()),
         };
@@ -176,7 +176,7 @@ impl Get {
                 continue;
             };
             if printer.format == Format::Simple {
-                printer.print(&Answer::Range(piece, style))?;
+                printer.print(&CommandOutput::Range(piece, style))?;
                 continue;
             }
             whole.kvs.append(&mut piece.kvs);
@@ -187,7 +187,7 @@ impl Get {
         }
         match printer.format {
             Format::Simple => Ok(()),
-            _ => printer.print(&Answer::Range(whole, style)),
+            _ => printer.print(&CommandOutput::Range(whole, style)),
         }
     }
 
@@ -206,18 +206,18 @@ impl Get {
         if self.stream {
             return self.streamed(request, globals, printer).await;
         }
-        let range = in_time(globals, client(globals).await?.range(request)).await?;
+        let range = with_timeout(globals, client(globals).await?.range(request)).await?;
         let style = RangeStyle {
             values_only: self.print_value_only,
         };
-        printer.print(&Answer::Range(range, style))
+        printer.print(&CommandOutput::Range(range, style))
     }
 }
 
 /// `put KEY [VALUE]`
 #[derive(Debug, Args)]
 pub struct Put {
-    words: Vec<OsString>,
+    args: Vec<OsString>,
     /// Lease ID (in hex) to attach the key to
     #[arg(long, default_value = "0")]
     lease: String,
@@ -238,7 +238,7 @@ impl Put {
         &self,
         typed: impl FnOnce() -> Result<Vec<u8>, Failure>,
     ) -> Result<PutRequest, Failure> {
-        let (key, value) = match self.words.as_slice() {
+        let (key, value) = match self.args.as_slice() {
             [key] => (key, None),
             [_, _, ..] if self.ignore_value => {
                 return Err(Failure::bad_arguments(
@@ -274,9 +274,9 @@ impl Put {
             read.map_err(|cause| Failure::io(format!("read the value from stdin: {cause}")))?;
             Ok(value)
         })?;
-        globals.within(&request)?;
-        let put = in_time(globals, client(globals).await?.put(request)).await?;
-        printer.print(&Answer::Put(put))
+        globals.check_request_size(&request)?;
+        let put = with_timeout(globals, client(globals).await?.put(request)).await?;
+        printer.print(&CommandOutput::Put(put))
     }
 }
 
@@ -285,12 +285,12 @@ fn no_value() -> Failure {
 }
 
 /// 2 s, as in etcdctl: time for the user to interrupt a range delete after the warning.
-const RECONSIDER: Duration = Duration::from_secs(2);
+const RANGE_DELETE_DELAY: Duration = Duration::from_secs(2);
 
 /// `del KEY [END]`
 #[derive(Debug, Args)]
 pub struct Del {
-    words: Vec<OsString>,
+    args: Vec<OsString>,
     /// Delete all keys with the prefix KEY
     #[arg(long)]
     prefix: bool,
@@ -307,12 +307,12 @@ pub struct Del {
 
 impl Del {
     pub(super) fn request(&self) -> Result<DeleteRangeRequest, Failure> {
-        if !(1..=2).contains(&self.words.len()) {
+        if !(1..=2).contains(&self.args.len()) {
             return Err(Failure::bad_arguments(
                 "del command needs one argument as key and an optional argument as range_end",
             ));
         }
-        let (key, range_end) = range(&self.words, self.prefix, self.from_key)?;
+        let (key, range_end) = range(&self.args, self.prefix, self.from_key)?;
         Ok(DeleteRangeRequest {
             key,
             range_end,
@@ -322,7 +322,7 @@ impl Del {
 
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         let request = self.request()?;
-        if let [first, end] = self.words.as_slice()
+        if let [first, end] = self.args.as_slice()
             && !self.range
             && std::io::stderr().is_terminal()
         {
@@ -332,17 +332,17 @@ impl Del {
                 quoted(first.as_bytes()),
                 quoted(end.as_bytes())
             );
-            tokio::time::sleep(RECONSIDER).await;
+            tokio::time::sleep(RANGE_DELETE_DELAY).await;
         }
-        let deleted = in_time(globals, client(globals).await?.delete_range(request)).await?;
-        printer.print(&Answer::Delete(deleted))
+        let deleted = with_timeout(globals, client(globals).await?.delete_range(request)).await?;
+        printer.print(&CommandOutput::Delete(deleted))
     }
 }
 
 /// `compaction REVISION`
 #[derive(Debug, Args)]
 pub struct Compaction {
-    words: Vec<String>,
+    args: Vec<String>,
     /// Wait until the memory is released
     #[arg(long)]
     physical: bool,
@@ -350,7 +350,7 @@ pub struct Compaction {
 
 impl Compaction {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-        let [revision] = self.words.as_slice() else {
+        let [revision] = self.args.as_slice() else {
             return Err(Failure::bad_arguments(
                 "compaction command needs 1 argument",
             ));
@@ -362,14 +362,14 @@ impl Compaction {
             revision,
             physical: self.physical,
         };
-        let done = in_time(globals, client(globals).await?.compact(request)).await?;
-        printer.print(&Answer::Compaction(done, revision))
+        let done = with_timeout(globals, client(globals).await?.compact(request)).await?;
+        printer.print(&CommandOutput::Compaction(done, revision))
     }
 }
 
 /// Returns the key and range end for the arguments. A range end of one zero byte means "all following keys".
 pub(super) fn range(
-    words: &[OsString],
+    args: &[OsString],
     prefix: bool,
     from_key: bool,
 ) -> Result<(Bytes, Bytes), Failure> {
@@ -379,15 +379,15 @@ pub(super) fn range(
             "`--prefix` and `--from-key` cannot be set at the same time, choose one",
         ));
     }
-    if words.len() > 1 && (prefix || from_key) {
+    if args.len() > 1 && (prefix || from_key) {
         return Err(Failure::bad_arguments(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
         ));
     }
-    let mut words = words.iter().map(|word| bytes(word));
-    let key = words.next().unwrap_or_default();
+    let mut args = args.iter().map(|word| bytes(word));
+    let key = args.next().unwrap_or_default();
     Ok(match (prefix || from_key, key.is_empty()) {
-        (false, _) => (key, words.next().unwrap_or_default()),
+        (false, _) => (key, args.next().unwrap_or_default()),
         (true, true) => (ZERO, ZERO),
         (true, false) if from_key => (key, ZERO),
         (true, false) => {

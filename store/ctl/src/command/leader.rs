@@ -4,21 +4,21 @@ use clap::Args;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
-use super::in_time;
+use super::with_timeout;
 use crate::connect::to;
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::format::{Answer, Printer};
+use crate::format::{CommandOutput, Printer};
 
 /// `move-leader MEMBER`
 #[derive(Debug, Args)]
 pub struct MoveLeader {
-    words: Vec<String>,
+    args: Vec<String>,
 }
 
 impl MoveLeader {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-        let [member] = self.words.as_slice() else {
+        let [member] = self.args.as_slice() else {
             return Err(Failure::bad_arguments(
                 "move-leader command needs 1 argument",
             ));
@@ -32,17 +32,17 @@ impl MoveLeader {
         for endpoint in &globals.endpoints {
             let connection = to(std::slice::from_ref(endpoint), globals).await?;
             let mut client = MaintenanceClient::new(connection);
-            let status = in_time(globals, client.status(StatusRequest {})).await?;
+            let status = with_timeout(globals, client.status(StatusRequest {})).await?;
             if status.leader != status.header.unwrap_or_default().member_id {
                 continue;
             }
             let request = MoveLeaderRequest { target_id };
-            let done = in_time(globals, client.move_leader(request)).await?;
+            let done = with_timeout(globals, client.move_leader(request)).await?;
             let line = format!(
                 "Leadership transferred from {:x} to {target_id:x}",
                 status.leader
             );
-            return printer.print(&Answer::done(done.header, line));
+            return printer.print(&CommandOutput::done(done.header, line));
         }
         Err(Failure::bad_arguments(format!(
             "no leader endpoint given at [{}]",

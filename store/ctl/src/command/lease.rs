@@ -13,32 +13,32 @@ use store_utl::Exit;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use super::{bad_number, in_time, lease_id};
+use super::{bad_number, lease_id, with_timeout};
 use crate::channel::backoff;
-use crate::connect::{Connection, LATE, connect};
+use crate::connect::{Connection, DEADLINE_EXCEEDED, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::format::{Answer, Format, Printer};
+use crate::format::{CommandOutput, Format, Printer};
 
 /// Lease subcommands; IDs are in hex.
 #[derive(Debug, Subcommand)]
 pub enum Lease {
     /// Create a lease with a TTL in seconds
-    Grant { words: Vec<String> },
+    Grant { args: Vec<String> },
     /// Revoke a lease and delete its keys
-    Revoke { words: Vec<String> },
+    Revoke { args: Vec<String> },
     /// Show the remaining TTL of a lease
     Timetolive {
-        words: Vec<String>,
+        args: Vec<String>,
         /// Also list the attached keys
         #[arg(long)]
         keys: bool,
     },
     /// List all leases
-    List { words: Vec<String> },
+    List { args: Vec<String> },
     /// Keep renewing a lease
     KeepAlive {
-        words: Vec<String>,
+        args: Vec<String>,
         /// Renew once and exit
         #[arg(long)]
         once: bool,
@@ -48,45 +48,46 @@ pub enum Lease {
 impl Lease {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         match self {
-            Self::Grant { words } => {
-                let ttl = one(&words, "grant command needs TTL argument")?;
+            Self::Grant { args } => {
+                let ttl = one(&args, "grant command needs TTL argument")?;
                 let ttl = ttl.parse().map_err(|_| {
                     Failure::bad_arguments(format!("bad TTL ({})", bad_number(ttl)))
                 })?;
                 let request = LeaseGrantRequest { ttl, id: 0 };
-                let lease = in_time(globals, client(globals).await?.lease_grant(request))
+                let lease = with_timeout(globals, client(globals).await?.lease_grant(request))
                     .await
-                    .map_err(|failure| failure.because("failed to grant lease"))?;
-                printer.print(&Answer::Grant(lease))
+                    .map_err(|failure| failure.context("failed to grant lease"))?;
+                printer.print(&CommandOutput::Grant(lease))
             }
-            Self::Revoke { words } => {
-                let id = lease_id(one(&words, "revoke command needs 1 argument")?, " arg")?;
+            Self::Revoke { args } => {
+                let id = lease_id(one(&args, "revoke command needs 1 argument")?, " arg")?;
                 let request = LeaseRevokeRequest { id };
-                let done = in_time(globals, client(globals).await?.lease_revoke(request))
+                let done = with_timeout(globals, client(globals).await?.lease_revoke(request))
                     .await
-                    .map_err(|failure| failure.because("failed to revoke lease"))?;
-                printer.print(&Answer::Revoke(done, id))
+                    .map_err(|failure| failure.context("failed to revoke lease"))?;
+                printer.print(&CommandOutput::Revoke(done, id))
             }
-            Self::Timetolive { words, keys } => {
+            Self::Timetolive { args, keys } => {
                 let id = lease_id(
-                    one(&words, "timetolive command needs lease ID as argument")?,
+                    one(&args, "timetolive command needs lease ID as argument")?,
                     " arg",
                 )?;
                 let request = LeaseTimeToLiveRequest { id, keys };
                 let lease =
-                    in_time(globals, client(globals).await?.lease_time_to_live(request)).await?;
-                printer.print(&Answer::TimeToLive(lease, keys))
+                    with_timeout(globals, client(globals).await?.lease_time_to_live(request))
+                        .await?;
+                printer.print(&CommandOutput::TimeToLive(lease, keys))
             }
             Self::List { .. } => {
                 let call = client(globals)
                     .await?
                     .lease_leases(LeaseLeasesRequest {})
                     .await;
-                printer.print(&Answer::Leases(call?.into_inner()))
+                printer.print(&CommandOutput::Leases(call?.into_inner()))
             }
-            Self::KeepAlive { words, once } => {
+            Self::KeepAlive { args, once } => {
                 let id = lease_id(
-                    one(&words, "keep-alive command needs lease ID as argument")?,
+                    one(&args, "keep-alive command needs lease ID as argument")?,
                     " arg",
                 )?;
                 keep_alive(id, once, globals, printer).await
@@ -116,9 +117,9 @@ async fn keep_alive(
             Ok(answer) => answer,
             Err(status) => {
                 let pause = backoff.delay();
-                let may_pass = Meaning::of_status(&status).may_resume();
-                if !may_pass || Instant::now() + pause >= end {
-                    return Err(Failure::from(status).ending(Exit::BadConnection));
+                let is_transient = Meaning::of_status(&status).may_resume();
+                if !is_transient || Instant::now() + pause >= end {
+                    return Err(Failure::from(status).with_exit(Exit::BadConnection));
                 }
                 sleep(pause).await;
                 connection.replace(number).await;
@@ -140,7 +141,7 @@ async fn keep_alive(
         }
         let ttl = Duration::from_secs(answer.ttl.unsigned_abs());
         end = Instant::now() + ttl;
-        printer.print(&Answer::KeepAlive(answer))?;
+        printer.print(&CommandOutput::KeepAlive(answer))?;
         if once {
             return Ok(());
         }
@@ -163,11 +164,11 @@ async fn renewed(
     };
     // Safe to cancel: a renewal that was sent does no harm.
     let asked = timeout(limit, asked).await;
-    asked.unwrap_or_else(|_| Err(Status::deadline_exceeded(LATE)))
+    asked.unwrap_or_else(|_| Err(Status::deadline_exceeded(DEADLINE_EXCEEDED)))
 }
 
-fn one<'a>(words: &'a [String], otherwise: &str) -> Result<&'a str, Failure> {
-    match words {
+fn one<'a>(args: &'a [String], otherwise: &str) -> Result<&'a str, Failure> {
+    match args {
         [word] => Ok(word),
         _ => Err(Failure::bad_arguments(format!("lease {otherwise}"))),
     }

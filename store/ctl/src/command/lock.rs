@@ -16,16 +16,16 @@ use store_proto::etcdserverpb::RangeResponse;
 use crate::child::{self, Job};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
-use crate::format::{Answer, Printer, RangeStyle};
-use crate::recipe::line::Place;
-use crate::recipe::link::{Link, Patience};
-use crate::recipe::{TOKEN, as_json, ask, checked_ttl, follow, myself, say};
+use crate::format::{CommandOutput, Printer, RangeStyle};
+use crate::recipe::link::{Link, Retry};
+use crate::recipe::waiter::Waiter;
+use crate::recipe::{TOKEN, as_json, client_id, follow, ops, print_line, validate_ttl};
 use crate::session::Session;
 
 /// `lock NAME [COMMAND …]`
 #[derive(Debug, Args)]
 pub struct Lock {
-    words: Vec<OsString>,
+    args: Vec<OsString>,
     /// Seconds after which the lock of an unresponsive holder is released
     #[arg(long, default_value_t = 10, value_parser = integer)]
     ttl: i64,
@@ -43,13 +43,13 @@ pub struct Lock {
 
 impl Lock {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-        let [name, command @ ..] = self.words.as_slice() else {
+        let [name, command @ ..] = self.args.as_slice() else {
             return Err(Failure::bad_arguments(
                 "lock takes a lock name argument and an optional command to execute",
             ));
         };
         if self.exclusive {
-            checked_ttl(self.ttl)?;
+            validate_ttl(self.ttl)?;
         }
         under_lease(
             self.ttl,
@@ -98,19 +98,19 @@ impl Lock {
             (TOKEN, held.token.to_string()),
         ];
         let job = Job {
-            words: command,
+            args: command,
             variables,
             byte_variables: vec![("ETCD_LOCK_KEY", OsString::from_vec(held.key.to_vec()))],
             grace,
             ..Job::default()
         };
-        under(session, link, &held, job).await
+        run_while_held(session, link, &held, job).await
     }
 
-    async fn show(&self, held: &Held, link: &Link, printer: &Printer) -> Result<(), Failure> {
+    async fn show(&self, held: &HeldKey, link: &Link, printer: &Printer) -> Result<(), Failure> {
         if self.exclusive && !as_json(printer).unwrap_or(true) {
             let key = String::from_utf8_lossy(&held.key);
-            return say(format_args!("{key}\n{}", held.token));
+            return print_line(format_args!("{key}\n{}", held.token));
         }
         show(&held.key, link, printer).await
     }
@@ -118,7 +118,7 @@ impl Lock {
 
 /// An acquired key: a lock, a leadership or a claim.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct HeldKey {
     pub(super) key: Bytes,
     /// Create revision of the key.
     pub(super) token: i64,
@@ -147,7 +147,7 @@ pub(super) fn grace(given: Option<Duration>, ttl_seconds: i64) -> Duration {
 }
 
 /// Waits until the lease is lost or the key is deleted.
-pub(super) async fn lost(session: &mut Session, link: &Link, held: &Held) {
+pub(super) async fn lost(session: &mut Session, link: &Link, held: &HeldKey) {
     // If the store rejects the watch, rely on the lease alone.
     let gone = async {
         if follow::ended(link, &held.key, held.token).await.is_err() {
@@ -162,10 +162,10 @@ pub(super) async fn lost(session: &mut Session, link: &Link, held: &Held) {
 }
 
 /// Runs a command while the key is held.
-pub(super) async fn under(
+pub(super) async fn run_while_held(
     session: &mut Session,
     link: &Link,
-    held: &Held,
+    held: &HeldKey,
     job: Job<'_>,
 ) -> Result<(), Failure> {
     let mut is_lost = false;
@@ -178,8 +178,13 @@ pub(super) async fn under(
 }
 
 /// Joins the wait queue and returns once this client is first.
-async fn take_place(link: &Link, name: &[u8], lease: i64, at_once: bool) -> Result<Held, Failure> {
-    let place = Place::take(link, name, Bytes::new(), lease).await?;
+async fn take_place(
+    link: &Link,
+    name: &[u8],
+    lease: i64,
+    at_once: bool,
+) -> Result<HeldKey, Failure> {
+    let place = Waiter::take(link, name, Bytes::new(), lease).await?;
     let revision = if at_once {
         match place.is_first(link).await? {
             Ok(revision) => revision,
@@ -188,7 +193,7 @@ async fn take_place(link: &Link, name: &[u8], lease: i64, at_once: bool) -> Resu
     } else {
         place.wait(link).await?
     };
-    Ok(Held {
+    Ok(HeldKey {
         key: place.key,
         token: place.token,
         revision,
@@ -201,24 +206,24 @@ pub(super) async fn take_key(
     key: impl AsRef<[u8]>,
     lease: i64,
     at_once: bool,
-) -> Result<Held, Failure> {
+) -> Result<HeldKey, Failure> {
     let key = key.as_ref();
     loop {
-        let request = ask::txn(
-            [ask::absent(key)],
-            [ask::put(key, myself(), lease), ask::get_key(key)],
-            [ask::get_key(key), ask::get_key(key)],
+        let request = ops::txn(
+            [ops::absent(key)],
+            [ops::put(key, client_id(), lease), ops::get_key(key)],
+            [ops::get_key(key), ops::get_key(key)],
         );
-        let answer = link.txn(Patience::Endless, request).await?;
-        let Some(found) = ask::key_of(&answer, 1) else {
+        let answer = link.txn(Retry::Endless, request).await?;
+        let Some(found) = ops::key_of(&answer, 1) else {
             return Err(expired());
         };
         // Compare leases: a retried transaction finds the key that its first attempt created.
         if found.lease == lease {
-            return Ok(Held {
+            return Ok(HeldKey {
                 key: Bytes::copy_from_slice(key),
                 token: found.create_revision,
-                revision: ask::revision_of(&answer),
+                revision: ops::revision_of(&answer),
             });
         }
         if at_once {
@@ -234,12 +239,12 @@ fn taken(by: &str) -> Failure {
 
 /// Prints a key as `get` does.
 pub(super) async fn show(key: &[u8], link: &Link, printer: &Printer) -> Result<(), Failure> {
-    let request = ask::read(&KeyRange::key(key));
-    let range: RangeResponse = link.range(Patience::Short, request).await?;
+    let request = ops::read(&KeyRange::key(key));
+    let range: RangeResponse = link.range(Retry::Short, request).await?;
     if range.kvs.is_empty() {
         return Err(Failure::error("lock lost on init"));
     }
-    printer.print(&Answer::Range(range, RangeStyle::default()))
+    printer.print(&CommandOutput::Range(range, RangeStyle::default()))
 }
 
 pub(super) fn expired() -> Failure {

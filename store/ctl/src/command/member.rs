@@ -13,25 +13,25 @@ use store_proto::etcdserverpb::{
 };
 
 use self::shortfall::Change;
-use super::in_time;
+use super::with_timeout;
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
-use crate::format::{Answer, Printer};
+use crate::format::{CommandOutput, Printer};
 
 /// Member subcommands; IDs are in hex.
 #[derive(Debug, Subcommand)]
 pub enum Member {
     /// List all members
     List {
-        words: Vec<String>,
+        args: Vec<String>,
         /// Linearizable (l) or serializable (s: the contacted member's local view)
         #[arg(long, default_value = "l")]
         consistency: String,
     },
     /// Add a member; start it afterwards with an empty data folder
     Add {
-        words: Vec<String>,
+        args: Vec<String>,
         /// Comma-separated peer URLs of the new member
         #[arg(long, value_name = "URLS", default_value = "")]
         peer_urls: String,
@@ -47,16 +47,16 @@ pub enum Member {
         undo_after: Duration,
     },
     /// Remove a member permanently
-    Remove { words: Vec<String> },
+    Remove { args: Vec<String> },
     /// Update a member's peer URLs
     Update {
-        words: Vec<String>,
+        args: Vec<String>,
         /// Comma-separated new peer URLs
         #[arg(long, value_name = "URLS", default_value = "")]
         peer_urls: String,
     },
     /// Promote a learner that has caught up to a voting member
-    Promote { words: Vec<String> },
+    Promote { args: Vec<String> },
 }
 
 impl Member {
@@ -72,51 +72,56 @@ impl Member {
                     }
                 };
                 let request = MemberListRequest { linearizable };
-                let list = in_time(globals, client(globals).await?.member_list(request)).await?;
-                printer.print(&Answer::Members(list))
+                let list =
+                    with_timeout(globals, client(globals).await?.member_list(request)).await?;
+                printer.print(&CommandOutput::Members(list))
             }
             Self::Add {
-                words,
+                args,
                 peer_urls,
                 learner,
                 safe,
                 undo_after,
             } => {
-                let name = name(&words)?;
+                let name = name(&args)?;
                 let request = MemberAddRequest {
                     peer_ur_ls: urls(&peer_urls)?,
                     is_learner: learner || safe,
                 };
-                let asked = in_time(globals, client(globals).await?.member_add(request)).await;
-                let added = shortfall::explained(asked, globals, Change::Add).await?;
+                let asked = with_timeout(globals, client(globals).await?.member_add(request)).await;
+                let added = shortfall::with_quorum_hint(asked, globals, Change::Add).await?;
                 let id = added.member.as_ref().map_or(0, |member| member.id);
-                printer.print(&Answer::MemberAdd(added, name.to_owned(), peer_urls))?;
+                printer.print(&CommandOutput::MemberAdd(added, name.to_owned(), peer_urls))?;
                 if safe {
-                    let promoted = safely::see_through(globals, id, name, undo_after).await?;
-                    printer.print(&Answer::MemberPromote(promoted, id))?;
+                    let promoted =
+                        safely::promote_when_ready(globals, id, name, undo_after).await?;
+                    printer.print(&CommandOutput::MemberPromote(promoted, id))?;
                 }
                 Ok(())
             }
-            Self::Remove { words } => {
-                let id = id(&words)?;
+            Self::Remove { args } => {
+                let id = id(&args)?;
                 let request = MemberRemoveRequest { id };
-                let asked = in_time(globals, client(globals).await?.member_remove(request)).await;
-                let done = shortfall::explained(asked, globals, Change::Remove(id)).await?;
-                printer.print(&Answer::MemberRemove(done, id))
+                let asked =
+                    with_timeout(globals, client(globals).await?.member_remove(request)).await;
+                let done = shortfall::with_quorum_hint(asked, globals, Change::Remove(id)).await?;
+                printer.print(&CommandOutput::MemberRemove(done, id))
             }
-            Self::Update { words, peer_urls } => {
-                let id = id(&words)?;
+            Self::Update { args, peer_urls } => {
+                let id = id(&args)?;
                 let peer_ur_ls = urls(&peer_urls)?;
                 let request = MemberUpdateRequest { id, peer_ur_ls };
-                let done = in_time(globals, client(globals).await?.member_update(request)).await?;
-                printer.print(&Answer::MemberUpdate(done, id))
+                let done =
+                    with_timeout(globals, client(globals).await?.member_update(request)).await?;
+                printer.print(&CommandOutput::MemberUpdate(done, id))
             }
-            Self::Promote { words } => {
-                let id = id(&words)?;
+            Self::Promote { args } => {
+                let id = id(&args)?;
                 let request = MemberPromoteRequest { id };
-                let asked = in_time(globals, client(globals).await?.member_promote(request)).await;
-                let done = shortfall::explained(asked, globals, Change::Promote(id)).await?;
-                printer.print(&Answer::MemberPromote(done, id))
+                let asked =
+                    with_timeout(globals, client(globals).await?.member_promote(request)).await;
+                let done = shortfall::with_quorum_hint(asked, globals, Change::Promote(id)).await?;
+                printer.print(&CommandOutput::MemberPromote(done, id))
             }
         }
     }
@@ -126,8 +131,8 @@ async fn client(globals: &Globals) -> Result<ClusterClient<Connection>, Failure>
     Ok(ClusterClient::new(connect(globals).await?))
 }
 
-fn name(words: &[String]) -> Result<&str, Failure> {
-    match words {
+fn name(args: &[String]) -> Result<&str, Failure> {
+    match args {
         [] => Err(Failure::bad_arguments("member name not provided")),
         [name] => Ok(name),
         more => {
@@ -149,8 +154,8 @@ fn urls(urls: &str) -> Result<Vec<String>, Failure> {
     Ok(urls.split(',').map(str::to_owned).collect())
 }
 
-fn id(words: &[String]) -> Result<u64, Failure> {
-    let [word] = words else {
+fn id(args: &[String]) -> Result<u64, Failure> {
+    let [word] = args else {
         return Err(Failure::bad_arguments("member ID is not provided"));
     };
     u64::from_str_radix(word, 16).map_err(|_| {

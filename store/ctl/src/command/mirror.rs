@@ -21,24 +21,24 @@ use store_proto::etcdserverpb::{
 use store_proto::mvccpb::event::EventType;
 use tokio_stream::StreamExt as _;
 
-use super::{bytes, in_time, kv};
+use super::{bytes, kv, with_timeout};
 use crate::child;
-use crate::connect::{ANSWER_BYTES_MAX, Connection, connect};
+use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, go_bool};
 
 /// How often the number of keys that were copied is printed.
-const TOLD_EVERY: Duration = Duration::from_secs(30);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Keys per range request: manageable even with the largest values that etcd accepts.
 const PAGE_KEYS: i64 = 1000;
 /// Payload of one transaction: etcd accepts 1.5 MiB, including the encoding overhead.
 const TXN_BYTES_MAX: usize = 1 << 20;
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// `make-mirror DESTINATION`
 #[derive(Debug, Args)]
 pub struct MakeMirror {
-    words: Vec<String>,
+    args: Vec<String>,
     /// Mirror only keys with this prefix
     #[arg(long, default_value = "")]
     prefix: OsString,
@@ -77,7 +77,7 @@ pub struct MakeMirror {
 
 impl MakeMirror {
     pub(super) async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        let [destination] = self.words.as_slice() else {
+        let [destination] = self.args.as_slice() else {
             return Err(Failure::bad_arguments(
                 "make-mirror takes one destination argument",
             ));
@@ -87,20 +87,20 @@ impl MakeMirror {
                 "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
             ));
         }
-        let mut there = globals.clone();
-        there.endpoints = vec![destination.clone()];
-        there.cacert.clone_from(&self.dest_cacert);
-        there.cert.clone_from(&self.dest_cert);
-        there.key.clone_from(&self.dest_key);
-        there.insecure_transport = self.dest_insecure_transport;
-        there.user.clone_from(&self.dest_user);
-        there.password.clone_from(&self.dest_password);
-        there.checked()?;
-        there.ask_password()?;
-        let mut copying = Copying {
-            destination: kv::client(&there).await?,
-            there: &there,
-            here: globals,
+        let mut dest_flags = globals.clone();
+        dest_flags.endpoints = vec![destination.clone()];
+        dest_flags.cacert.clone_from(&self.dest_cacert);
+        dest_flags.cert.clone_from(&self.dest_cert);
+        dest_flags.key.clone_from(&self.dest_key);
+        dest_flags.insecure_transport = self.dest_insecure_transport;
+        dest_flags.user.clone_from(&self.dest_user);
+        dest_flags.password.clone_from(&self.dest_password);
+        dest_flags.validate()?;
+        dest_flags.ask_password()?;
+        let mut copying = Copier {
+            destination: kv::client(&dest_flags).await?,
+            dest_flags: &dest_flags,
+            source_flags: globals,
             mirror: &self,
             copied: 0,
         };
@@ -138,33 +138,33 @@ impl MakeMirror {
     }
 }
 
-struct Copying<'a> {
+struct Copier<'a> {
     mirror: &'a MakeMirror,
-    here: &'a Globals,
-    there: &'a Globals,
+    source_flags: &'a Globals,
+    dest_flags: &'a Globals,
     destination: KvClient<Connection>,
     copied: u64,
 }
 
-impl Copying<'_> {
+impl Copier<'_> {
     async fn run(&mut self) -> Result<(), Failure> {
         // `--rev` is inclusive.
         let mut seen = self.mirror.rev.saturating_sub(1).max(0);
         while seen == 0 {
             match self.all().await {
                 Ok(revision) => seen = revision,
-                Err(failure) if !failure.may_pass() => return Err(failure),
-                Err(_) => tokio::time::sleep(AGAIN).await,
+                Err(failure) if !failure.is_transient() => return Err(failure),
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
-        let mut told = tokio::time::interval(TOLD_EVERY);
-        told.tick().await;
+        let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
+        report_timer.tick().await;
         loop {
-            let failure = self.changes(&mut seen, &mut told).await;
-            if !failure.may_pass() {
+            let failure = self.changes(&mut seen, &mut report_timer).await;
+            if !failure.is_transient() {
                 return Err(failure);
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -177,9 +177,9 @@ impl Copying<'_> {
             limit: PAGE_KEYS,
             ..RangeRequest::default()
         };
-        let mut source = kv::client(self.here).await?;
+        let mut source = kv::client(self.source_flags).await?;
         loop {
-            let page = in_time(self.here, source.range(request.clone())).await?;
+            let page = with_timeout(self.source_flags, source.range(request.clone())).await?;
             if request.revision == 0 {
                 request.revision = page.header.unwrap_or_default().revision;
             }
@@ -196,7 +196,11 @@ impl Copying<'_> {
     }
 
     /// Copies the changes after `seen` until an error occurs, and returns the error.
-    async fn changes(&mut self, seen: &mut i64, told: &mut tokio::time::Interval) -> Failure {
+    async fn changes(
+        &mut self,
+        seen: &mut i64,
+        report_timer: &mut tokio::time::Interval,
+    ) -> Failure {
         let mut answers = match self.watch(*seen + 1).await {
             Ok(answers) => answers,
             Err(failure) => return failure,
@@ -205,15 +209,15 @@ impl Copying<'_> {
             // Both are safe to cancel.
             let answer = tokio::select! {
                 answer = answers.message() => answer,
-                _ = told.tick() => {
+                _ = report_timer.tick() => {
                     println!("{}", self.copied);
                     continue;
                 }
             };
             let answer = match answer {
                 Ok(Some(answer)) => answer,
-                Ok(None) => return Failure::passing("the source ended the stream"),
-                Err(status) => return Failure::passing(status.message()),
+                Ok(None) => return Failure::transient("the source ended the stream"),
+                Err(status) => return Failure::transient(status.message()),
             };
             if answer.canceled {
                 return Failure::error(super::watch::reason(&answer));
@@ -235,12 +239,14 @@ impl Copying<'_> {
         let create = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
-        let connection = connect(self.here).await.map_err(Failure::that_may_pass)?;
-        let mut client = WatchClient::new(connection).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let connection = connect(self.source_flags)
+            .await
+            .map_err(Failure::into_transient)?;
+        let mut client = WatchClient::new(connection).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
         let answers = client.watch(requests).await;
         Ok(answers
-            .map_err(|status| Failure::passing(status.message()))?
+            .map_err(|status| Failure::transient(status.message()))?
             .into_inner())
     }
 
@@ -300,7 +306,7 @@ impl Copying<'_> {
                 success: success.collect(),
                 ..TxnRequest::default()
             };
-            in_time(self.there, self.destination.txn(txn)).await?;
+            with_timeout(self.dest_flags, self.destination.txn(txn)).await?;
             self.copied += count as u64;
         }
         Ok(())
@@ -336,8 +342,8 @@ mod tests {
             ("--prefix=/a --no-dest-prefix", "/a/k", "/k"),
             ("--dest-prefix=/b", "k", "/bk"),
         ] {
-            let words = format!("x dest {flags}");
-            let line = Line::try_parse_from(words.split_whitespace()).unwrap();
+            let args = format!("x dest {flags}");
+            let line = Line::try_parse_from(args.split_whitespace()).unwrap();
             let renamed = line.mirror.renamed(&Bytes::from(key));
             assert_eq!(renamed, wanted, "{flags} {key}");
         }

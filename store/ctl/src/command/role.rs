@@ -12,10 +12,10 @@ use store_proto::etcdserverpb::{
 
 use super::auth::client;
 use super::kv::after_prefix;
-use super::{bytes, in_time, text};
+use super::{bytes, text, with_timeout};
 use crate::failure::Failure;
 use crate::flags::Globals;
-use crate::format::{Answer, Printer};
+use crate::format::{CommandOutput, Printer};
 
 /// The range end that means "all following keys".
 const OPEN_END: Bytes = Bytes::from_static(b"\0");
@@ -24,30 +24,30 @@ const OPEN_END: Bytes = Bytes::from_static(b"\0");
 #[derive(Debug, Subcommand)]
 pub enum Role {
     /// Add a role
-    Add { words: Vec<String> },
+    Add { args: Vec<String> },
     /// Delete a role
-    Delete { words: Vec<String> },
+    Delete { args: Vec<String> },
     /// Show a role's permissions
-    Get { words: Vec<String> },
+    Get { args: Vec<String> },
     /// List all roles
-    List { words: Vec<String> },
+    List { args: Vec<String> },
     /// Grant a role read, write or readwrite permission: ROLE TYPE KEY [END]
     GrantPermission {
-        words: Vec<OsString>,
+        args: Vec<OsString>,
         #[command(flatten)]
-        reach: Reach,
+        reach: RangeArgs,
     },
     /// Revoke a permission from a role: ROLE KEY [END]
     RevokePermission {
-        words: Vec<OsString>,
+        args: Vec<OsString>,
         #[command(flatten)]
-        reach: Reach,
+        reach: RangeArgs,
     },
 }
 
 /// Key range of a permission.
 #[derive(Debug, Args)]
-pub struct Reach {
+pub struct RangeArgs {
     /// Apply to all keys with the prefix KEY
     #[arg(long)]
     prefix: bool,
@@ -56,9 +56,9 @@ pub struct Reach {
     from_key: bool,
 }
 
-impl Reach {
-    fn of(&self, words: &[OsString]) -> Result<(Bytes, Bytes), Failure> {
-        let word = |at: usize| words.get(at).map(|word| bytes(word));
+impl RangeArgs {
+    fn of(&self, args: &[OsString]) -> Result<(Bytes, Bytes), Failure> {
+        let word = |at: usize| args.get(at).map(|word| bytes(word));
         let (key, end) = (word(0).unwrap_or_default(), word(1));
         match (self.prefix, self.from_key, end) {
             (true, true, None) => Err(Failure::bad_arguments(
@@ -87,45 +87,46 @@ impl Reach {
 impl Role {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         match self {
-            Self::Add { words } => {
-                let name = one(&words, "add")?;
+            Self::Add { args } => {
+                let name = one(&args, "add")?;
                 let line = format!("Role {name} created");
                 let request = AuthRoleAddRequest { name };
-                let done = in_time(globals, client(globals).await?.role_add(request)).await?;
-                printer.print(&Answer::done(done.header, line))
+                let done = with_timeout(globals, client(globals).await?.role_add(request)).await?;
+                printer.print(&CommandOutput::done(done.header, line))
             }
-            Self::Delete { words } => {
-                let role = one(&words, "delete")?;
+            Self::Delete { args } => {
+                let role = one(&args, "delete")?;
                 let line = format!("Role {role} deleted");
                 let request = AuthRoleDeleteRequest { role };
-                let done = in_time(globals, client(globals).await?.role_delete(request)).await?;
-                printer.print(&Answer::done(done.header, line))
+                let done =
+                    with_timeout(globals, client(globals).await?.role_delete(request)).await?;
+                printer.print(&CommandOutput::done(done.header, line))
             }
-            Self::Get { words } => {
-                let role = one(&words, "get")?;
+            Self::Get { args } => {
+                let role = one(&args, "get")?;
                 let request = AuthRoleGetRequest { role: role.clone() };
-                let found = in_time(globals, client(globals).await?.role_get(request)).await?;
-                printer.print(&Answer::Role(role, found))
+                let found = with_timeout(globals, client(globals).await?.role_get(request)).await?;
+                printer.print(&CommandOutput::Role(role, found))
             }
-            Self::List { words } => {
-                if !words.is_empty() {
+            Self::List { args } => {
+                if !args.is_empty() {
                     return Err(Failure::bad_arguments(
                         "role list command requires no arguments",
                     ));
                 }
                 let request = AuthRoleListRequest {};
-                let list = in_time(globals, client(globals).await?.role_list(request)).await?;
-                printer.print(&Answer::Roles(list))
+                let list = with_timeout(globals, client(globals).await?.role_list(request)).await?;
+                printer.print(&CommandOutput::Roles(list))
             }
-            Self::GrantPermission { words, reach } => {
-                let request = granted(&words, &reach)?;
+            Self::GrantPermission { args, reach } => {
+                let request = granted(&args, &reach)?;
                 let line = format!("Role {} updated", request.name);
                 let mut client = client(globals).await?;
-                let done = in_time(globals, client.role_grant_permission(request)).await?;
-                printer.print(&Answer::done(done.header, line))
+                let done = with_timeout(globals, client.role_grant_permission(request)).await?;
+                printer.print(&CommandOutput::done(done.header, line))
             }
-            Self::RevokePermission { words, reach } => {
-                let [role, place @ ..] = words.as_slice() else {
+            Self::RevokePermission { args, reach } => {
+                let [role, place @ ..] = args.as_slice() else {
                     return Err(revoke_needs());
                 };
                 if place.is_empty() {
@@ -148,15 +149,18 @@ impl Role {
                     range_end,
                 };
                 let mut client = client(globals).await?;
-                let done = in_time(globals, client.role_revoke_permission(request)).await?;
-                printer.print(&Answer::done(done.header, line))
+                let done = with_timeout(globals, client.role_revoke_permission(request)).await?;
+                printer.print(&CommandOutput::done(done.header, line))
             }
         }
     }
 }
 
-fn granted(words: &[OsString], reach: &Reach) -> Result<AuthRoleGrantPermissionRequest, Failure> {
-    let [name, kind, place @ ..] = words else {
+fn granted(
+    args: &[OsString],
+    reach: &RangeArgs,
+) -> Result<AuthRoleGrantPermissionRequest, Failure> {
+    let [name, kind, place @ ..] = args else {
         return Err(grant_needs());
     };
     if place.is_empty() {
@@ -196,8 +200,8 @@ fn revoked(key: &[u8], range_end: &[u8]) -> Vec<u8> {
     }
 }
 
-fn one(words: &[String], what: &str) -> Result<String, Failure> {
-    match words {
+fn one(args: &[String], what: &str) -> Result<String, Failure> {
+    match args {
         [word] => Ok(word.clone()),
         _ => Err(Failure::bad_arguments(format!(
             "role {what} command requires role name as its argument"

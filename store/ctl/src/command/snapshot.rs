@@ -79,7 +79,7 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
         .suffix(".part")
         .tempfile_in(folder)
         .map_err(|cause| Failure::interrupted(format!("could not open {shown}.part ({cause})")))?;
-    let mut saving = Saving {
+    let mut download = Download {
         part,
         digest: Sha256::new(),
         tail: Vec::new(),
@@ -88,22 +88,22 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
         progress: Progress::new(),
     };
     let received = tokio::select! {
-        received = saving.receive(globals) => received,
+        received = download.receive(globals) => received,
         // Both are safe to cancel: the partial file is removed.
         _ = interrupt.recv() => Err(interrupted()),
         _ = terminate.recv() => Err(interrupted()),
     };
-    saving.progress.clear();
+    download.progress.clear();
     received?;
     let failed = |cause: std::io::Error| Failure::interrupted(format!("write {shown}: {cause}"));
-    saving.part.as_file().sync_all().map_err(failed)?;
-    let persisted = saving.part.persist(file);
+    download.part.as_file().sync_all().map_err(failed)?;
+    let persisted = download.part.persist(file);
     persisted.map_err(|error| failed(error.error))?;
     let synced = File::open(folder).and_then(|folder| folder.sync_all());
     synced.map_err(failed)?;
     println!("Snapshot saved at {shown}");
-    if !saving.version.is_empty() {
-        println!("Server version {}", saving.version);
+    if !download.version.is_empty() {
+        println!("Server version {}", download.version);
     }
     Ok(())
 }
@@ -113,7 +113,7 @@ fn interrupted() -> Failure {
 }
 
 /// A snapshot download in progress.
-struct Saving {
+struct Download {
     part: NamedTempFile,
     /// Hash of all received bytes except `tail`.
     digest: Sha256,
@@ -125,7 +125,7 @@ struct Saving {
     progress: Progress,
 }
 
-impl Saving {
+impl Download {
     async fn receive(&mut self, globals: &Globals) -> Result<(), Failure> {
         let mut client = MaintenanceClient::new(connect(globals).await?);
         let mut stream = client.snapshot(SnapshotRequest {}).await?.into_inner();

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 
 use clap::CommandFactory as _;
 
-use crate::{Cli, spelling};
+use crate::{Cli, cmdline};
 
 /// Flags that stand anywhere.
 const GLOBAL: &str = "--endpoints=a:1,b:2 --debug --write-out=json -w=json --hex --dial-timeout=2s --command-timeout=5s \
@@ -107,7 +107,7 @@ fn words(line: &str) -> Vec<OsString> {
 
 #[track_caller]
 fn reads(line: &[OsString]) {
-    let read = spelling::read::<Cli>(line.to_vec()).map(drop);
+    let read = cmdline::read::<Cli>(line.to_vec()).map(drop);
     assert!(read.is_ok(), "{line:?}: {}", read.unwrap_err());
 }
 
@@ -148,7 +148,7 @@ fn every_command_takes_every_flag_in_every_position_and_twice() {
 #[test]
 fn the_beginning_of_a_command_is_as_good_as_in_etcdctl() {
     let named = |line: &[&str]| {
-        let read = store_flags::spelled_out(
+        let read = store_flags::normalize(
             line.iter().map(OsString::from),
             &Cli::command(),
             &super::beyond_etcdctl(),

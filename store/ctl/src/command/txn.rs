@@ -8,17 +8,17 @@ use store_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUni
 use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
-use super::words::{string, words};
-use super::{in_time, kv};
+use super::tokenize::{split_args, string};
+use super::{kv, with_timeout};
+use crate::cmdline;
 use crate::failure::Failure;
 use crate::flags::{Globals, go_bool};
-use crate::format::{Answer, Printer};
-use crate::spelling;
+use crate::format::{CommandOutput, Printer};
 
 /// `txn`
 #[derive(Debug, Args)]
 pub struct Txn {
-    words: Vec<String>,
+    args: Vec<String>,
     /// Prompt for each part of the transaction
     #[arg(short, long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
@@ -27,15 +27,15 @@ pub struct Txn {
 
 impl Txn {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
-        if !self.words.is_empty() {
+        if !self.args.is_empty() {
             return Err(Failure::bad_arguments(
                 "txn command does not accept argument",
             ));
         }
         let request = self.request(&mut std::io::stdin().lock())?;
-        globals.within(&request)?;
-        let done = in_time(globals, kv::client(globals).await?.txn(request)).await?;
-        printer.print(&Answer::Txn(done))
+        globals.check_request_size(&request)?;
+        let done = with_timeout(globals, kv::client(globals).await?.txn(request)).await?;
+        printer.print(&CommandOutput::Txn(done))
     }
 
     fn request(&self, input: &mut impl BufRead) -> Result<TxnRequest, Failure> {
@@ -148,8 +148,8 @@ enum Operation {
 fn operation(line: &[u8]) -> Result<RequestOp, Failure> {
     let shown = String::from_utf8_lossy(line);
     let invalid = || Failure::invalid_input(format!("invalid txn request: {shown}"));
-    let words = words(line).ok_or_else(invalid)?;
-    let line = spelling::read::<Line>(words).map_err(|_| invalid())?;
+    let args = split_args(line).ok_or_else(invalid)?;
+    let line = cmdline::read::<Line>(args).map_err(|_| invalid())?;
     let request = match line.operation {
         Operation::Get(get) => Request::RequestRange(get.request()?),
         // Stdin carries the transaction, so it cannot also supply a value.
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn half_a_transaction_is_none() {
         let txn = Txn {
-            words: Vec::new(),
+            args: Vec::new(),
             interactive: false,
         };
         assert!(txn.request(&mut "\nput a 1\n".as_bytes()).is_err());

@@ -8,10 +8,10 @@ use store_proto::etcdserverpb::{
 };
 
 use super::auth::client;
-use super::in_time;
+use super::with_timeout;
 use crate::failure::Failure;
 use crate::flags::{Globals, go_bool};
-use crate::format::{Answer, Printer};
+use crate::format::{CommandOutput, Printer};
 use crate::prompt;
 
 /// User subcommands.
@@ -19,7 +19,7 @@ use crate::prompt;
 pub enum User {
     /// Add a user, NAME or NAME:PASSWORD
     Add {
-        words: Vec<String>,
+        args: Vec<String>,
         /// Prompt for the password; if false, read it from stdin
         #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
@@ -32,40 +32,40 @@ pub enum User {
         no_password: bool,
     },
     /// Delete a user
-    Delete { words: Vec<String> },
+    Delete { args: Vec<String> },
     /// Show a user's roles
     Get {
-        words: Vec<String>,
+        args: Vec<String>,
         /// Also show the permissions of each role
         #[arg(long)]
         detail: bool,
     },
     /// List all users
-    List { words: Vec<String> },
+    List { args: Vec<String> },
     /// Change a user's password
     Passwd {
-        words: Vec<String>,
+        args: Vec<String>,
         /// Prompt for the password; if false, read it from stdin
         #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
         interactive: bool,
     },
     /// Grant a role to a user
-    GrantRole { words: Vec<String> },
+    GrantRole { args: Vec<String> },
     /// Revoke a role from a user
-    RevokeRole { words: Vec<String> },
+    RevokeRole { args: Vec<String> },
 }
 
 impl User {
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         match self {
             Self::Add {
-                words,
+                args,
                 interactive,
                 new_user_password,
                 no_password,
             } => {
-                let word = one(&words, "add command")?;
+                let word = one(&args, "add command")?;
                 let (name, password) = if no_password {
                     (word, String::new())
                 } else if new_user_password.is_empty() {
@@ -79,32 +79,36 @@ impl User {
                     options: Some(UserAddOptions { no_password }),
                     ..AuthUserAddRequest::default()
                 };
-                let done = in_time(globals, client(globals).await?.user_add(request)).await?;
-                printer.print(&Answer::done(done.header, format!("User {name} created")))
+                let done = with_timeout(globals, client(globals).await?.user_add(request)).await?;
+                printer.print(&CommandOutput::done(
+                    done.header,
+                    format!("User {name} created"),
+                ))
             }
-            Self::Delete { words } => {
-                let name = one(&words, "delete command")?.to_owned();
+            Self::Delete { args } => {
+                let name = one(&args, "delete command")?.to_owned();
                 let line = format!("User {name} deleted");
                 let request = AuthUserDeleteRequest { name };
-                let done = in_time(globals, client(globals).await?.user_delete(request)).await?;
-                printer.print(&Answer::done(done.header, line))
+                let done =
+                    with_timeout(globals, client(globals).await?.user_delete(request)).await?;
+                printer.print(&CommandOutput::done(done.header, line))
             }
-            Self::Get { words, detail } => {
-                let name = one(&words, "get command")?;
+            Self::Get { args, detail } => {
+                let name = one(&args, "get command")?;
                 get(name, detail, globals, printer).await
             }
-            Self::List { words } => {
-                if !words.is_empty() {
+            Self::List { args } => {
+                if !args.is_empty() {
                     return Err(Failure::bad_arguments(
                         "user list command requires no arguments",
                     ));
                 }
                 let request = AuthUserListRequest {};
-                let list = in_time(globals, client(globals).await?.user_list(request)).await?;
-                printer.print(&Answer::Users(list))
+                let list = with_timeout(globals, client(globals).await?.user_list(request)).await?;
+                printer.print(&CommandOutput::Users(list))
             }
-            Self::Passwd { words, interactive } => {
-                let name = one(&words, "passwd command")?.to_owned();
+            Self::Passwd { args, interactive } => {
+                let name = one(&args, "passwd command")?.to_owned();
                 let password = password(&name, interactive)?;
                 let request = AuthUserChangePasswordRequest {
                     name,
@@ -112,24 +116,27 @@ impl User {
                     ..AuthUserChangePasswordRequest::default()
                 };
                 let mut client = client(globals).await?;
-                let done = in_time(globals, client.user_change_password(request)).await?;
-                printer.print(&Answer::done(done.header, "Password updated".to_owned()))
+                let done = with_timeout(globals, client.user_change_password(request)).await?;
+                printer.print(&CommandOutput::done(
+                    done.header,
+                    "Password updated".to_owned(),
+                ))
             }
-            Self::GrantRole { words } => {
-                let [user, role] = two(words, "grant command")?;
+            Self::GrantRole { args } => {
+                let [user, role] = two(args, "grant command")?;
                 let line = format!("Role {role} is granted to user {user}");
                 let request = AuthUserGrantRoleRequest { user, role };
                 let mut client = client(globals).await?;
-                let done = in_time(globals, client.user_grant_role(request)).await?;
-                printer.print(&Answer::done(done.header, line))
+                let done = with_timeout(globals, client.user_grant_role(request)).await?;
+                printer.print(&CommandOutput::done(done.header, line))
             }
-            Self::RevokeRole { words } => {
-                let [name, role] = two(words, "revoke-role")?;
+            Self::RevokeRole { args } => {
+                let [name, role] = two(args, "revoke-role")?;
                 let line = format!("Role {role} is revoked from user {name}");
                 let request = AuthUserRevokeRoleRequest { name, role };
                 let mut client = client(globals).await?;
-                let done = in_time(globals, client.user_revoke_role(request)).await?;
-                printer.print(&Answer::done(done.header, line))
+                let done = with_timeout(globals, client.user_revoke_role(request)).await?;
+                printer.print(&CommandOutput::done(done.header, line))
             }
         }
     }
@@ -145,16 +152,16 @@ async fn get(
     let request = AuthUserGetRequest {
         name: name.to_owned(),
     };
-    let user = in_time(globals, client.user_get(request)).await?;
+    let user = with_timeout(globals, client.user_get(request)).await?;
     if !detail {
-        return printer.print(&Answer::User(name.to_owned(), user));
+        return printer.print(&CommandOutput::User(name.to_owned(), user));
     }
     println!("User: {name}");
     for role in user.roles {
         println!();
         let request = AuthRoleGetRequest { role: role.clone() };
-        let found = in_time(globals, client.role_get(request)).await?;
-        printer.print(&Answer::Role(role, found))?;
+        let found = with_timeout(globals, client.role_get(request)).await?;
+        printer.print(&CommandOutput::Role(role, found))?;
     }
     Ok(())
 }
@@ -182,8 +189,8 @@ fn password(user: &str, interactive: bool) -> Result<String, Failure> {
     }
 }
 
-fn one<'a>(words: &'a [String], what: &str) -> Result<&'a str, Failure> {
-    match words {
+fn one<'a>(args: &'a [String], what: &str) -> Result<&'a str, Failure> {
+    match args {
         [word] => Ok(word),
         _ => Err(Failure::bad_arguments(format!(
             "user {what} requires user name as its argument"
@@ -191,8 +198,8 @@ fn one<'a>(words: &'a [String], what: &str) -> Result<&'a str, Failure> {
     }
 }
 
-fn two(words: Vec<String>, what: &str) -> Result<[String; 2], Failure> {
-    words.try_into().map_err(|_| {
+fn two(args: Vec<String>, what: &str) -> Result<[String; 2], Failure> {
+    args.try_into().map_err(|_| {
         Failure::bad_arguments(format!(
             "user {what} requires user name and role name as its argument"
         ))

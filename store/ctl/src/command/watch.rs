@@ -26,12 +26,12 @@ use crate::channel::backoff;
 use crate::connect::{Connection, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, go_bool};
-use crate::format::{Answer, Format, Printer, quoted};
+use crate::format::{CommandOutput, Format, Printer, quoted};
 
 /// `watch [KEY [END]] [-- COMMAND]`
 #[derive(Clone, Debug, Args)]
 pub struct Watch {
-    words: Vec<OsString>,
+    args: Vec<OsString>,
     /// Read requests from stdin, one per line: watch KEY [END] [-- COMMAND], or progress
     #[arg(short, long, value_name = "BOOL", default_value = "false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
@@ -59,20 +59,20 @@ pub struct Watch {
 
 impl Watch {
     fn request(&self) -> Result<WatchCreateRequest, Failure> {
-        let mut words = self.words.clone();
-        if words.is_empty() {
-            words.extend(self.watch_key.clone());
-            words.extend(self.watch_range_end.clone());
+        let mut args = self.args.clone();
+        if args.is_empty() {
+            args.extend(self.watch_key.clone());
+            args.extend(self.watch_range_end.clone());
         }
-        if !(1..=2).contains(&words.len()) {
+        if !(1..=2).contains(&args.len()) {
             return Err(Failure::bad_arguments("bad number of arguments"));
         }
-        if words.len() == 2 && self.prefix {
+        if args.len() == 2 && self.prefix {
             return Err(Failure::bad_arguments(
                 "`range_end` and `--prefix` are mutually exclusive",
             ));
         }
-        let (key, range_end) = kv::range(&words, self.prefix, false)?;
+        let (key, range_end) = kv::range(&args, self.prefix, false)?;
         Ok(WatchCreateRequest {
             key,
             range_end,
@@ -93,7 +93,7 @@ impl Watch {
         }
         let source = Source {
             connection: connect(globals).await?,
-            answer_bytes_max: globals.answer_bytes_max(),
+            response_bytes_max: globals.response_bytes_max(),
         };
         let printer = Arc::new(printer);
         if self.interactive {
@@ -174,7 +174,7 @@ impl Watch {
                 eprintln!("watch was canceled ({reason})");
                 return match printer.format {
                     Format::Simple => Ended::Cancelled,
-                    _ => match printer.print(&Answer::Watch(answer)) {
+                    _ => match printer.print(&CommandOutput::Watch(answer)) {
                         Ok(()) => Ended::Cancelled,
                         Err(failure) => Ended::Failed(failure),
                     },
@@ -201,9 +201,10 @@ impl Watch {
     }
 
     async fn act(&self, answer: WatchResponse, printer: &Printer) -> Result<(), Failure> {
-        let answer = Answer::Watch(answer);
+        let answer = CommandOutput::Watch(answer);
         printer.print(&answer)?;
-        let (Answer::Watch(answer), [program, arguments @ ..]) = (answer, self.exec.as_slice())
+        let (CommandOutput::Watch(answer), [program, arguments @ ..]) =
+            (answer, self.exec.as_slice())
         else {
             return Ok(());
         };
@@ -262,7 +263,7 @@ impl From<Status> for Ended {
 #[derive(Clone, Debug)]
 struct Source {
     connection: Connection,
-    answer_bytes_max: usize,
+    response_bytes_max: usize,
 }
 
 /// The request side of a stream. Dropping it closes the stream.
@@ -284,7 +285,7 @@ impl Source {
         let yes = MetadataValue::from_static("true");
         request.metadata_mut().insert("hasleader", yes);
         let client = WatchClient::new(self.connection.clone());
-        let mut client = client.max_decoding_message_size(self.answer_bytes_max);
+        let mut client = client.max_decoding_message_size(self.response_bytes_max);
         Ok((requests, client.watch(request).await?.into_inner()))
     }
 }

@@ -10,20 +10,20 @@ use super::finding::Finding;
 use crate::connect;
 use crate::flags::Globals;
 
-const WHAT: &str = "address";
+const CHECK: &str = "address";
 
 /// Process names that count as a store.
 const STORES: [&str; 2] = ["muster (", "etcd ("];
 
 /// From where a URL's host is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reach {
+enum AddressScope {
     /// A wildcard address: valid for listening, but not for connecting.
-    Nowhere,
+    Wildcard,
     /// Loopback or a Unix socket.
-    Here,
+    Local,
     /// Any other address or host name.
-    There,
+    Remote,
 }
 
 fn host(url: &str) -> &str {
@@ -33,15 +33,15 @@ fn host(url: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-fn reach(url: &str) -> Reach {
+fn scope(url: &str) -> AddressScope {
     if url.starts_with("unix") {
-        return Reach::Here;
+        return AddressScope::Local;
     }
     match host(url).parse::<IpAddr>() {
-        Ok(ip) if ip.is_unspecified() => Reach::Nowhere,
-        Ok(ip) if ip.is_loopback() => Reach::Here,
-        Err(_) if host(url) == "localhost" => Reach::Here,
-        _ => Reach::There,
+        Ok(ip) if ip.is_unspecified() => AddressScope::Wildcard,
+        Ok(ip) if ip.is_loopback() => AddressScope::Local,
+        Err(_) if host(url) == "localhost" => AddressScope::Local,
+        _ => AddressScope::Remote,
     }
 }
 
@@ -53,18 +53,21 @@ pub(super) fn advertised(members: &[Member]) -> Vec<Finding> {
     };
     let every: Vec<String> = members.iter().flat_map(urls).collect();
     let mut found = Vec::new();
-    for url in every.iter().filter(|url| reach(url) == Reach::Nowhere) {
+    for url in every
+        .iter()
+        .filter(|url| scope(url) == AddressScope::Wildcard)
+    {
         found.push(Finding::wrong(
-            WHAT,
+            CHECK,
             format!("{url} is advertised, but clients cannot connect to a wildcard address"),
             "use the machine's address in --advertise-client-urls and --initial-advertise-peer-urls",
         ));
     }
-    let here = every.iter().filter(|url| reach(url) == Reach::Here);
+    let here = every.iter().filter(|url| scope(url) == AddressScope::Local);
     let here: Vec<&String> = here.collect();
     if members.len() > 1 && !here.is_empty() && here.len() < every.len() {
         found.push(Finding::wrong(
-            WHAT,
+            CHECK,
             format!(
                 "{} is reachable only from the machine that advertises it",
                 here[0]
@@ -72,17 +75,17 @@ pub(super) fn advertised(members: &[Member]) -> Vec<Finding> {
             "advertise an address the other machines can reach",
         ));
     }
-    let clear = |url: &&String| url.starts_with("http:") && reach(url) == Reach::There;
+    let clear = |url: &&String| url.starts_with("http:") && scope(url) == AddressScope::Remote;
     if let Some(url) = every.iter().find(clear) {
         found.push(Finding::warning(
-            WHAT,
+            CHECK,
             format!("{url} is not encrypted"),
             "use TLS: keys and passwords can be read from the network traffic",
         ));
     }
     if found.is_empty() {
         let list = every.join(", ");
-        found.push(Finding::fine(WHAT, format!("advertised: {list}")));
+        found.push(Finding::fine(CHECK, format!("advertised: {list}")));
     }
     found
 }
@@ -100,7 +103,7 @@ pub(super) async fn peers(members: &[Member], globals: &Globals) -> Vec<Finding>
         let plain = plain.replacen("unixs://", "unix://", 1);
         if let Err(failure) = connect::stream(&plain, globals, true).await {
             found.push(Finding::warning(
-                WHAT,
+                CHECK,
                 format!("peer URL {url} cannot be reached from here: {failure}"),
                 "if this machine runs a member, check the firewall and routing; otherwise this may be intended",
             ));
@@ -113,27 +116,31 @@ pub(super) async fn peers(members: &[Member], globals: &Globals) -> Vec<Finding>
 pub(super) fn listenable(url: &str) -> Finding {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     if url.starts_with("unix") {
-        return Finding::skipped(WHAT, format!("{url}: a socket file"));
+        return Finding::skipped(CHECK, format!("{url}: a socket file"));
     }
     let port = rest
         .rsplit_once(':')
         .and_then(|(_, port)| port.parse().ok());
     let Some(port) = port else {
-        return Finding::wrong(WHAT, format!("{url} has no port"), "write http://host:port");
+        return Finding::wrong(
+            CHECK,
+            format!("{url} has no port"),
+            "write http://host:port",
+        );
     };
     let port: u16 = port;
     let addresses = (host(url), port).to_socket_addrs();
     let bound = addresses.and_then(|all| TcpListener::bind(&*all.collect::<Vec<_>>()));
     match bound {
-        Ok(_) => Finding::fine(WHAT, format!("{url} is free to listen on")),
+        Ok(_) => Finding::fine(CHECK, format!("{url} is free to listen on")),
         Err(cause) if cause.kind() == ErrorKind::AddrInUse => taken(url, occupant::of_port(port)),
         Err(cause) if host(url).contains(':') => Finding::wrong(
-            WHAT,
+            CHECK,
             format!("cannot listen on {url}: {cause}"),
             "this machine may have no IPv6: listen on 127.0.0.1, an address it has, or 0.0.0.0",
         ),
         Err(cause) => Finding::wrong(
-            WHAT,
+            CHECK,
             format!("cannot listen on {url}: {cause}"),
             "listen on an address that this machine has, and a port the user may use",
         ),
@@ -145,12 +152,12 @@ fn taken(url: &str, by: Option<String>) -> Finding {
     let detail = format!("{url} is in use already");
     match by {
         // The process is not visible, for example because another user owns it.
-        None => Finding::fine(WHAT, format!("{detail} (by the store, if it runs)")),
+        None => Finding::fine(CHECK, format!("{detail} (by the store, if it runs)")),
         Some(by) if STORES.iter().any(|name| by.starts_with(name)) => {
-            Finding::fine(WHAT, format!("{detail} by {by}"))
+            Finding::fine(CHECK, format!("{detail} by {by}"))
         }
         Some(by) => Finding::wrong(
-            WHAT,
+            CHECK,
             format!("{detail} by {by}"),
             "stop that program, or choose another port",
         ),
@@ -160,7 +167,7 @@ fn taken(url: &str, by: Option<String>) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::doctor::finding::Severity;
 
     fn member(client: &str, peer: &str) -> Member {
         Member {
@@ -170,7 +177,7 @@ mod tests {
         }
     }
 
-    fn worst(members: &[Member]) -> State {
+    fn worst(members: &[Member]) -> Severity {
         let found = advertised(members);
         found.iter().map(|one| one.state).max().unwrap()
     }
@@ -181,11 +188,11 @@ mod tests {
         let far = member("https://10.0.0.5:2379", "https://10.0.0.5:2380");
         let clear = member("http://10.0.0.6:2379", "https://10.0.0.6:2380");
         let nowhere = member("http://0.0.0.0:2379", "http://[::]:2380");
-        assert_eq!(worst(std::slice::from_ref(&local)), State::Fine);
-        assert_eq!(worst(&[local.clone(), local.clone()]), State::Fine);
-        assert_eq!(worst(&[far.clone(), local]), State::Wrong);
-        assert_eq!(worst(&[far, clear]), State::Warning);
-        assert_eq!(worst(&[nowhere]), State::Wrong);
+        assert_eq!(worst(std::slice::from_ref(&local)), Severity::Fine);
+        assert_eq!(worst(&[local.clone(), local.clone()]), Severity::Fine);
+        assert_eq!(worst(&[far.clone(), local]), Severity::Wrong);
+        assert_eq!(worst(&[far, clear]), Severity::Warning);
+        assert_eq!(worst(&[nowhere]), Severity::Wrong);
     }
 
     #[test]
@@ -194,18 +201,18 @@ mod tests {
         let port = taken.local_addr().unwrap().port();
         let found = listenable(&format!("http://127.0.0.1:{port}"));
         assert!(found.detail.contains("already by"), "{found}");
-        assert_eq!(found.state, State::Wrong, "not by a store");
+        assert_eq!(found.state, Severity::Wrong, "not by a store");
         for (by, state) in [
-            (None, State::Fine),
-            (Some("muster (process 7)"), State::Fine),
-            (Some("etcd (process 7)"), State::Fine),
-            (Some("etcd-proxy (process 7)"), State::Wrong),
+            (None, Severity::Fine),
+            (Some("muster (process 7)"), Severity::Fine),
+            (Some("etcd (process 7)"), Severity::Fine),
+            (Some("etcd-proxy (process 7)"), Severity::Wrong),
         ] {
             assert_eq!(super::taken("u", by.map(str::to_owned)).state, state);
         }
         // TEST-NET-1 of RFC 5737: no machine's own.
         let strange = listenable("http://192.0.2.1:2379");
-        assert_eq!(strange.state, State::Wrong);
-        assert_eq!(listenable("http://localhost").state, State::Wrong);
+        assert_eq!(strange.state, Severity::Wrong);
+        assert_eq!(listenable("http://localhost").state, Severity::Wrong);
     }
 }

@@ -10,7 +10,7 @@ use super::finding::Finding;
 use crate::connect;
 use crate::flags::Globals;
 
-const WHAT: &str = "certificate";
+const CHECK: &str = "certificate";
 
 /// Seconds.
 const DAY: i64 = 24 * 60 * 60;
@@ -23,12 +23,12 @@ const NOW_DAYS: i64 = 3;
 pub(super) fn of_file(kind: &str, path: &Path) -> Finding {
     let name = format!("{kind} {}", path.display());
     match Certificate::of_file(path) {
-        Ok(all) => judge_first(&name, &all),
+        Ok(all) => evaluate_chain(&name, &all),
         Err(error) => {
             let cause = std::error::Error::source(&error);
             let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
             let advice = error.hint().to_owned();
-            Finding::wrong(WHAT, format!("{error}{cause}"), advice)
+            Finding::wrong(CHECK, format!("{error}{cause}"), advice)
         }
     }
 }
@@ -39,34 +39,34 @@ pub(super) async fn shown_at(url: &str, globals: &Globals) -> Finding {
     let stream = match connect::stream(url, globals, true).await {
         Ok(Stream::Tls(stream)) => stream,
         Ok(Stream::Plain(_)) => {
-            return Finding::skipped(WHAT, format!("{name}: none (TLS is off)"));
+            return Finding::skipped(CHECK, format!("{name}: none (TLS is off)"));
         }
         // Peer ports require a client certificate, which this command may not have.
-        Err(failure) => return Finding::skipped(WHAT, format!("{name}: {failure}")),
+        Err(failure) => return Finding::skipped(CHECK, format!("{name}: {failure}")),
     };
     let (_, session) = stream.get_ref();
     let chain = session.peer_certificates().unwrap_or_default();
     let all: Result<Vec<Certificate>, String> =
         chain.iter().map(|der| Certificate::parse(der)).collect();
     match all {
-        Ok(all) => judge_first(&name, &all),
+        Ok(all) => evaluate_chain(&name, &all),
         Err(why) => Finding::wrong(
-            WHAT,
+            CHECK,
             format!("{name}: {why}"),
             "replace that member's certificate",
         ),
     }
 }
 
-fn judge_first(name: &str, all: &[Certificate]) -> Finding {
+fn evaluate_chain(name: &str, all: &[Certificate]) -> Finding {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
     let begins = all.iter().map(|one| one.not_before).max();
     let ends = all.iter().map(|one| one.not_after).min();
     match (begins, ends) {
-        (Some(begins), Some(ends)) => judge(name, begins - now, ends - now),
+        (Some(begins), Some(ends)) => evaluate(name, begins - now, ends - now),
         _ => Finding::wrong(
-            WHAT,
+            CHECK,
             format!("{name}: no certificate found"),
             "configure a certificate",
         ),
@@ -74,24 +74,24 @@ fn judge_first(name: &str, all: &[Certificate]) -> Finding {
 }
 
 /// `begins` and `ends` in seconds from now.
-fn judge(name: &str, begins: i64, ends: i64) -> Finding {
+fn evaluate(name: &str, begins: i64, ends: i64) -> Finding {
     let days = ends.div_euclid(DAY);
     const RENEW: &str = "replace the file: the store reloads it without a restart";
     if begins > 0 {
         return Finding::wrong(
-            WHAT,
+            CHECK,
             format!("{name} is not valid for another {} days", begins / DAY),
             "check the clocks of this machine and of the issuer",
         );
     }
     if ends <= 0 {
-        Finding::wrong(WHAT, format!("{name} expired {} days ago", -days), RENEW)
+        Finding::wrong(CHECK, format!("{name} expired {} days ago", -days), RENEW)
     } else if days < NOW_DAYS {
-        Finding::wrong(WHAT, format!("{name} expires in {days} days"), RENEW)
+        Finding::wrong(CHECK, format!("{name} expires in {days} days"), RENEW)
     } else if days < SOON_DAYS {
-        Finding::warning(WHAT, format!("{name} expires in {days} days"), RENEW)
+        Finding::warning(CHECK, format!("{name} expires in {days} days"), RENEW)
     } else {
-        Finding::fine(WHAT, format!("{name} is valid for {days} days"))
+        Finding::fine(CHECK, format!("{name} is valid for {days} days"))
     }
 }
 
@@ -110,19 +110,19 @@ pub(super) fn given<'p>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::doctor::finding::Severity;
 
     #[test]
     fn what_ends_soon_is_warned_of() {
         for (begins, ends, state) in [
-            (-1, 31 * DAY, State::Fine),
-            (-1, 30 * DAY - 1, State::Warning),
-            (-1, 3 * DAY - 1, State::Wrong),
-            (-1, 0, State::Wrong),
-            (-1, -5 * DAY, State::Wrong),
-            (DAY, 90 * DAY, State::Wrong),
+            (-1, 31 * DAY, Severity::Fine),
+            (-1, 30 * DAY - 1, Severity::Warning),
+            (-1, 3 * DAY - 1, Severity::Wrong),
+            (-1, 0, Severity::Wrong),
+            (-1, -5 * DAY, Severity::Wrong),
+            (DAY, 90 * DAY, Severity::Wrong),
         ] {
-            let found = judge("a", begins, ends);
+            let found = evaluate("a", begins, ends);
             assert_eq!(found.state, state, "{found}");
         }
     }

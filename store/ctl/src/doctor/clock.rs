@@ -5,10 +5,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::finding::Finding;
 
-const WHAT: &str = "clock";
+const CHECK: &str = "clock";
 
 /// How long the local clocks are sampled.
-const LOOKED: Duration = Duration::from_millis(500);
+const SAMPLE_TIME: Duration = Duration::from_millis(500);
 /// 1 ms: much shorter than any pause that matters.
 const TICK: Duration = Duration::from_millis(1);
 /// The heartbeat interval: a process paused for this long misses a heartbeat.
@@ -21,7 +21,7 @@ const SKEW_MAX: f64 = 2.0;
 const SKEW_WRONG: f64 = 60.0;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Run {
+struct ClockSample {
     /// Longest gap between two consecutive samples.
     pause: Duration,
     /// Largest change of the wall clock against the monotonic one.
@@ -29,11 +29,11 @@ struct Run {
 }
 
 /// Samples the wall clock and the monotonic clock. Blocks.
-pub(super) fn look() -> Finding {
-    let mut run = Run::default();
+pub(super) fn check() -> Finding {
+    let mut run = ClockSample::default();
     let (began, began_wall) = (Instant::now(), SystemTime::now());
     let mut last = began;
-    while began.elapsed() < LOOKED {
+    while began.elapsed() < SAMPLE_TIME {
         std::thread::sleep(TICK);
         let (now, wall) = (Instant::now(), SystemTime::now());
         run.pause = run.pause.max(now - last);
@@ -41,31 +41,31 @@ pub(super) fn look() -> Finding {
         let by_wall = wall.duration_since(began_wall).unwrap_or_default();
         run.jump = run.jump.max(by_wall.abs_diff(now - began));
     }
-    judge(run)
+    evaluate(run)
 }
 
-fn judge(run: Run) -> Finding {
+fn evaluate(run: ClockSample) -> Finding {
     let detail = format!(
         "over {} ms: longest pause {} ms, wall clock moved {} ms against the monotonic one",
-        LOOKED.as_millis(),
+        SAMPLE_TIME.as_millis(),
         run.pause.as_millis(),
         run.jump.as_millis()
     );
     if run.jump > JUMP_MAX {
         return Finding::warning(
-            WHAT,
+            CHECK,
             detail,
             "the wall clock jumps: let one service (chrony, systemd-timesyncd) correct it slowly",
         );
     }
     if run.pause > PAUSE_MAX {
         return Finding::warning(
-            WHAT,
+            CHECK,
             detail,
             "processes pause for longer than a heartbeat: check for overload, swapping or CPU limits",
         );
     }
-    Finding::fine(WHAT, detail)
+    Finding::fine(CHECK, detail)
 }
 
 /// Returns the minimum number of seconds by which a member's clock is ahead of ours (negative if behind). `date` is
@@ -87,27 +87,27 @@ pub(super) fn ahead(date: SystemTime, asked: SystemTime, answered: SystemTime) -
     }
 }
 
-pub(super) fn judge_skew(endpoint: &str, ahead: Option<f64>) -> Finding {
+pub(super) fn evaluate_skew(endpoint: &str, ahead: Option<f64>) -> Finding {
     let Some(ahead) = ahead else {
-        return Finding::fine(WHAT, format!("{endpoint} has the same time"));
+        return Finding::fine(CHECK, format!("{endpoint} has the same time"));
     };
     let (by, way) = (ahead.abs(), if ahead > 0.0 { "ahead" } else { "behind" });
     let detail = format!("{endpoint} is {by:.1} s {way}");
     const ADVICE: &str = "synchronize the clocks (chrony, systemd-timesyncd): the validity of certificates and \
                           tokens depends on them";
     if by >= SKEW_WRONG {
-        Finding::wrong(WHAT, detail, ADVICE)
+        Finding::wrong(CHECK, detail, ADVICE)
     } else if by >= SKEW_MAX {
-        Finding::warning(WHAT, detail, ADVICE)
+        Finding::warning(CHECK, detail, ADVICE)
     } else {
-        Finding::fine(WHAT, detail)
+        Finding::fine(CHECK, detail)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::doctor::finding::Severity;
 
     #[test]
     fn rounding_is_no_skew() {
@@ -126,19 +126,19 @@ mod tests {
     #[test]
     fn skew_pauses_and_jumps_are_judged() {
         for (ahead, state) in [
-            (None, State::Fine),
-            (Some(1.9), State::Fine),
-            (Some(-2.0), State::Warning),
-            (Some(60.0), State::Wrong),
+            (None, Severity::Fine),
+            (Some(1.9), Severity::Fine),
+            (Some(-2.0), Severity::Warning),
+            (Some(60.0), Severity::Wrong),
         ] {
-            assert_eq!(judge_skew("a", ahead).state, state);
+            assert_eq!(evaluate_skew("a", ahead).state, state);
         }
-        let run = |pause, jump| Run {
+        let run = |pause, jump| ClockSample {
             pause: Duration::from_millis(pause),
             jump: Duration::from_millis(jump),
         };
-        assert_eq!(judge(run(100, 20)).state, State::Fine);
-        assert_eq!(judge(run(101, 0)).state, State::Warning);
-        assert_eq!(judge(run(0, 21)).state, State::Warning);
+        assert_eq!(evaluate(run(100, 20)).state, Severity::Fine);
+        assert_eq!(evaluate(run(101, 0)).state, Severity::Warning);
+        assert_eq!(evaluate(run(0, 21)).state, Severity::Warning);
     }
 }

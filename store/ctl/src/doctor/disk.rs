@@ -10,7 +10,7 @@ use rustix::fs::{fdatasync, fstatfs, fstatvfs};
 
 use super::finding::{Finding, bytes};
 
-const WHAT: &str = "disk";
+const CHECK: &str = "disk";
 
 /// 2 KiB: a batch of a few small puts, which is what a store syncs most of the time.
 const WRITE_BYTES: usize = 2 * 1024;
@@ -36,14 +36,14 @@ struct Measured {
 }
 
 /// Measures in `folder`, or in its nearest existing ancestor. Blocks.
-pub(super) fn look(folder: &Path) -> Finding {
+pub(super) fn check(folder: &Path) -> Finding {
     let absolute = std::path::absolute(folder).unwrap_or_default();
     let there = absolute.ancestors().find(|folder| folder.exists());
     let folder = there.unwrap_or(folder);
     match measure(folder) {
-        Ok(measured) => judge(folder, &measured),
+        Ok(measured) => evaluate(folder, &measured),
         Err(cause) => Finding::wrong(
-            WHAT,
+            CHECK,
             format!(
                 "write in {}: {cause}{}",
                 folder.display(),
@@ -84,7 +84,7 @@ fn measure(folder: &Path) -> io::Result<Measured> {
     // Sync preallocated blocks, as the store's log does with its zero-filled segments.
     file.write_all(&vec![0; WRITE_BYTES * SYNCS_MAX])?;
     file.sync_all()?;
-    let took = sync_again_and_again(&file)?;
+    let took = time_syncs(&file)?;
     let room = fstatvfs(&file)?;
     let kind = fstatfs(&file)?.f_type;
     Ok(Measured {
@@ -94,7 +94,7 @@ fn measure(folder: &Path) -> io::Result<Measured> {
     })
 }
 
-fn sync_again_and_again(file: &File) -> io::Result<Vec<Duration>> {
+fn time_syncs(file: &File) -> io::Result<Vec<Duration>> {
     use std::os::unix::fs::FileExt as _;
     let block = [0x5a; WRITE_BYTES];
     let began = Instant::now();
@@ -112,7 +112,7 @@ fn sync_again_and_again(file: &File) -> io::Result<Vec<Duration>> {
     Ok(took)
 }
 
-fn judge(folder: &Path, measured: &Measured) -> Finding {
+fn evaluate(folder: &Path, measured: &Measured) -> Finding {
     let (median, slowest) = (
         percentile(&measured.took, 50),
         percentile(&measured.took, 99),
@@ -127,30 +127,30 @@ fn judge(folder: &Path, measured: &Measured) -> Finding {
     );
     if measured.in_memory {
         return Finding::warning(
-            WHAT,
+            CHECK,
             detail,
             "this file system is in memory: all data is lost when the machine restarts",
         );
     }
     if slowest >= TOO_SLOW {
         return Finding::wrong(
-            WHAT,
+            CHECK,
             detail,
             "every write waits for a sync: use a dedicated local SSD",
         );
     }
     if measured.free_bytes < FREE_BYTES_MIN {
         let advice = "free up disk space: the store refuses writes when the disk is full";
-        return Finding::warning(WHAT, detail, advice);
+        return Finding::warning(CHECK, detail, advice);
     }
     if slowest >= SLOW {
         return Finding::warning(
-            WHAT,
+            CHECK,
             detail,
             "99% of syncs should take less than 10 ms; check what else uses this disk, or use a faster one",
         );
     }
-    Finding::fine(WHAT, detail)
+    Finding::fine(CHECK, detail)
 }
 
 /// Returns zero for an empty list.
@@ -166,7 +166,7 @@ fn millis(time: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::doctor::finding::Severity;
 
     #[test]
     fn percentiles_are_members_of_the_list() {
@@ -181,18 +181,18 @@ mod tests {
     fn slow_full_and_forgetful_disks_are_told_apart() {
         let room = FREE_BYTES_MIN;
         for (ms, free_bytes, in_memory, state) in [
-            (1, room, false, State::Fine),
-            (10, room, false, State::Warning),
-            (100, room, false, State::Wrong),
-            (1, room - 1, false, State::Warning),
-            (1, room, true, State::Warning),
+            (1, room, false, Severity::Fine),
+            (10, room, false, Severity::Warning),
+            (100, room, false, Severity::Wrong),
+            (1, room - 1, false, Severity::Warning),
+            (1, room, true, Severity::Warning),
         ] {
             let measured = Measured {
                 took: vec![Duration::from_millis(ms)],
                 free_bytes,
                 in_memory,
             };
-            let found = judge(Path::new("d"), &measured);
+            let found = evaluate(Path::new("d"), &measured);
             assert_eq!(found.state, state, "{found}");
         }
     }
@@ -208,13 +208,13 @@ mod tests {
     #[test]
     fn a_folder_still_to_be_made_is_on_the_disk_above_it() {
         let above = tempfile::tempdir().unwrap();
-        let found = look(&above.path().join("store/data"));
+        let found = check(&above.path().join("store/data"));
         let name = above.path().display().to_string();
         assert!(found.detail.contains(&format!("{name}:")), "{found}");
         let file = above.path().join("file");
         std::fs::write(&file, "").unwrap();
-        let found = look(&file);
-        assert_eq!(found.state, State::Wrong);
+        let found = check(&file);
+        assert_eq!(found.state, Severity::Wrong);
         assert!(found.detail.contains("/file"), "{found}");
     }
 }

@@ -11,34 +11,34 @@ use serde_json::Value;
 
 use super::finding::Finding;
 
-const WHAT: &str = "engine";
+const CHECK: &str = "engine";
 
 /// 1.41: Docker 20.10, the oldest engine that is tested.
 const API_MIN: (u32, u32) = (1, 41);
 /// 3 s: an engine normally responds within milliseconds.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// 64 KiB: many times the size of a version response.
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 /// Checks the engine. Blocks. A missing socket is an error only if the user named it.
-pub(super) fn look(host: &str, named: bool) -> Finding {
+pub(super) fn check(host: &str, named: bool) -> Finding {
     let Some(path) = host.strip_prefix("unix://").map(Path::new) else {
         return Finding::skipped(
-            WHAT,
+            CHECK,
             format!("{host}: not checked; run `muster registrator doctor`"),
         );
     };
     let stream = match UnixStream::connect(path) {
         Ok(stream) => stream,
         Err(cause) if cause.kind() == ErrorKind::NotFound && !named => {
-            return Finding::skipped(WHAT, format!("not found at {}", path.display()));
+            return Finding::skipped(CHECK, format!("not found at {}", path.display()));
         }
         Err(cause) => return refused(path, &cause),
     };
-    match asked(stream) {
-        Ok(answer) => judge(path, &answer),
+    match fetch_version(stream) {
+        Ok(answer) => evaluate(path, &answer),
         Err(cause) => Finding::wrong(
-            WHAT,
+            CHECK,
             format!("{} does not answer: {cause}", path.display()),
             "restart the engine, or select another one with --docker-host",
         ),
@@ -58,35 +58,35 @@ fn refused(path: &Path, cause: &std::io::Error) -> Finding {
         }
         _ => "start the engine, mount its socket there, or set --docker-host".to_owned(),
     };
-    Finding::wrong(WHAT, detail, advice)
+    Finding::wrong(CHECK, detail, advice)
 }
 
 /// Uses HTTP/1.0, so that the engine closes the connection after the response.
-fn asked(mut stream: UnixStream) -> std::io::Result<String> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+fn fetch_version(mut stream: UnixStream) -> std::io::Result<String> {
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
     stream.write_all(b"GET /version HTTP/1.0\r\nHost: docker\r\n\r\n")?;
     let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer)?;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
-fn judge(path: &Path, answer: &str) -> Finding {
+fn evaluate(path: &Path, answer: &str) -> Finding {
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
     let said: Value = serde_json::from_str(body).unwrap_or_default();
     let api = said["ApiVersion"].as_str().unwrap_or_default();
     let Some(version) = numbers(api) else {
         let status = head.lines().next().unwrap_or_default();
         let detail = format!("{} did not report its version: {status}", path.display());
-        return Finding::skipped(WHAT, detail);
+        return Finding::skipped(CHECK, detail);
     };
     let release = said["Version"].as_str().unwrap_or_default();
     let detail = format!("version {release}, API {api} at {}", path.display());
     if version < API_MIN {
         let advice = "upgrade the engine: Docker 20.10 is the oldest tested version";
-        Finding::warning(WHAT, detail, advice)
+        Finding::warning(CHECK, detail, advice)
     } else {
-        Finding::fine(WHAT, detail)
+        Finding::fine(CHECK, detail)
     }
 }
 
@@ -100,21 +100,21 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     use super::*;
-    use crate::doctor::finding::State;
+    use crate::doctor::finding::Severity;
 
-    fn state_of(api: &str) -> State {
+    fn state_of(api: &str) -> Severity {
         let answer =
             format!("HTTP/1.0 200 OK\r\n\r\n{{\"ApiVersion\":\"{api}\",\"Version\":\"1\"}}");
-        judge(Path::new("/s"), &answer).state
+        evaluate(Path::new("/s"), &answer).state
     }
 
     #[test]
     fn an_old_engine_is_warned_of() {
-        assert_eq!(state_of("1.41"), State::Fine);
-        assert_eq!(state_of("1.51"), State::Fine);
-        assert_eq!(state_of("1.40"), State::Warning);
-        assert_eq!(state_of("new"), State::Skipped);
-        let forbidden = judge(Path::new("/s"), "HTTP/1.0 403 Forbidden\r\n\r\n<html>");
+        assert_eq!(state_of("1.41"), Severity::Fine);
+        assert_eq!(state_of("1.51"), Severity::Fine);
+        assert_eq!(state_of("1.40"), Severity::Warning);
+        assert_eq!(state_of("new"), Severity::Skipped);
+        let forbidden = evaluate(Path::new("/s"), "HTTP/1.0 403 Forbidden\r\n\r\n<html>");
         assert!(forbidden.detail.contains("403"), "{forbidden}");
     }
 
@@ -123,13 +123,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("docker.sock");
         let host = format!("unix://{}", path.display());
-        assert_eq!(look(&host, false).state, State::Skipped);
-        assert_eq!(look(&host, true).state, State::Wrong);
+        assert_eq!(check(&host, false).state, Severity::Skipped);
+        assert_eq!(check(&host, true).state, Severity::Wrong);
         drop(UnixListener::bind(&path).unwrap());
-        let found = look(&host, false);
-        assert_eq!(found.state, State::Wrong, "{found}");
+        let found = check(&host, false);
+        assert_eq!(found.state, Severity::Wrong, "{found}");
         assert!(found.advice.contains("start the engine"), "{found}");
-        assert_eq!(look("tcp://h:2375", true).state, State::Skipped);
+        assert_eq!(check("tcp://h:2375", true).state, Severity::Skipped);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 /// Ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum State {
+pub(crate) enum Severity {
     Fine,
     /// The check did not run because a required input is missing.
     Skipped,
@@ -19,14 +19,14 @@ pub(crate) enum State {
 pub(crate) struct Finding {
     /// Name of the check, one word.
     pub(crate) what: &'static str,
-    pub(crate) state: State,
+    pub(crate) state: Severity,
     pub(crate) detail: String,
     /// Suggested fix; may be empty.
     pub(crate) advice: String,
 }
 
 impl Finding {
-    fn new(what: &'static str, state: State, detail: impl Into<String>) -> Self {
+    fn new(what: &'static str, state: Severity, detail: impl Into<String>) -> Self {
         Self {
             what,
             state,
@@ -36,12 +36,12 @@ impl Finding {
     }
 
     pub(crate) fn fine(what: &'static str, detail: impl Into<String>) -> Self {
-        Self::new(what, State::Fine, detail)
+        Self::new(what, Severity::Fine, detail)
     }
 
     /// `detail` gives the reason for skipping the check.
     pub(crate) fn skipped(what: &'static str, detail: impl Into<String>) -> Self {
-        Self::new(what, State::Skipped, detail)
+        Self::new(what, Severity::Skipped, detail)
     }
 
     pub(crate) fn warning(
@@ -49,7 +49,7 @@ impl Finding {
         detail: impl Into<String>,
         advice: impl Into<String>,
     ) -> Self {
-        Self::new(what, State::Warning, detail).advise(advice)
+        Self::new(what, Severity::Warning, detail).advise(advice)
     }
 
     pub(crate) fn wrong(
@@ -57,7 +57,7 @@ impl Finding {
         detail: impl Into<String>,
         advice: impl Into<String>,
     ) -> Self {
-        Self::new(what, State::Wrong, detail).advise(advice)
+        Self::new(what, Severity::Wrong, detail).advise(advice)
     }
 
     fn advise(mut self, advice: impl Into<String>) -> Self {
@@ -67,14 +67,14 @@ impl Finding {
 
     pub(crate) fn to_json(&self) -> Value {
         let state = match self.state {
-            State::Fine => "ok",
-            State::Skipped => "skipped",
-            State::Warning => "warning",
-            State::Wrong => "wrong",
+            Severity::Fine => "ok",
+            Severity::Skipped => "skipped",
+            Severity::Warning => "warning",
+            Severity::Wrong => "wrong",
         };
         json!({
             "what": self.what,
-            "ok": self.state <= State::Skipped,
+            "ok": self.state <= Severity::Skipped,
             "state": state,
             "detail": self.detail,
             "advice": self.advice,
@@ -85,10 +85,10 @@ impl Finding {
 impl std::fmt::Display for Finding {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let state = match self.state {
-            State::Fine => "ok",
-            State::Skipped => "-",
-            State::Warning => "WARN",
-            State::Wrong => "WRONG",
+            Severity::Fine => "ok",
+            Severity::Skipped => "-",
+            Severity::Warning => "WARN",
+            Severity::Wrong => "WRONG",
         };
         writeln!(formatter, "{state:<6} {:<12} {}", self.what, self.detail)?;
         if !self.advice.is_empty() {

@@ -8,12 +8,12 @@ use store_proto::etcdserverpb::{Member, RangeRequest, StatusRequest, StatusRespo
 
 use super::finding::{Finding, bytes};
 use super::page::{self, Page};
-use crate::command::in_time;
+use crate::command::with_timeout;
 use crate::connect::to;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
-const WHAT: &str = "member";
+const CHECK: &str = "member";
 
 /// 1000 entries: even a busy follower does not lag this far for long.
 const LAG_MAX: u64 = 1000;
@@ -30,7 +30,7 @@ const FILES_MIN: f64 = 4096.0;
 
 /// The data collected from one member.
 #[derive(Clone, Debug)]
-pub(crate) struct Examined {
+pub(crate) struct MemberProbe {
     /// Its name, or its id if it has none.
     pub(crate) name: String,
     pub(crate) endpoint: String,
@@ -44,12 +44,12 @@ pub(crate) struct Examined {
     pub(crate) metrics: Option<Page>,
 }
 
-pub(crate) async fn examine(member: Member, globals: Globals) -> Examined {
+pub(crate) async fn examine(member: Member, globals: Globals) -> MemberProbe {
     let name = match member.name.is_empty() {
         true => format!("{:x}", member.id),
         false => member.name,
     };
-    let mut examined = Examined {
+    let mut examined = MemberProbe {
         name,
         endpoint: member.client_ur_ls.first().cloned().unwrap_or_default(),
         id: member.id,
@@ -63,11 +63,11 @@ pub(crate) async fn examine(member: Member, globals: Globals) -> Examined {
             examined.status = Ok(status);
             examined.read = read(&endpoint, &globals)
                 .await
-                .map_err(|failure| failure.whole());
+                .map_err(|failure| failure.one_line());
             examined.metrics = page::get(&endpoint, "/metrics", &globals).await.ok();
             examined.endpoint = endpoint;
         }
-        Err(failure) => examined.status = Err(failure.whole()),
+        Err(failure) => examined.status = Err(failure.one_line()),
     }
     examined
 }
@@ -110,7 +110,7 @@ pub(crate) async fn reach(
 async fn status(endpoint: &str, globals: &Globals) -> Result<StatusResponse, Failure> {
     let connection = to(&[endpoint.to_owned()], globals).await?;
     let mut client = MaintenanceClient::new(connection);
-    in_time(globals, client.status(StatusRequest {})).await
+    with_timeout(globals, client.status(StatusRequest {})).await
 }
 
 async fn read(endpoint: &str, globals: &Globals) -> Result<Duration, Failure> {
@@ -120,7 +120,7 @@ async fn read(endpoint: &str, globals: &Globals) -> Result<Duration, Failure> {
         ..RangeRequest::default()
     };
     let began = Instant::now();
-    match in_time(globals, KvClient::new(connection).range(request)).await {
+    match with_timeout(globals, KvClient::new(connection).range(request)).await {
         // The store confirms the read with a quorum before it checks permissions.
         Err(failure) if failure.to_string().contains("permission denied") => Ok(began.elapsed()),
         Err(failure) => Err(failure),
@@ -129,8 +129,8 @@ async fn read(endpoint: &str, globals: &Globals) -> Result<Duration, Failure> {
 }
 
 /// Runs all member checks.
-pub(crate) fn judge(all: &[Examined]) -> Vec<Finding> {
-    let mut found = well(all);
+pub(crate) fn evaluate(all: &[MemberProbe]) -> Vec<Finding> {
+    let mut found = health_findings(all);
     found.push(quorum(all));
     found.push(versions(all));
     found.extend(all.iter().filter_map(quota));
@@ -139,18 +139,18 @@ pub(crate) fn judge(all: &[Examined]) -> Vec<Finding> {
 }
 
 /// Checks that each member responds and keeps up.
-pub(crate) fn well(all: &[Examined]) -> Vec<Finding> {
+pub(crate) fn health_findings(all: &[MemberProbe]) -> Vec<Finding> {
     let front = all.iter().flat_map(|one| &one.status);
     let front = front.map(|status| status.raft_index).max().unwrap_or(0);
-    all.iter().map(|one| judge_one(one, front)).collect()
+    all.iter().map(|one| evaluate_member(one, front)).collect()
 }
 
-fn judge_one(one: &Examined, front: u64) -> Finding {
+fn evaluate_member(one: &MemberProbe, front: u64) -> Finding {
     let status = match &one.status {
         Ok(status) => status,
         Err(why) => {
             return Finding::wrong(
-                WHAT,
+                CHECK,
                 format!("{} at {}: {why}", one.name, one.endpoint),
                 "start it or check its log; if it is permanently gone, run `muster ctl member remove`",
             );
@@ -169,7 +169,7 @@ fn judge_one(one: &Examined, front: u64) -> Finding {
     match &one.read {
         Err(why) if !one.learner => {
             return Finding::wrong(
-                WHAT,
+                CHECK,
                 format!("{detail}, a read fails: {why}"),
                 "reads need a majority of the members: check the others",
             );
@@ -183,7 +183,7 @@ fn judge_one(one: &Examined, front: u64) -> Finding {
     if !status.errors.is_empty() {
         let advice = "run `muster ctl alarm list` and see the manual for each alarm";
         return Finding::wrong(
-            WHAT,
+            CHECK,
             format!("{detail}; {}", status.errors.join("; ")),
             advice,
         );
@@ -191,18 +191,18 @@ fn judge_one(one: &Examined, front: u64) -> Finding {
     let lag = front.saturating_sub(status.raft_applied_index);
     if lag > LAG_MAX {
         let advice = "it is catching up, or its machine is too slow: check again in a minute";
-        return Finding::warning(WHAT, format!("{detail}, {lag} entries behind"), advice);
+        return Finding::warning(CHECK, format!("{detail}, {lag} entries behind"), advice);
     }
     if one.read.as_ref().is_ok_and(|took| *took > READ_SLOW) {
         let advice = "check its disk, its CPU and the network between the members";
-        return Finding::warning(WHAT, detail, advice);
+        return Finding::warning(CHECK, detail, advice);
     }
-    Finding::fine(WHAT, detail)
+    Finding::fine(CHECK, detail)
 }
 
 /// Checks that there is a leader and that the cluster can tolerate a failure.
-fn quorum(all: &[Examined]) -> Finding {
-    const WHAT: &str = "quorum";
+fn quorum(all: &[MemberProbe]) -> Finding {
+    const CHECK: &str = "quorum";
     let voters = all.iter().filter(|one| !one.learner).count();
     let well = all
         .iter()
@@ -216,7 +216,7 @@ fn quorum(all: &[Examined]) -> Finding {
         .collect();
     if well < needed || leaders.iter().all(|leader| *leader == 0) {
         return Finding::wrong(
-            WHAT,
+            CHECK,
             format!("{detail}; there is no leader"),
             "start the other members",
         );
@@ -225,7 +225,7 @@ fn quorum(all: &[Examined]) -> Finding {
         let advice =
             "a member is partitioned, or an election is in progress: check again in a minute";
         return Finding::warning(
-            WHAT,
+            CHECK,
             format!("{detail}; members report different leaders"),
             advice,
         );
@@ -233,13 +233,13 @@ fn quorum(all: &[Examined]) -> Finding {
     if well == needed && voters > 1 {
         let advice =
             "one more failure stops all writes: restore the missing members, or add a member";
-        return Finding::warning(WHAT, detail, advice);
+        return Finding::warning(CHECK, detail, advice);
     }
     if voters.is_multiple_of(2) {
         let advice = "use an odd number of voters: the extra voter adds no fault tolerance";
-        return Finding::warning(WHAT, detail, advice);
+        return Finding::warning(CHECK, detail, advice);
     }
-    Finding::fine(WHAT, detail)
+    Finding::fine(CHECK, detail)
 }
 
 /// Major and minor.
@@ -248,8 +248,8 @@ fn release(version: &str) -> (u64, u64) {
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
-fn versions(all: &[Examined]) -> Finding {
-    const WHAT: &str = "version";
+fn versions(all: &[MemberProbe]) -> Finding {
+    const CHECK: &str = "version";
     let known: std::collections::BTreeSet<&str> = all
         .iter()
         .filter_map(|one| {
@@ -265,18 +265,18 @@ fn versions(all: &[Examined]) -> Finding {
     let first = releases.first().copied().unwrap_or_default();
     let last = releases.last().copied().unwrap_or_default();
     if known.len() <= 1 {
-        Finding::fine(WHAT, format!("all members: {list}"))
+        Finding::fine(CHECK, format!("all members: {list}"))
     } else if first.0 != last.0 || last.1 - first.1 > 1 {
         let advice = "members may be at most one minor version apart: upgrade the oldest";
-        Finding::wrong(WHAT, list, advice)
+        Finding::wrong(CHECK, list, advice)
     } else {
         let advice = "finish the upgrade: new features stay off until all members have them";
-        Finding::warning(WHAT, list, advice)
+        Finding::warning(CHECK, list, advice)
     }
 }
 
-fn quota(one: &Examined) -> Option<Finding> {
-    const WHAT: &str = "quota";
+fn quota(one: &MemberProbe) -> Option<Finding> {
+    const CHECK: &str = "quota";
     let status = one.status.as_ref().ok()?;
     let size = u64::try_from(status.db_size).unwrap_or(0);
     let told = u64::try_from(status.db_size_quota)
@@ -288,7 +288,7 @@ fn quota(one: &Examined) -> Option<Finding> {
     };
     let Some(limit) = told.or_else(of_metrics).filter(|limit| *limit > 0) else {
         let detail = format!("{}: {} used, quota not reported", one.name, bytes(size));
-        return Some(Finding::skipped(WHAT, detail));
+        return Some(Finding::skipped(CHECK, detail));
     };
     let percent = u64::try_from(u128::from(size) * 100 / u128::from(limit)).unwrap_or(u64::MAX);
     let (size, limit) = (bytes(size), bytes(limit));
@@ -296,28 +296,28 @@ fn quota(one: &Examined) -> Option<Finding> {
     const ADVICE: &str = "delete unneeded keys, compact (`muster ctl compaction`), defragment (etcd only), or raise \
                           --quota-backend-bytes; the prefixes below show what uses the space";
     Some(if percent >= QUOTA_WRONG {
-        Finding::wrong(WHAT, detail, ADVICE)
+        Finding::wrong(CHECK, detail, ADVICE)
     } else if percent >= QUOTA_WARNING {
-        Finding::warning(WHAT, detail, ADVICE)
+        Finding::warning(CHECK, detail, ADVICE)
     } else {
-        Finding::fine(WHAT, detail)
+        Finding::fine(CHECK, detail)
     })
 }
 
-fn files(one: &Examined) -> Finding {
-    const WHAT: &str = "files";
+fn files(one: &MemberProbe) -> Finding {
+    const CHECK: &str = "files";
     let text = one.metrics.as_ref().map_or("", |page| page.text.as_str());
     let numbers = ["process_open_fds", "process_max_fds"].map(|name| page::number(text, name));
     let [Some(open), Some(most)] = numbers else {
         let detail = format!("{}: unknown (no /metrics at {})", one.name, one.endpoint);
-        return Finding::skipped(WHAT, detail);
+        return Finding::skipped(CHECK, detail);
     };
     let detail = format!("{}: {open} open, limit {most}", one.name);
     const ADVICE: &str = "each client needs a file descriptor: raise the limit (LimitNOFILE= in the unit, ulimit -n)";
     if most < FILES_MIN || open * 100.0 > most * FILES_WARNING {
-        Finding::warning(WHAT, detail, ADVICE)
+        Finding::warning(CHECK, detail, ADVICE)
     } else {
-        Finding::fine(WHAT, detail)
+        Finding::fine(CHECK, detail)
     }
 }
 

@@ -9,39 +9,39 @@ use store_proto::etcdserverpb::{
 use store_proto::mvccpb::KeyValue;
 
 use super::quote::quoted;
-use super::{Answer, RangeStyle};
+use super::{CommandOutput, RangeStyle};
 
 /// Returns `None` for results that etcdctl does not print in this format.
-pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
+pub(crate) fn render(answer: &CommandOutput, hex: bool) -> Option<String> {
     let mut out = Lines {
         text: String::new(),
         hex,
     };
     match answer {
-        Answer::Range(range, _) => {
+        CommandOutput::Range(range, _) => {
             out.header(range.header.as_ref());
             range.kvs.iter().for_each(|kv| out.pair("", kv));
             out.field("More", range.more);
             out.field("Count", range.count);
         }
-        Answer::Put(put) => {
+        CommandOutput::Put(put) => {
             out.header(put.header.as_ref());
             put.prev_kv.iter().for_each(|kv| out.pair("Prev", kv));
         }
-        Answer::Delete(deleted) => {
+        CommandOutput::Delete(deleted) => {
             out.header(deleted.header.as_ref());
             out.field("Deleted", deleted.deleted);
             deleted.prev_kvs.iter().for_each(|kv| out.pair("Prev", kv));
         }
-        Answer::Txn(txn) => out.transaction(txn),
-        Answer::Compaction(done, _) => out.header(done.header.as_ref()),
-        Answer::Grant(lease) => {
+        CommandOutput::Txn(txn) => out.transaction(txn),
+        CommandOutput::Compaction(done, _) => out.header(done.header.as_ref()),
+        CommandOutput::Grant(lease) => {
             out.header(lease.header.as_ref());
             out.lease("ID", lease.id);
             out.field("TTL", lease.ttl);
         }
-        Answer::Revoke(done, _) => out.header(done.header.as_ref()),
-        Answer::TimeToLive(lease, _) => {
+        CommandOutput::Revoke(done, _) => out.header(done.header.as_ref()),
+        CommandOutput::TimeToLive(lease, _) => {
             out.header(lease.header.as_ref());
             out.lease("ID", lease.id);
             out.field("TTL", lease.ttl);
@@ -51,24 +51,24 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
                 .iter()
                 .for_each(|key| out.field("Key", quoted(key)));
         }
-        Answer::KeepAlive(lease) => {
+        CommandOutput::KeepAlive(lease) => {
             out.header(lease.header.as_ref());
             out.lease("ID", lease.id);
             out.field("TTL", lease.ttl);
         }
-        Answer::Leases(leases) => {
+        CommandOutput::Leases(leases) => {
             out.header(leases.header.as_ref());
             leases
                 .leases
                 .iter()
                 .for_each(|lease| out.lease("ID", lease.id));
         }
-        Answer::Members(list) => out.members(list),
-        Answer::MemberAdd(..)
-        | Answer::MemberRemove(..)
-        | Answer::MemberUpdate(..)
-        | Answer::MemberPromote(..) => return None,
-        Answer::Alarms(alarms) => {
+        CommandOutput::Members(list) => out.members(list),
+        CommandOutput::MemberAdd(..)
+        | CommandOutput::MemberRemove(..)
+        | CommandOutput::MemberUpdate(..)
+        | CommandOutput::MemberPromote(..) => return None,
+        CommandOutput::Alarms(alarms) => {
             out.header(alarms.header.as_ref());
             for alarm in &alarms.alarms {
                 out.id("MemberID", alarm.member_id);
@@ -77,7 +77,7 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
                 out.blank();
             }
         }
-        Answer::Watch(watch) => {
+        CommandOutput::Watch(watch) => {
             out.header(watch.header.as_ref());
             for event in &watch.events {
                 out.field("Type", event.r#type().as_str_name());
@@ -85,8 +85,10 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
                 event.kv.iter().for_each(|kv| out.pair("", kv));
             }
         }
-        Answer::AuthStatus(_) | Answer::User(..) | Answer::Users(_) => return None,
-        Answer::Role(_, role) => {
+        CommandOutput::AuthStatus(_) | CommandOutput::User(..) | CommandOutput::Users(_) => {
+            return None;
+        }
+        CommandOutput::Role(_, role) => {
             out.header(role.header.as_ref());
             for permission in &role.perm {
                 // etcdctl prints two spaces here.
@@ -96,7 +98,7 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
                 out.field("RangeEnd", quoted(&permission.range_end));
             }
         }
-        Answer::Roles(list) => {
+        CommandOutput::Roles(list) => {
             out.header(list.header.as_ref());
             let roles = list.roles.iter();
             let roles: String = roles
@@ -104,8 +106,8 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
                 .collect();
             out.text.push_str(&format!("\"Roles\" :{roles}\n"));
         }
-        Answer::Done(done) => out.header(done.header.as_ref()),
-        Answer::Health(all) => {
+        CommandOutput::Done(done) => out.header(done.header.as_ref()),
+        CommandOutput::Health(all) => {
             for health in all {
                 out.field("Endpoint", quoted(health.endpoint.as_bytes()));
                 out.field("Health", health.error.is_none());
@@ -114,10 +116,10 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> Option<String> {
                 out.blank();
             }
         }
-        Answer::Status(all) => all
+        CommandOutput::Status(all) => all
             .iter()
             .for_each(|(endpoint, status)| out.status(endpoint, status)),
-        Answer::Hash(all) => {
+        CommandOutput::Hash(all) => {
             for (endpoint, hash) in all {
                 out.header(hash.header.as_ref());
                 out.field("Endpoint", quoted(endpoint.as_bytes()));
@@ -187,15 +189,19 @@ impl Lines {
         self.field("Succeeded", txn.succeeded);
         for ResponseOp { response } in &txn.responses {
             let text = match response {
-                Some(Response::ResponseRange(range)) => told(
-                    &Answer::Range(range.clone(), RangeStyle::default()),
+                Some(Response::ResponseRange(range)) => render(
+                    &CommandOutput::Range(range.clone(), RangeStyle::default()),
                     self.hex,
                 ),
-                Some(Response::ResponsePut(put)) => told(&Answer::Put(put.clone()), self.hex),
-                Some(Response::ResponseDeleteRange(deleted)) => {
-                    told(&Answer::Delete(deleted.clone()), self.hex)
+                Some(Response::ResponsePut(put)) => {
+                    render(&CommandOutput::Put(put.clone()), self.hex)
                 }
-                Some(Response::ResponseTxn(txn)) => told(&Answer::Txn(txn.clone()), self.hex),
+                Some(Response::ResponseDeleteRange(deleted)) => {
+                    render(&CommandOutput::Delete(deleted.clone()), self.hex)
+                }
+                Some(Response::ResponseTxn(txn)) => {
+                    render(&CommandOutput::Txn(txn.clone()), self.hex)
+                }
                 None => continue,
             };
             self.text.push_str(&text.unwrap_or_default());

@@ -11,10 +11,10 @@ use store_proto::etcdserverpb::{
 };
 use store_proto::mvccpb::KeyValue;
 
-use super::Answer;
+use super::CommandOutput;
 
 /// Renders one line of JSON.
-pub(crate) fn told(answer: &Answer, hex: bool) -> String {
+pub(crate) fn render(answer: &CommandOutput, hex: bool) -> String {
     let text = value(answer, hex).to_string();
     // Go escapes these HTML characters. They can only occur inside strings.
     text.replace('<', "\\u003c")
@@ -23,25 +23,25 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> String {
         + "\n"
 }
 
-fn value(answer: &Answer, hex: bool) -> Value {
+fn value(answer: &CommandOutput, hex: bool) -> Value {
     match answer {
-        Answer::Range(range, _) => range_object(range),
-        Answer::Put(put) => Object::of(put.header.as_ref())
+        CommandOutput::Range(range, _) => range_object(range),
+        CommandOutput::Put(put) => Object::of(put.header.as_ref())
             .maybe("prev_kv", put.prev_kv.as_ref().map(pair))
             .done(),
-        Answer::Delete(deleted) => Object::of(deleted.header.as_ref())
+        CommandOutput::Delete(deleted) => Object::of(deleted.header.as_ref())
             .set("deleted", deleted.deleted)
             .set("prev_kvs", pairs(&deleted.prev_kvs))
             .done(),
-        Answer::Txn(txn) => transaction(txn),
-        Answer::Compaction(done, _) => Object::of(done.header.as_ref()).done(),
-        Answer::Revoke(done, _) => Object::of(done.header.as_ref()).done(),
-        Answer::Grant(lease) => Object::flat(lease.header.as_ref())
+        CommandOutput::Txn(txn) => transaction(txn),
+        CommandOutput::Compaction(done, _) => Object::of(done.header.as_ref()).done(),
+        CommandOutput::Revoke(done, _) => Object::of(done.header.as_ref()).done(),
+        CommandOutput::Grant(lease) => Object::flat(lease.header.as_ref())
             .always("ID", lease.id)
             .always("TTL", lease.ttl)
             .always("Error", lease.error.clone())
             .done(),
-        Answer::TimeToLive(lease, _) => Object::flat(lease.header.as_ref())
+        CommandOutput::TimeToLive(lease, _) => Object::flat(lease.header.as_ref())
             .always("id", lease.id)
             .always("ttl", lease.ttl)
             .always("granted-ttl", lease.granted_ttl)
@@ -50,27 +50,27 @@ fn value(answer: &Answer, hex: bool) -> Value {
                 keys => keys.iter().map(|key| json!(base64(key))).collect(),
             })
             .done(),
-        Answer::KeepAlive(lease) => Object::flat(lease.header.as_ref())
+        CommandOutput::KeepAlive(lease) => Object::flat(lease.header.as_ref())
             .always("ID", lease.id)
             .always("TTL", lease.ttl)
             .done(),
-        Answer::Leases(leases) => Object::flat(leases.header.as_ref())
+        CommandOutput::Leases(leases) => Object::flat(leases.header.as_ref())
             .always("leases", leases.leases.iter().map(|LeaseStatus { id }| json!({ "id": id })).collect::<Value>())
             .done(),
-        Answer::Members(list) => member_object(list.header.as_ref(), None, &list.members, hex),
-        Answer::MemberAdd(added, ..) => {
+        CommandOutput::Members(list) => member_object(list.header.as_ref(), None, &list.members, hex),
+        CommandOutput::MemberAdd(added, ..) => {
             member_object(added.header.as_ref(), added.member.as_ref(), &added.members, hex)
         }
-        Answer::MemberRemove(done, _) => member_object(done.header.as_ref(), None, &done.members, hex),
-        Answer::MemberUpdate(done, _) => member_object(done.header.as_ref(), None, &done.members, hex),
-        Answer::MemberPromote(done, _) => member_object(done.header.as_ref(), None, &done.members, hex),
-        Answer::Alarms(alarms) => {
+        CommandOutput::MemberRemove(done, _) => member_object(done.header.as_ref(), None, &done.members, hex),
+        CommandOutput::MemberUpdate(done, _) => member_object(done.header.as_ref(), None, &done.members, hex),
+        CommandOutput::MemberPromote(done, _) => member_object(done.header.as_ref(), None, &done.members, hex),
+        CommandOutput::Alarms(alarms) => {
             let list: Value = alarms.alarms.iter().map(|alarm| {
                 Object::default().set("memberID", alarm.member_id).set("alarm", alarm.alarm).done()
             }).collect();
             Object::of(alarms.header.as_ref()).set("alarms", list).done()
         }
-        Answer::Watch(watch) => json!({
+        CommandOutput::Watch(watch) => json!({
             "Header": Object::flat(watch.header.as_ref()).done(),
             "Events": if watch.events.is_empty() { Value::Null } else { watch.events.iter().map(|event| {
                 Object::default()
@@ -84,18 +84,18 @@ fn value(answer: &Answer, hex: bool) -> Value {
             "Created": watch.created,
             "CancelReason": watch.cancel_reason,
         }),
-        Answer::AuthStatus(status) => Object::of(status.header.as_ref())
+        CommandOutput::AuthStatus(status) => Object::of(status.header.as_ref())
             .set("enabled", status.enabled)
             .set("authRevision", status.auth_revision)
             .done(),
-        Answer::Role(_, role) => Object::of(role.header.as_ref())
+        CommandOutput::Role(_, role) => Object::of(role.header.as_ref())
             .set("perm", role.perm.iter().map(permission).collect::<Value>())
             .done(),
-        Answer::Roles(list) => Object::of(list.header.as_ref()).set("roles", list.roles.clone()).done(),
-        Answer::User(_, user) => Object::of(user.header.as_ref()).set("roles", user.roles.clone()).done(),
-        Answer::Users(list) => Object::of(list.header.as_ref()).set("users", list.users.clone()).done(),
-        Answer::Done(done) => Object::of(done.header.as_ref()).done(),
-        Answer::Health(all) => all.iter().map(|health| {
+        CommandOutput::Roles(list) => Object::of(list.header.as_ref()).set("roles", list.roles.clone()).done(),
+        CommandOutput::User(_, user) => Object::of(user.header.as_ref()).set("roles", user.roles.clone()).done(),
+        CommandOutput::Users(list) => Object::of(list.header.as_ref()).set("users", list.users.clone()).done(),
+        CommandOutput::Done(done) => Object::of(done.header.as_ref()).done(),
+        CommandOutput::Health(all) => all.iter().map(|health| {
             Object::default()
                 .always("endpoint", health.endpoint.clone())
                 .always("health", health.error.is_none())
@@ -103,10 +103,10 @@ fn value(answer: &Answer, hex: bool) -> Value {
                 .set("error", health.error.clone().unwrap_or_default())
                 .done()
         }).collect(),
-        Answer::Status(all) => all.iter().map(|(endpoint, status)| {
+        CommandOutput::Status(all) => all.iter().map(|(endpoint, status)| {
             json!({ "Endpoint": endpoint, "Status": status_object(status) })
         }).collect(),
-        Answer::Hash(all) => all.iter().map(|(endpoint, hash)| {
+        CommandOutput::Hash(all) => all.iter().map(|(endpoint, hash)| {
             let object = Object::of(hash.header.as_ref())
                 // Printed even if 0 (an empty store), because scripts compare it.
                 .always("hash", hash.hash)
@@ -208,9 +208,9 @@ fn transaction(txn: &TxnResponse) -> Value {
         .map(|ResponseOp { response }| {
             let response = match response {
                 Some(Response::ResponseRange(range)) => json!({ "response_range": range_object(range) }),
-                Some(Response::ResponsePut(put)) => json!({ "response_put": value(&Answer::Put(put.clone()), false) }),
+                Some(Response::ResponsePut(put)) => json!({ "response_put": value(&CommandOutput::Put(put.clone()), false) }),
                 Some(Response::ResponseDeleteRange(deleted)) => {
-                    json!({ "response_delete_range": value(&Answer::Delete(deleted.clone()), false) })
+                    json!({ "response_delete_range": value(&CommandOutput::Delete(deleted.clone()), false) })
                 }
                 Some(Response::ResponseTxn(txn)) => json!({ "response_txn": transaction(txn) }),
                 None => Value::Null,

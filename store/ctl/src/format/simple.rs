@@ -8,37 +8,37 @@ use store_proto::mvccpb::KeyValue;
 
 use crate::command::after_prefix;
 
-use super::{Answer, Health, quoted};
+use super::{CommandOutput, Health, quoted};
 
 /// Returns bytes, because keys and values need not be UTF-8.
-pub(crate) fn told(answer: &Answer, hex: bool) -> Vec<u8> {
+pub(crate) fn render(answer: &CommandOutput, hex: bool) -> Vec<u8> {
     let mut out = Vec::new();
     match answer {
-        Answer::Range(range, style) => {
+        CommandOutput::Range(range, style) => {
             for kv in &range.kvs {
                 pair(&mut out, kv, style.values_only, hex);
             }
         }
-        Answer::Put(put) => {
+        CommandOutput::Put(put) => {
             line(&mut out, "OK");
             prior(&mut out, put.prev_kv.as_slice(), hex);
         }
-        Answer::Delete(deleted) => {
+        CommandOutput::Delete(deleted) => {
             line(&mut out, &deleted.deleted.to_string());
             prior(&mut out, &deleted.prev_kvs, hex);
         }
-        Answer::Txn(txn) => transaction(&mut out, txn, hex),
-        Answer::Compaction(_, revision) => {
+        CommandOutput::Txn(txn) => transaction(&mut out, txn, hex),
+        CommandOutput::Compaction(_, revision) => {
             line(&mut out, &format!("compacted revision {revision}"));
         }
-        Answer::Grant(lease) => {
+        CommandOutput::Grant(lease) => {
             line(
                 &mut out,
                 &format!("lease {:016x} granted with TTL({}s)", lease.id, lease.ttl),
             );
         }
-        Answer::Revoke(_, id) => line(&mut out, &format!("lease {id:016x} revoked")),
-        Answer::TimeToLive(lease, keys) => {
+        CommandOutput::Revoke(_, id) => line(&mut out, &format!("lease {id:016x} revoked")),
+        CommandOutput::TimeToLive(lease, keys) => {
             if lease.granted_ttl == 0 && lease.ttl == -1 {
                 line(
                     &mut out,
@@ -60,71 +60,71 @@ pub(crate) fn told(answer: &Answer, hex: bool) -> Vec<u8> {
             }
             out.push(b'\n');
         }
-        Answer::KeepAlive(lease) if lease.ttl == 0 => {
+        CommandOutput::KeepAlive(lease) if lease.ttl == 0 => {
             line(
                 &mut out,
                 &format!("lease {:016x} expired or revoked.", lease.id),
             );
         }
-        Answer::KeepAlive(lease) => {
+        CommandOutput::KeepAlive(lease) => {
             line(
                 &mut out,
                 &format!("lease {:016x} keepalived with TTL({})", lease.id, lease.ttl),
             );
         }
-        Answer::Leases(leases) => {
+        CommandOutput::Leases(leases) => {
             line(&mut out, &format!("found {} leases", leases.leases.len()));
             for lease in &leases.leases {
                 line(&mut out, &format!("{:016x}", lease.id));
             }
         }
-        Answer::Members(_) | Answer::Status(_) | Answer::Hash(_) => {
+        CommandOutput::Members(_) | CommandOutput::Status(_) | CommandOutput::Hash(_) => {
             for row in super::table::rows(answer) {
                 line(&mut out, &row.join(", "));
             }
         }
-        Answer::MemberAdd(added, name, urls) => member_added(&mut out, added, name, urls),
-        Answer::MemberRemove(done, id) => {
+        CommandOutput::MemberAdd(added, name, urls) => member_added(&mut out, added, name, urls),
+        CommandOutput::MemberRemove(done, id) => {
             line(&mut out, &member_text(*id, "removed from", done.header));
         }
-        Answer::MemberUpdate(done, id) => {
+        CommandOutput::MemberUpdate(done, id) => {
             line(&mut out, &member_text(*id, "updated in", done.header));
         }
-        Answer::MemberPromote(done, id) => {
+        CommandOutput::MemberPromote(done, id) => {
             line(&mut out, &member_text(*id, "promoted in", done.header));
         }
-        Answer::Alarms(alarms) => {
+        CommandOutput::Alarms(alarms) => {
             for alarm in &alarms.alarms {
                 line(&mut out, &alarm_text(alarm.member_id, alarm.alarm));
             }
         }
-        Answer::Watch(watch) => {
+        CommandOutput::Watch(watch) => {
             for event in &watch.events {
                 line(&mut out, event.r#type().as_str_name());
                 prior(&mut out, event.prev_kv.as_slice(), hex);
                 prior(&mut out, event.kv.as_slice(), hex);
             }
         }
-        Answer::AuthStatus(status) => {
+        CommandOutput::AuthStatus(status) => {
             line(
                 &mut out,
                 &format!("Authentication Status: {}", status.enabled),
             );
             line(&mut out, &format!("AuthRevision: {}", status.auth_revision));
         }
-        Answer::Role(name, role) => permissions(&mut out, name, &role.perm),
-        Answer::Roles(list) => list.roles.iter().for_each(|role| line(&mut out, role)),
-        Answer::User(name, user) => {
+        CommandOutput::Role(name, role) => permissions(&mut out, name, &role.perm),
+        CommandOutput::Roles(list) => list.roles.iter().for_each(|role| line(&mut out, role)),
+        CommandOutput::User(name, user) => {
             line(&mut out, &format!("User: {name}"));
             let roles: String = user.roles.iter().map(|role| format!(" {role}")).collect();
             line(&mut out, &format!("Roles:{roles}"));
         }
-        Answer::Users(list) => list.users.iter().for_each(|user| line(&mut out, user)),
-        Answer::Done(done) => {
+        CommandOutput::Users(list) => list.users.iter().for_each(|user| line(&mut out, user)),
+        CommandOutput::Done(done) => {
             out.extend(&done.line);
             out.push(b'\n');
         }
-        Answer::Health(all) => {
+        CommandOutput::Health(all) => {
             let well = all.iter().filter(|health| health.error.is_none());
             well.for_each(|health| line(&mut out, &health_text(health)));
         }
@@ -219,14 +219,14 @@ fn transaction(out: &mut Vec<u8>, txn: &TxnResponse, hex: bool) {
         line(out, "");
         let answer = match response {
             Some(Response::ResponseRange(range)) => {
-                Answer::Range(range.clone(), super::RangeStyle::default())
+                CommandOutput::Range(range.clone(), super::RangeStyle::default())
             }
-            Some(Response::ResponsePut(put)) => Answer::Put(put.clone()),
-            Some(Response::ResponseDeleteRange(deleted)) => Answer::Delete(deleted.clone()),
-            Some(Response::ResponseTxn(txn)) => Answer::Txn(txn.clone()),
+            Some(Response::ResponsePut(put)) => CommandOutput::Put(put.clone()),
+            Some(Response::ResponseDeleteRange(deleted)) => CommandOutput::Delete(deleted.clone()),
+            Some(Response::ResponseTxn(txn)) => CommandOutput::Txn(txn.clone()),
             None => continue,
         };
-        out.extend(told(&answer, hex));
+        out.extend(render(&answer, hex));
     }
 }
 

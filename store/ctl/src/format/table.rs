@@ -1,13 +1,13 @@
 //! The `table` format, for member lists and per-endpoint results.
 
-use store_utl::{drawn, size};
+use store_utl::{render_table, size};
 
-use super::Answer;
+use super::CommandOutput;
 
 /// Returns `None` for results that have no rows.
-pub(crate) fn told(answer: &Answer) -> Option<String> {
+pub(crate) fn render(answer: &CommandOutput) -> Option<String> {
     let head: &[&str] = match answer {
-        Answer::Members(_) => &[
+        CommandOutput::Members(_) => &[
             "ID",
             "STATUS",
             "NAME",
@@ -15,8 +15,8 @@ pub(crate) fn told(answer: &Answer) -> Option<String> {
             "CLIENT ADDRS",
             "IS LEARNER",
         ],
-        Answer::Health(_) => &["ENDPOINT", "HEALTH", "TOOK", "ERROR"],
-        Answer::Status(_) => &[
+        CommandOutput::Health(_) => &["ENDPOINT", "HEALTH", "TOOK", "ERROR"],
+        CommandOutput::Status(_) => &[
             "ENDPOINT",
             "ID",
             "VERSION",
@@ -34,16 +34,16 @@ pub(crate) fn told(answer: &Answer) -> Option<String> {
             "DOWNGRADE TARGET VERSION",
             "DOWNGRADE ENABLED",
         ],
-        Answer::Hash(_) => &["ENDPOINT", "HASH", "HASH REVISION"],
+        CommandOutput::Hash(_) => &["ENDPOINT", "HASH", "HASH REVISION"],
         _ => return None,
     };
-    Some(drawn(head, &rows(answer)))
+    Some(render_table(head, &rows(answer)))
 }
 
 /// The rows, which the simple format prints too.
-pub(crate) fn rows(answer: &Answer) -> Vec<Vec<String>> {
+pub(crate) fn rows(answer: &CommandOutput) -> Vec<Vec<String>> {
     match answer {
-        Answer::Members(list) => list
+        CommandOutput::Members(list) => list
             .members
             .iter()
             .map(|member| {
@@ -62,7 +62,7 @@ pub(crate) fn rows(answer: &Answer) -> Vec<Vec<String>> {
                 ]
             })
             .collect(),
-        Answer::Health(all) => all
+        CommandOutput::Health(all) => all
             .iter()
             .map(|health| {
                 vec![
@@ -73,7 +73,7 @@ pub(crate) fn rows(answer: &Answer) -> Vec<Vec<String>> {
                 ]
             })
             .collect(),
-        Answer::Status(all) => all
+        CommandOutput::Status(all) => all
             .iter()
             .map(|(endpoint, status)| {
                 let member = status.header.unwrap_or_default().member_id;
@@ -100,7 +100,7 @@ pub(crate) fn rows(answer: &Answer) -> Vec<Vec<String>> {
                 ]
             })
             .collect(),
-        Answer::Hash(all) => all
+        CommandOutput::Hash(all) => all
             .iter()
             .map(|(endpoint, hash)| {
                 vec![

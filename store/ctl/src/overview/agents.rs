@@ -3,7 +3,7 @@
 use registrator_catalog::agent::{Agent, Confd, PREFIX, Registrator, Resource};
 use serde_json::{Value, json};
 
-use super::table::{Cell, Style, Tone, age, drawn, span};
+use super::table::{Cell, Style, Tone, age, format_seconds, render_table};
 use super::view::{Rows, View};
 
 #[derive(Clone, Debug)]
@@ -19,10 +19,12 @@ pub(super) struct Row {
 }
 
 fn up(since: &str, now: i64) -> Cell {
-    age(since, now).map_or_else(String::new, span).into()
+    age(since, now)
+        .map_or_else(String::new, format_seconds)
+        .into()
 }
 
-fn trouble(error: Option<&String>) -> Cell {
+fn error_cell(error: Option<&String>) -> Cell {
     error.map_or_else(Cell::default, |error| Cell::new(error, Tone::Bad))
 }
 
@@ -50,7 +52,7 @@ fn registrator(agent: &Registrator, now: i64) -> Vec<Cell> {
         up(&agent.since, now),
         agent.revision.to_string().into(),
         does.into(),
-        trouble(agent.error.as_ref()),
+        error_cell(agent.error.as_ref()),
     ]
 }
 
@@ -72,7 +74,7 @@ fn confd(agent: &Confd, now: i64) -> Vec<Cell> {
         up(&agent.since, now),
         agent.revision.to_string().into(),
         does,
-        trouble(agent.error.as_ref()),
+        error_cell(agent.error.as_ref()),
     ]
 }
 
@@ -90,7 +92,9 @@ fn file(node: &str, resource: &Resource, now: i64) -> Vec<Cell> {
     let succeeded = succeeded.and_then(|at| age(at, now));
     let failure = resource.failure.as_ref().map(|failure| {
         let since = failure.since.as_ref().and_then(|since| age(since, now));
-        let since = since.map_or_else(String::new, |seconds| format!(" for {}", span(seconds)));
+        let since = since.map_or_else(String::new, |seconds| {
+            format!(" for {}", format_seconds(seconds))
+        });
         format!("{}{since}: {}", failure.step, failure.message)
     });
     vec![
@@ -98,9 +102,9 @@ fn file(node: &str, resource: &Resource, now: i64) -> Vec<Cell> {
         dest.into(),
         Cell::new(&resource.state, tone),
         resource.revision.to_string().into(),
-        succeeded.map_or_else(String::new, span).into(),
+        succeeded.map_or_else(String::new, format_seconds).into(),
         resource.content.as_deref().unwrap_or_default().into(),
-        trouble(failure.as_ref()),
+        error_cell(failure.as_ref()),
     ]
 }
 
@@ -148,7 +152,7 @@ impl View for Agents {
                 }
             }
         }
-        let mut text = drawn(
+        let mut text = render_table(
             &[
                 "NODE", "AGENT", "VERSION", "UP", "REVISION", "KEEPS", "ERROR",
             ],
@@ -157,7 +161,7 @@ impl View for Agents {
         );
         if !files.is_empty() {
             text.push('\n');
-            text.push_str(&drawn(
+            text.push_str(&render_table(
                 &[
                     "NODE", "FILE", "STATE", "REVISION", "AGE", "CONTENT", "FAILURE",
                 ],

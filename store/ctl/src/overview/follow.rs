@@ -16,19 +16,19 @@ use tonic::{Request, Streaming};
 
 use super::screen::Screen;
 use super::view::{Change, Listed, Rows, View, apply, replace};
-use crate::command::{after_prefix, in_time};
-use crate::connect::{ANSWER_BYTES_MAX, Connection, connect};
+use crate::command::{after_prefix, with_timeout};
+use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
 
 /// 2,000 pairs in a page: a few MB of records.
 const PAGE_KEYS: i64 = 2_000;
 /// 1 s between reconnects: short, because a user is watching.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// 1 s: ages are shown in seconds.
-const REDRAWN: Duration = Duration::from_secs(1);
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 /// 100 ms: batches a burst of events into one redraw.
-const GATHERED: Duration = Duration::from_millis(100);
+const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 /// Prints the current rows.
 pub(super) async fn once<V: View>(
@@ -57,21 +57,21 @@ pub(super) async fn live<V: View>(
     let mut seen = false;
     loop {
         match session(view, globals, &mut rows, &mut screen, &mut seen).await {
-            Over::Printing(failure) => return Err(failure),
-            Over::Store(failure) if !seen => return Err(failure),
-            Over::Store(failure) => screen.trouble(view, &rows, &failure.whole())?,
+            SessionEnd::Printing(failure) => return Err(failure),
+            SessionEnd::Store(failure) if !seen => return Err(failure),
+            SessionEnd::Store(failure) => screen.store_error(view, &rows, &failure.one_line())?,
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Why a session ended.
-enum Over {
+enum SessionEnd {
     Store(Failure),
     Printing(Failure),
 }
 
-impl From<Failure> for Over {
+impl From<Failure> for SessionEnd {
     fn from(failure: Failure) -> Self {
         Self::Store(failure)
     }
@@ -83,7 +83,7 @@ async fn session<V: View>(
     rows: &mut Rows<V::Row>,
     screen: &mut Screen,
     seen: &mut bool,
-) -> Over {
+) -> SessionEnd {
     match follow(view, globals, rows, screen, seen).await {
         Ok(never) => never,
         Err(over) => over,
@@ -96,7 +96,7 @@ async fn follow<V: View>(
     rows: &mut Rows<V::Row>,
     screen: &mut Screen,
     seen: &mut bool,
-) -> Result<Over, Over> {
+) -> Result<SessionEnd, SessionEnd> {
     let connection = connect(globals).await?;
     let prefixes = readable(view, &connection, globals).await;
     let (listed, revision) = list(prefixes.clone(), &connection, globals).await?;
@@ -105,19 +105,19 @@ async fn follow<V: View>(
     *seen = true;
     screen
         .changes(view, rows, &changes)
-        .map_err(Over::Printing)?;
+        .map_err(SessionEnd::Printing)?;
     let (_requests, mut answers) = watch(prefixes, connection, revision + 1).await?;
     let mut changes: Vec<Change<V::Row>> = Vec::new();
-    let mut drawing = tokio::time::interval(REDRAWN);
+    let mut drawing = tokio::time::interval(REDRAW_INTERVAL);
     loop {
         let gathered = !changes.is_empty();
         tokio::select! {
             // Safe to cancel: a partial message stays in the stream.
             answer = answers.message() => {
-                let answer = answer.map_err(|status| Over::Store(status.into()))?;
+                let answer = answer.map_err(|status| SessionEnd::Store(status.into()))?;
                 let Some(answer) = answer.filter(|answer| !answer.canceled) else {
                     let over = Failure::interrupted("watch is canceled by the server");
-                    return Ok(Over::Store(over));
+                    return Ok(SessionEnd::Store(over));
                 };
                 for event in &answer.events {
                     let Some(pair) = &event.kv else { continue };
@@ -127,11 +127,11 @@ async fn follow<V: View>(
                 }
             }
             // Both only wait.
-            () = tokio::time::sleep(GATHERED), if gathered => {
+            () = tokio::time::sleep(BATCH_DELAY), if gathered => {
                 let told = std::mem::take(&mut changes);
-                screen.changes(view, rows, &told).map_err(Over::Printing)?;
+                screen.changes(view, rows, &told).map_err(SessionEnd::Printing)?;
             }
-            _ = drawing.tick() => screen.aged(view, rows).map_err(Over::Printing)?,
+            _ = drawing.tick() => screen.redraw(view, rows).map_err(SessionEnd::Printing)?,
         }
     }
 }
@@ -146,9 +146,9 @@ async fn readable<V: View>(view: &V, connection: &Connection, globals: &Globals)
             count_only: true,
             ..RangeRequest::default()
         };
-        match in_time(globals, KvClient::new(connection.clone()).range(request)).await {
+        match with_timeout(globals, KvClient::new(connection.clone()).range(request)).await {
             Ok(_) => prefixes.push(prefix),
-            Err(failure) => eprintln!("note: shown without {prefix}: {}", failure.whole()),
+            Err(failure) => eprintln!("note: shown without {prefix}: {}", failure.one_line()),
         }
     }
     prefixes
@@ -160,7 +160,8 @@ async fn list(
     connection: &Connection,
     globals: &Globals,
 ) -> Result<(Listed, i64), Failure> {
-    let mut client = KvClient::new(connection.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
+    let mut client =
+        KvClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let mut listed = Listed::new();
     let mut revision = 0;
     for prefix in prefixes {
@@ -172,7 +173,7 @@ async fn list(
             ..RangeRequest::default()
         };
         loop {
-            let page = in_time(globals, client.range(request.clone())).await?;
+            let page = with_timeout(globals, client.range(request.clone())).await?;
             if revision == 0 {
                 revision = page.header.map_or(0, |header| header.revision);
                 request.revision = revision;
@@ -224,6 +225,6 @@ async fn watch(
     request
         .metadata_mut()
         .insert("hasleader", MetadataValue::from_static("true"));
-    let mut client = WatchClient::new(connection).max_decoding_message_size(ANSWER_BYTES_MAX);
+    let mut client = WatchClient::new(connection).max_decoding_message_size(RESPONSE_BYTES_MAX);
     Ok((requests, client.watch(request).await?.into_inner()))
 }

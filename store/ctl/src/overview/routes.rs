@@ -7,7 +7,7 @@ use registrator_catalog::record::{Record, State};
 use registrator_catalog::route::{Claim, Table};
 use serde_json::{Value, json};
 
-use super::table::{Cell, Style, Tone, drawn};
+use super::table::{Cell, Style, Tone, render_table};
 use super::view::{Rows, View};
 
 #[derive(Clone, Debug)]
@@ -136,7 +136,7 @@ impl View for Routes {
                 "no routes below {}; add one with the container label muster.route=NAME\n",
                 self.prefixes().join(", ")
             ),
-            false => drawn(
+            false => render_table(
                 &["ROUTE", "SERVICE", "INSTANCES", "FRONT ENDS"],
                 &cells,
                 style,

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 const LINES: usize = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum OutputMode {
     /// A page that is redrawn on every change.
     Live(Style),
     /// A page once, or a line for each change.
@@ -23,9 +23,9 @@ enum Form {
 /// Standard output.
 #[derive(Debug)]
 pub(super) struct Screen {
-    form: Form,
+    form: OutputMode,
     /// The current store error, shown below the page.
-    trouble: Option<String>,
+    store_error: Option<String>,
 }
 
 impl Screen {
@@ -33,13 +33,13 @@ impl Screen {
         let terminal = std::io::stdout().is_terminal();
         let style = Style::of(terminal, |name| std::env::var(name).ok());
         let form = match (json, live && terminal) {
-            (true, _) => Form::Json,
-            (false, true) => Form::Live(style),
-            (false, false) => Form::Text(style),
+            (true, _) => OutputMode::Json,
+            (false, true) => OutputMode::Live(style),
+            (false, false) => OutputMode::Text(style),
         };
         Self {
             form,
-            trouble: None,
+            store_error: None,
         }
     }
 
@@ -47,8 +47,10 @@ impl Screen {
     pub(super) fn all<V: View>(&mut self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
         let now = now();
         match self.form {
-            Form::Json => write(&format!("{}\n", view.list(rows, now))),
-            Form::Live(style) | Form::Text(style) => write(&view.page(rows, now, style)),
+            OutputMode::Json => write(&format!("{}\n", view.list(rows, now))),
+            OutputMode::Live(style) | OutputMode::Text(style) => {
+                write(&view.page(rows, now, style))
+            }
         }
     }
 
@@ -59,15 +61,15 @@ impl Screen {
         rows: &Rows<V::Row>,
         changes: &[Change<V::Row>],
     ) -> Result<(), Failure> {
-        self.trouble = None;
+        self.store_error = None;
         let now = now();
         let lines: String = match self.form {
-            Form::Live(_) => return self.aged(view, rows),
-            Form::Text(_) => {
+            OutputMode::Live(_) => return self.redraw(view, rows),
+            OutputMode::Text(_) => {
                 let lines = changes.iter().map(|change| change.line(view, now));
                 lines.map(|line| line + "\n").collect()
             }
-            Form::Json => {
+            OutputMode::Json => {
                 let lines = changes.iter().map(|change| change.json(view, now));
                 lines.map(|line| format!("{line}\n")).collect()
             }
@@ -76,28 +78,28 @@ impl Screen {
     }
 
     /// Redraws the live page, which updates the ages. Does nothing in other modes.
-    pub(super) fn aged<V: View>(&self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
+    pub(super) fn redraw<V: View>(&self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
         match self.form {
-            Form::Live(style) => self.draw(&view.page(rows, now(), style)),
-            Form::Text(_) | Form::Json => Ok(()),
+            OutputMode::Live(style) => self.draw(&view.page(rows, now(), style)),
+            OutputMode::Text(_) | OutputMode::Json => Ok(()),
         }
     }
 
     /// Reports a store error below the live page, or on stderr.
-    pub(super) fn trouble<V: View>(
+    pub(super) fn store_error<V: View>(
         &mut self,
         view: &V,
         rows: &Rows<V::Row>,
         why: &str,
     ) -> Result<(), Failure> {
         let why = Cell::from(why).text;
-        if let Form::Live(_) = self.form {
-            self.trouble = Some(why);
-            return self.aged(view, rows);
+        if let OutputMode::Live(_) = self.form {
+            self.store_error = Some(why);
+            return self.redraw(view, rows);
         }
-        if self.trouble.as_ref() != Some(&why) {
+        if self.store_error.as_ref() != Some(&why) {
             eprintln!("{why}: trying again");
-            self.trouble = Some(why);
+            self.store_error = Some(why);
         }
         Ok(())
     }
@@ -105,18 +107,18 @@ impl Screen {
     /// Redraws or prints a page that the caller renders.
     pub(super) fn page(&self, text: impl FnOnce(Style) -> String) -> Result<(), Failure> {
         match self.form {
-            Form::Live(style) => self.draw(&text(style)),
-            Form::Text(style) => write(&text(style)),
-            Form::Json => Ok(()),
+            OutputMode::Live(style) => self.draw(&text(style)),
+            OutputMode::Text(style) => write(&text(style)),
+            OutputMode::Json => Ok(()),
         }
     }
 
     pub(super) fn is_live(&self) -> bool {
-        matches!(self.form, Form::Live(_))
+        matches!(self.form, OutputMode::Live(_))
     }
 
     pub(super) fn is_json(&self) -> bool {
-        self.form == Form::Json
+        self.form == OutputMode::Json
     }
 
     fn draw(&self, page: &str) -> Result<(), Failure> {
@@ -124,8 +126,8 @@ impl Screen {
             .ok()
             .map(|size| usize::from(size.ws_row))
             .filter(|lines| *lines > 0);
-        let trouble = self.trouble.as_deref();
-        write(&fitted(page, trouble, lines.unwrap_or(LINES)))
+        let store_error = self.store_error.as_deref();
+        write(&fitted(page, store_error, lines.unwrap_or(LINES)))
     }
 }
 
@@ -144,7 +146,7 @@ pub(super) fn now() -> i64 {
 }
 
 /// Returns terminal output that replaces the screen with `page`, truncated to `lines`.
-fn fitted(page: &str, trouble: Option<&str>, lines: usize) -> String {
+fn fitted(page: &str, store_error: Option<&str>, lines: usize) -> String {
     // Move the cursor home, then erase the rest of each line and of the screen (ECMA-48: CUP, EL, ED).
     let mut text = "\x1b[H".to_owned();
     let room = lines.saturating_sub(2);
@@ -157,8 +159,8 @@ fn fitted(page: &str, trouble: Option<&str>, lines: usize) -> String {
     if left > 0 {
         text.push_str(&format!("and {left} more lines\x1b[K"));
     }
-    if let Some(trouble) = trouble {
-        text.push_str(&format!("  store: {trouble}: trying again\x1b[K"));
+    if let Some(store_error) = store_error {
+        text.push_str(&format!("  store: {store_error}: trying again\x1b[K"));
     }
     text + "\x1b[J"
 }

@@ -4,7 +4,7 @@ use registrator_catalog::layout::Layout;
 use registrator_catalog::record::{Record, State};
 use serde_json::{Value, json};
 
-use super::table::{Cell, Style, Tone, age, drawn, span};
+use super::table::{Cell, Style, Tone, age, format_seconds, render_table};
 use super::view::{Rows, View};
 
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ impl Row {
             .as_ref()
             .and_then(|record| record.health.as_ref());
         health.map_or_else(String::new, |health| match age(&health.since, now) {
-            Some(seconds) => format!("{} {}", health.source, span(seconds)),
+            Some(seconds) => format!("{} {}", health.source, format_seconds(seconds)),
             None => health.source.clone(),
         })
     }
@@ -124,7 +124,7 @@ impl View for Services {
                     Cell::new(&row.state().to_string(), tone(row.state())),
                     row.address.as_str().into(),
                     row.node().into(),
-                    row.age(now).map_or_else(String::new, span).into(),
+                    row.age(now).map_or_else(String::new, format_seconds).into(),
                     row.check(now).into(),
                     row.container().into(),
                     row.instance().into(),
@@ -158,7 +158,7 @@ impl View for Services {
         ];
         format!(
             "{}{}\n",
-            drawn(&head, &cells, style),
+            render_table(&head, &cells, style),
             counts.trim_end_matches(',')
         )
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::table::{Cell, Style, Tone, drawn, span};
+use super::table::{Cell, Style, Tone, format_seconds, render_table};
 use crate::doctor::bytes;
 
 /// Percentage of the quota at which the size turns yellow. The store warns at the same level.
 const QUOTA_WARNING: u64 = 80;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Picture {
+pub(super) struct ClusterStatus {
     pub(super) cluster: u64,
     pub(super) revision: i64,
     pub(super) term: u64,
@@ -33,12 +33,12 @@ pub(crate) struct Member {
     pub(crate) name: String,
     pub(crate) endpoint: String,
     pub(crate) learner: bool,
-    pub(crate) said: Result<Said, String>,
+    pub(crate) reported: Result<MemberStatus, String>,
 }
 
 /// The displayed fields of a member's status response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct MemberStatus {
     pub(crate) version: String,
     pub(crate) size: u64,
     /// 0 if not reported (etcd before 3.6).
@@ -76,7 +76,7 @@ impl Member {
     }
 
     fn role(&self, leader: u64) -> (&'static str, Tone) {
-        match (&self.said, self.learner) {
+        match (&self.reported, self.learner) {
             (Err(_), _) if self.name.is_empty() => ("unstarted", Tone::Warn),
             (Err(_), _) => ("away", Tone::Bad),
             (Ok(_), _) if self.id == leader => ("leader", Tone::Good),
@@ -86,14 +86,14 @@ impl Member {
     }
 }
 
-impl Picture {
+impl ClusterStatus {
     /// Whether there is a leader, every member responds, and no alarm is active.
-    pub(super) fn is_well(&self) -> bool {
+    pub(super) fn is_healthy(&self) -> bool {
         let answer = |member: &Member| {
             member
-                .said
+                .reported
                 .as_ref()
-                .is_ok_and(|said| said.errors.is_empty())
+                .is_ok_and(|reported| reported.errors.is_empty())
         };
         self.leader != 0
             && self.members.iter().all(answer)
@@ -105,15 +105,15 @@ impl Picture {
         member.map_or_else(|| format!("{id:x}"), Member::shown)
     }
 
-    fn fullest(&self) -> Option<&Said> {
-        let said = self
+    fn fullest(&self) -> Option<&MemberStatus> {
+        let reported = self
             .members
             .iter()
-            .filter_map(|member| member.said.as_ref().ok());
-        said.max_by_key(|said| said.size)
+            .filter_map(|member| member.reported.as_ref().ok());
+        reported.max_by_key(|reported| reported.size)
     }
 
-    fn alarms_in_words(&self) -> Result<String, String> {
+    fn alarms_text(&self) -> Result<String, String> {
         let alarms = self.alarms.as_ref().map_err(Clone::clone)?;
         let words = alarms
             .iter()
@@ -130,7 +130,7 @@ impl Picture {
         let answering = self
             .members
             .iter()
-            .filter(|member| member.said.is_ok())
+            .filter(|member| member.reported.is_ok())
             .count();
         let (leader, tone) = match self.leader {
             0 => ("NO LEADER".to_owned(), Tone::Bad),
@@ -160,13 +160,13 @@ impl Picture {
                 Tone::Plain,
             ),
         }
-        if let Some(said) = self.fullest() {
-            let (text, tone) = match (said.size * 100).checked_div(said.quota) {
+        if let Some(reported) = self.fullest() {
+            let (text, tone) = match (reported.size * 100).checked_div(reported.quota) {
                 Some(percent) => (
                     format!(
                         "{} of {} ({percent} %)",
-                        bytes(said.size),
-                        bytes(said.quota)
+                        bytes(reported.size),
+                        bytes(reported.quota)
                     ),
                     if percent < QUOTA_WARNING {
                         Tone::Plain
@@ -175,13 +175,13 @@ impl Picture {
                     },
                 ),
                 None => (
-                    format!("{}, quota not reported", bytes(said.size)),
+                    format!("{}, quota not reported", bytes(reported.size)),
                     Tone::Plain,
                 ),
             };
             line("size", text, tone);
         }
-        match self.alarms_in_words() {
+        match self.alarms_text() {
             Ok(words) if words.is_empty() => line("alarms", "none".to_owned(), Tone::Plain),
             Ok(words) => line("alarms", words, Tone::Bad),
             Err(why) => line("alarms", format!("not known: {why}"), Tone::Warn),
@@ -197,7 +197,7 @@ impl Picture {
             Err(why) => line("leases", format!("not known: {why}"), Tone::Warn),
         }
         // Drop the empty header line.
-        let mut text = drawn(&["", ""], &lines, style).split_off(1);
+        let mut text = render_table(&["", ""], &lines, style).split_off(1);
         text.push('\n');
         text.push_str(&self.members_table(style));
         if let Ok(leases) = &self.leases
@@ -213,8 +213,8 @@ impl Picture {
         let first = self
             .members
             .iter()
-            .filter_map(|member| member.said.as_ref().ok());
-        let first = first.map(|said| said.applied).max().unwrap_or(0);
+            .filter_map(|member| member.reported.as_ref().ok());
+        let first = first.map(|reported| reported.applied).max().unwrap_or(0);
         let rows: Vec<Vec<Cell>> = self
             .members
             .iter()
@@ -225,14 +225,14 @@ impl Picture {
                     format!("{:x}", member.id).into(),
                     Cell::new(role, tone),
                 ];
-                match &member.said {
-                    Ok(said) => row.extend([
-                        said.version.as_str().into(),
-                        bytes(said.size).into(),
-                        said.applied.to_string().into(),
-                        (first - said.applied).to_string().into(),
+                match &member.reported {
+                    Ok(reported) => row.extend([
+                        reported.version.as_str().into(),
+                        bytes(reported.size).into(),
+                        reported.applied.to_string().into(),
+                        (first - reported.applied).to_string().into(),
                         member.endpoint.as_str().into(),
-                        Cell::new(&said.errors.join(", "), Tone::Bad),
+                        Cell::new(&reported.errors.join(", "), Tone::Bad),
                     ]),
                     Err(why) => row.extend([
                         Cell::default(),
@@ -249,7 +249,7 @@ impl Picture {
         let head = [
             "MEMBER", "ID", "ROLE", "VERSION", "SIZE", "APPLIED", "BEHIND", "ENDPOINT", "ERROR",
         ];
-        drawn(&head, &rows, style)
+        render_table(&head, &rows, style)
     }
 
     pub(super) fn json(&self) -> Value {
@@ -263,13 +263,13 @@ impl Picture {
                     "endpoint": member.endpoint,
                     "role": member.role(self.leader).0,
                 });
-                let more = match &member.said {
-                    Ok(said) => json!({
-                        "version": said.version,
-                        "size_bytes": said.size,
-                        "quota_bytes": said.quota,
-                        "applied_index": said.applied,
-                        "errors": said.errors,
+                let more = match &member.reported {
+                    Ok(reported) => json!({
+                        "version": reported.version,
+                        "size_bytes": reported.size,
+                        "quota_bytes": reported.quota,
+                        "applied_index": reported.applied,
+                        "errors": reported.errors,
                     }),
                     Err(why) => json!({ "error": why }),
                 };
@@ -301,7 +301,7 @@ impl Picture {
         });
         json!({
             "cluster": format!("{:x}", self.cluster),
-            "well": self.is_well(),
+            "well": self.is_healthy(),
             "revision": self.revision,
             "compacted_revision": self.compacted.as_ref().ok(),
             "term": self.term,
@@ -317,13 +317,13 @@ impl Picture {
         let mut facts = BTreeMap::new();
         for member in &self.members {
             let role = member.role(self.leader).0;
-            let word = match &member.said {
-                Ok(said) => format!("{role} {}", said.version),
+            let word = match &member.reported {
+                Ok(reported) => format!("{role} {}", reported.version),
                 Err(_) => role.to_owned(),
             };
             facts.insert(format!("member {}", member.shown()), word);
         }
-        let alarms = self.alarms_in_words().unwrap_or_default();
+        let alarms = self.alarms_text().unwrap_or_default();
         if !alarms.is_empty() {
             facts.insert("alarms".to_owned(), alarms);
         }
@@ -343,22 +343,25 @@ impl Leases {
         let row = |lease: &Lease| {
             vec![
                 Cell::from(format!("{:x}", lease.id)),
-                Cell::new(&span(lease.left), Tone::Warn),
-                span(lease.granted).into(),
+                Cell::new(&format_seconds(lease.left), Tone::Warn),
+                format_seconds(lease.granted).into(),
                 lease.keys.to_string().into(),
                 lease.key.as_str().into(),
             ]
         };
         let rows: Vec<Vec<Cell>> = self.ending.iter().map(row).collect();
-        drawn(&["LEASE", "LEFT", "OF", "KEYS", "FIRST KEY"], &rows, style)
+        render_table(&["LEASE", "LEFT", "OF", "KEYS", "FIRST KEY"], &rows, style)
     }
 }
 
 /// A changed value: name, old value, new value.
-pub(super) type News = (String, Option<String>, Option<String>);
+pub(super) type FactChange = (String, Option<String>, Option<String>);
 
-/// Compares two results of [`Picture::facts`].
-pub(super) fn news(was: &BTreeMap<String, String>, is: &BTreeMap<String, String>) -> Vec<News> {
+/// Compares two results of [`ClusterStatus::facts`].
+pub(super) fn changed_facts(
+    was: &BTreeMap<String, String>,
+    is: &BTreeMap<String, String>,
+) -> Vec<FactChange> {
     let mut names: Vec<&String> = was.keys().chain(is.keys()).collect();
     names.sort_unstable();
     names.dedup();

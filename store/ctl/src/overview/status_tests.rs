@@ -2,30 +2,30 @@
 
 use super::*;
 
-fn picture() -> Picture {
-    let said = |applied| Said {
+fn cluster_status() -> ClusterStatus {
+    let reported = |applied| MemberStatus {
         version: "3.7.0".into(),
         size: 3 << 20,
         quota: 2 << 30,
         applied,
         errors: vec![],
     };
-    let member = |id, name: &str, said| Member {
+    let member = |id, name: &str, reported| Member {
         id,
         name: name.into(),
         endpoint: format!("http://{name}:2379"),
         learner: false,
-        said,
+        reported,
     };
-    Picture {
+    ClusterStatus {
         cluster: 0xc1,
         revision: 812,
         term: 4,
         leader: 0xa1,
         compacted: Ok(100),
         members: vec![
-            member(0xa1, "n1", Ok(said(900))),
-            member(0xa2, "n2", Ok(said(897))),
+            member(0xa1, "n1", Ok(reported(900))),
+            member(0xa2, "n2", Ok(reported(897))),
             member(0xa3, "n3", Err("connection refused".into())),
         ],
         alarms: Ok(vec![]),
@@ -46,7 +46,7 @@ fn picture() -> Picture {
 #[test]
 fn a_page_of_the_store() {
     assert_eq!(
-        picture().page(Style::default()),
+        cluster_status().page(Style::default()),
         "\
 cluster  c1, 2 of 3 members answer, leader n1, term 4
 history  revision 812, kept from 101 on (712 revisions)
@@ -63,19 +63,19 @@ LEASE  LEFT  OF   KEYS  FIRST KEY
 70     4s    30s  2     /services/web/a
 "
     );
-    assert!(!picture().is_well());
+    assert!(!cluster_status().is_healthy());
 }
 
 #[test]
 fn what_is_not_known_is_said() {
-    let mut picture = picture();
-    picture.members.truncate(1);
-    picture.leases = Err("etcdserver: permission denied".into());
-    picture.compacted = Err("not known".into());
-    assert!(picture.is_well());
-    picture.alarms = Ok(vec![("NOSPACE".into(), 0xa1)]);
-    picture.leader = 0;
-    let page = picture.page(Style { colours: true });
+    let mut cluster_status = cluster_status();
+    cluster_status.members.truncate(1);
+    cluster_status.leases = Err("etcdserver: permission denied".into());
+    cluster_status.compacted = Err("not known".into());
+    assert!(cluster_status.is_healthy());
+    cluster_status.alarms = Ok(vec![("NOSPACE".into(), 0xa1)]);
+    cluster_status.leader = 0;
+    let page = cluster_status.page(Style { colours: true });
     for line in [
         "cluster  \x1b[31mc1, 1 of 1 members answer, NO LEADER, term 4\x1b[0m",
         "history  revision 812, kept since: not known",
@@ -84,12 +84,12 @@ fn what_is_not_known_is_said() {
     ] {
         assert!(page.lines().any(|have| have == line), "{line}\n{page}");
     }
-    assert!(!picture.is_well());
+    assert!(!cluster_status.is_healthy());
 }
 
 #[test]
 fn objects_and_news() {
-    let before = picture();
+    let before = cluster_status();
     let json = before.json();
     assert_eq!(
         (&json["well"], &json["leader"], &json["members"][2]["error"]),
@@ -100,7 +100,7 @@ fn objects_and_news() {
     after.leader = 0xa2;
     after.revision += 1;
     after.leases = Ok(Leases::default());
-    let told: Vec<String> = news(&before.facts(), &after.facts())
+    let told: Vec<String> = changed_facts(&before.facts(), &after.facts())
         .into_iter()
         .map(|(what, was, is)| format!("{what}: {was:?} -> {is:?}"))
         .collect();

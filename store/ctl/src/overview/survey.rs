@@ -18,9 +18,9 @@ use store_proto::etcdserverpb::{
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 
-use super::status::{Lease, Leases, Member, Picture, Said};
-use crate::command::in_time;
-use crate::connect::{ANSWER_BYTES_MAX, Connection, connect};
+use super::status::{ClusterStatus, Lease, Leases, Member, MemberStatus};
+use crate::command::with_timeout;
+use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
 use crate::doctor::members::reach;
 use crate::failure::Failure;
 use crate::flags::Globals;
@@ -29,25 +29,25 @@ use crate::flags::Globals;
 /// states how many were checked.
 const LEASES_MAX: usize = 1_000;
 /// 16 concurrent requests: negligible for the store, and much faster than one at a time.
-const ASKED_AT_ONCE: usize = 16;
+const CONCURRENT_REQUESTS: usize = 16;
 /// An unused key, read only to find out how far back the history goes.
-const NOBODYS: Bytes = Bytes::from_static(b"\0muster status");
+const PROBE_KEY: Bytes = Bytes::from_static(b"\0muster status");
 /// 2 s: an unresponsive member must not delay the output for longer.
-const MEMBER_PATIENCE: Duration = Duration::from_secs(2);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Collects the cluster status. Fails only if the member list is unavailable.
-pub(super) async fn picture(globals: &Globals) -> Result<Picture, Failure> {
+pub(super) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, Failure> {
     let connection = connect(globals).await?;
     let mut client = ClusterClient::new(connection.clone());
     // Without a leader, fall back to the contacted member's local list.
     let linearizable = client.member_list(MemberListRequest { linearizable: true });
-    let list = match in_time(globals, linearizable).await {
+    let list = match with_timeout(globals, linearizable).await {
         Ok(list) => list,
         Err(_) => {
             let local = MemberListRequest {
                 linearizable: false,
             };
-            in_time(globals, client.member_list(local)).await?
+            with_timeout(globals, client.member_list(local)).await?
         }
     };
     let (members, statuses) = members(list.members, globals).await;
@@ -58,7 +58,7 @@ pub(super) async fn picture(globals: &Globals) -> Result<Picture, Failure> {
         .and_then(|status| status.header)
         .unwrap_or_default();
     let leader = freshest.map_or(0, |status| status.leader);
-    Ok(Picture {
+    Ok(ClusterStatus {
         cluster: list.header.unwrap_or_default().cluster_id,
         revision: header.revision,
         term: freshest.map_or(0, |status| status.raft_term),
@@ -85,16 +85,16 @@ pub(crate) async fn members(
     let mut asked = JoinSet::new();
     for member in list {
         let mut globals = globals.clone();
-        globals.command_timeout = globals.command_timeout.min(MEMBER_PATIENCE);
+        globals.command_timeout = globals.command_timeout.min(MEMBER_TIMEOUT);
         asked.spawn(async move {
-            let said = said(&member, &globals).await;
-            (member, said)
+            let reported = reported(&member, &globals).await;
+            (member, reported)
         });
     }
     let mut members = Vec::new();
     let mut statuses = Vec::new();
-    for (member, said) in asked.join_all().await {
-        if let Ok(status) = &said {
+    for (member, reported) in asked.join_all().await {
+        if let Ok(status) = &reported {
             statuses.push(status.clone());
         }
         members.push(Member {
@@ -102,7 +102,7 @@ pub(crate) async fn members(
             name: member.name,
             endpoint: member.client_ur_ls.join(","),
             learner: member.is_learner,
-            said: said.map(|status| Said {
+            reported: reported.map(|status| MemberStatus {
                 version: status.version,
                 size: u64::try_from(status.db_size).unwrap_or(0),
                 quota: u64::try_from(status.db_size_quota).unwrap_or(0),
@@ -117,9 +117,9 @@ pub(crate) async fn members(
     (members, statuses)
 }
 
-async fn said(member: &Listed, globals: &Globals) -> Result<StatusResponse, String> {
+async fn reported(member: &Listed, globals: &Globals) -> Result<StatusResponse, String> {
     let reached = reach(&member.client_ur_ls, member.id, globals).await;
-    let (_, status) = reached.map_err(|failure| failure.whole())?;
+    let (_, status) = reached.map_err(|failure| failure.one_line())?;
     Ok(status)
 }
 
@@ -129,7 +129,7 @@ async fn alarms(connection: &Connection, globals: &Globals) -> Result<Vec<(Strin
         action: AlarmAction::Get.into(),
         ..AlarmRequest::default()
     };
-    let answer = in_time(globals, client.alarm(request)).await?;
+    let answer = with_timeout(globals, client.alarm(request)).await?;
     let name = |kind| AlarmType::try_from(kind).map_or("UNKNOWN", |kind| kind.as_str_name());
     let alarms = answer.alarms.iter();
     Ok(alarms
@@ -139,8 +139,8 @@ async fn alarms(connection: &Connection, globals: &Globals) -> Result<Vec<(Strin
 
 async fn leases(connection: &Connection, globals: &Globals) -> Result<Leases, Failure> {
     let mut client =
-        LeaseClient::new(connection.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
-    let all = in_time(globals, client.lease_leases(LeaseLeasesRequest {})).await?;
+        LeaseClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let all = with_timeout(globals, client.lease_leases(LeaseLeasesRequest {})).await?;
     let count = all.leases.len();
     let mut ids = all
         .leases
@@ -154,13 +154,13 @@ async fn leases(connection: &Connection, globals: &Globals) -> Result<Leases, Fa
     };
     let mut asked = JoinSet::new();
     loop {
-        while asked.len() < ASKED_AT_ONCE
+        while asked.len() < CONCURRENT_REQUESTS
             && let Some(id) = ids.next()
         {
             let (mut client, globals) = (client.clone(), globals.clone());
             asked.spawn(async move {
                 let request = LeaseTimeToLiveRequest { id, keys: true };
-                in_time(&globals, client.lease_time_to_live(request)).await
+                with_timeout(&globals, client.lease_time_to_live(request)).await
             });
         }
         let Some(answer) = asked.join_next().await else {
@@ -187,12 +187,12 @@ async fn leases(connection: &Connection, globals: &Globals) -> Result<Leases, Fa
 /// cancelled with the compact revision.
 async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, String> {
     let read = RangeRequest {
-        key: NOBODYS,
+        key: PROBE_KEY,
         revision: 1,
         count_only: true,
         ..RangeRequest::default()
     };
-    match in_time(globals, KvClient::new(connection.clone()).range(read)).await {
+    match with_timeout(globals, KvClient::new(connection.clone()).range(read)).await {
         Ok(_) => return Ok(0),
         Err(failure) if failure.to_string().contains("compacted") => {}
         // etcd returns this if nothing has been written yet.
@@ -200,7 +200,7 @@ async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, St
         Err(failure) => return Err(failure.to_string()),
     }
     let create = WatchCreateRequest {
-        key: NOBODYS,
+        key: PROBE_KEY,
         start_revision: 1,
         ..WatchCreateRequest::default()
     };
@@ -223,7 +223,7 @@ async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, St
         Err(Failure::error("the store closed the watch stream"))
     };
     // Safe to cancel: it only reads.
-    match tokio::time::timeout(globals.command_timeout.min(MEMBER_PATIENCE), asked).await {
+    match tokio::time::timeout(globals.command_timeout.min(MEMBER_TIMEOUT), asked).await {
         Ok(answer) => answer.map_err(|failure| failure.to_string()),
         Err(_) => Err("request timed out".to_owned()),
     }

@@ -58,7 +58,7 @@ impl From<String> for Cell {
 }
 
 /// Renders a table. Returns an empty string if there are no rows.
-pub(super) fn drawn(head: &[&str], rows: &[Vec<Cell>], style: Style) -> String {
+pub(super) fn render_table(head: &[&str], rows: &[Vec<Cell>], style: Style) -> String {
     if rows.is_empty() {
         return String::new();
     }
@@ -105,7 +105,7 @@ fn push(text: &mut String, cell: &Cell, style: Style) {
 }
 
 /// Formats seconds with a single suffix: `90s`, `15m`, `30h`, `5d`.
-pub(super) fn span(seconds: i64) -> String {
+pub(super) fn format_seconds(seconds: i64) -> String {
     match seconds.max(0) {
         seconds @ 0..120 => format!("{seconds}s"),
         seconds @ 120..7_200 => format!("{}m", seconds / 60),
@@ -140,14 +140,14 @@ mod tests {
         ];
         let head = ["NAME", "STATE", "MORE"];
         assert_eq!(
-            drawn(&head, &rows, Style { colours: false }),
+            render_table(&head, &rows, Style { colours: false }),
             "NAME      STATE  MORE\nweb       up     x\ndatabase  down\n"
         );
         assert_eq!(
-            drawn(&head, &rows, Style { colours: true }),
+            render_table(&head, &rows, Style { colours: true }),
             "NAME      STATE  MORE\nweb       \x1b[32mup\x1b[0m     x\ndatabase  \x1b[31mdown\x1b[0m\n"
         );
-        assert_eq!(drawn(&head, &[], Style::default()), "");
+        assert_eq!(render_table(&head, &[], Style::default()), "");
         assert_eq!(Cell::from("a\x1b[2Jb\n").text, "a?[2Jb?");
     }
 
@@ -181,7 +181,7 @@ mod tests {
             (7_200, "2h"),
             (172_800, "2d"),
         ] {
-            assert_eq!(span(seconds), text);
+            assert_eq!(format_seconds(seconds), text);
         }
         assert_eq!(age("1970-01-01T00:00:10.000Z", 12_500_000_000), Some(2));
         assert_eq!(age("1970-01-01T00:00:10.000Z", 0), Some(0));

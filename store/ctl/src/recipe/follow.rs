@@ -21,9 +21,9 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 
-use super::ask::read;
 use super::link::{Link, backoff};
-use crate::connect::{ANSWER_BYTES_MAX, Connection};
+use super::ops::read;
+use crate::connect::{Connection, RESPONSE_BYTES_MAX};
 use crate::failure::Failure;
 
 /// 16: a consumer that runs a command per event lags by a few. When the queue is full, the stream waits.
@@ -39,12 +39,12 @@ pub(crate) struct Follow {
 impl Follow {
     /// Starts following immediately.
     pub(crate) fn new(link: &Link, range: KeyRange) -> Self {
-        let (tell, events) = mpsc::channel(EVENTS_MAX);
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
         let runner = Runner {
             link: link.clone(),
             mirror: Mirror::new(vec![range]),
             started: Instant::now(),
-            tell,
+            sender,
         };
         Self {
             events,
@@ -93,19 +93,19 @@ pub(crate) async fn ended(link: &Link, key: &[u8], created: i64) -> Result<(), F
 }
 
 /// Why a stream ended.
-enum Broken {
+enum StreamEnd {
     /// A new stream may succeed.
-    Passing,
+    Transient,
     /// The store rejected a request.
     Refused(Failure),
     /// The event receiver was dropped.
-    Unheard,
+    ReceiverDropped,
 }
 
-impl From<Status> for Broken {
+impl From<Status> for StreamEnd {
     fn from(status: Status) -> Self {
         if Meaning::of_status(&status).may_resume() {
-            Self::Passing
+            Self::Transient
         } else {
             Self::Refused(status.into())
         }
@@ -116,7 +116,7 @@ struct Runner {
     link: Link,
     mirror: Mirror,
     started: Instant,
-    tell: mpsc::Sender<Result<Event, Failure>>,
+    sender: mpsc::Sender<Result<Event, Failure>>,
 }
 
 /// Both halves of a watch stream. Dropping `requests` closes it.
@@ -132,12 +132,12 @@ impl Runner {
             let (connection, number) = self.link.connection();
             let before = self.mirror.snapshot().map(|snapshot| snapshot.revision());
             match self.drive(connection).await {
-                Broken::Unheard => return,
-                Broken::Refused(failure) => {
-                    let _ = self.tell.send(Err(failure)).await;
+                StreamEnd::ReceiverDropped => return,
+                StreamEnd::Refused(failure) => {
+                    let _ = self.sender.send(Err(failure)).await;
                     return;
                 }
-                Broken::Passing => {}
+                StreamEnd::Transient => {}
             }
             self.step(Input::Lost);
             if self.mirror.snapshot().map(|snapshot| snapshot.revision()) != before {
@@ -156,7 +156,7 @@ impl Runner {
     }
 
     /// Serves one connection until it breaks.
-    async fn drive(&mut self, connection: Connection) -> Broken {
+    async fn drive(&mut self, connection: Connection) -> StreamEnd {
         let mut stream = None;
         let mut effects = self.step(Input::Connected);
         loop {
@@ -172,19 +172,19 @@ impl Runner {
                 effects = more;
             }
             let Some(stream) = &mut stream else {
-                return Broken::Passing;
+                return StreamEnd::Transient;
             };
             let due = self.mirror.next_deadline().map(|due| self.started + due);
             let input = tokio::select! {
                 // Safe to cancel: a half-read message stays in the stream.
                 message = stream.answers.message() => match message {
                     Ok(Some(message)) => translated(message),
-                    Ok(None) => return Broken::Passing,
+                    Ok(None) => return StreamEnd::Transient,
                     Err(status) => return status.into(),
                 },
                 // These hold no state.
                 () = at(due) => Ok(Some(Input::Tick)),
-                () = self.tell.closed() => return Broken::Unheard,
+                () = self.sender.closed() => return StreamEnd::ReceiverDropped,
             };
             effects = match input {
                 Ok(Some(input)) => self.step(input),
@@ -199,16 +199,16 @@ impl Runner {
         connection: &Connection,
         stream: &mut Option<Stream>,
         effect: Effect,
-    ) -> Result<Option<Input>, Broken> {
+    ) -> Result<Option<Input>, StreamEnd> {
         match effect {
             Effect::Read { range, at, limit } => {
                 let mut request = read(&range);
                 request.revision = at.unwrap_or(0);
                 request.limit = limit;
                 let mut client =
-                    KvClient::new(connection.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
-                let answer = timeout(self.patience(), client.range(request)).await;
-                match answer.map_err(|_| Broken::Passing)? {
+                    KvClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+                let answer = timeout(self.request_timeout(), client.range(request)).await;
+                match answer.map_err(|_| StreamEnd::Transient)? {
                     Ok(page) => {
                         let page = page.into_inner();
                         Ok(Some(Input::Page {
@@ -256,14 +256,18 @@ impl Runner {
                 Ok(None)
             }
             Effect::Tell(event) => {
-                let told = self.tell.send(Ok(event)).await;
-                told.map(|()| None).map_err(|_| Broken::Unheard)
+                let sent = self.sender.send(Ok(event)).await;
+                sent.map(|()| None).map_err(|_| StreamEnd::ReceiverDropped)
             }
         }
     }
 
     /// Opens a stream with its first request queued, because etcd does not respond before it has read one.
-    async fn open(&self, connection: &Connection, first: RequestUnion) -> Result<Stream, Broken> {
+    async fn open(
+        &self,
+        connection: &Connection,
+        first: RequestUnion,
+    ) -> Result<Stream, StreamEnd> {
         let (requests, receiver) = mpsc::unbounded_channel();
         let _ = requests.send(WatchRequest {
             request_union: Some(first),
@@ -273,23 +277,26 @@ impl Runner {
         let yes = MetadataValue::from_static("true");
         request.metadata_mut().insert("hasleader", yes);
         let mut client =
-            WatchClient::new(connection.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
+            WatchClient::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         // Safe to cancel: a stream that is not open yet is dropped.
-        let answers = timeout(self.patience(), client.watch(request)).await;
-        let answers = answers.map_err(|_| Broken::Passing)??.into_inner();
+        let answers = timeout(self.request_timeout(), client.watch(request)).await;
+        let answers = answers.map_err(|_| StreamEnd::Transient)??.into_inner();
         Ok(Stream { requests, answers })
     }
 
-    fn patience(&self) -> Duration {
+    fn request_timeout(&self) -> Duration {
         self.link.globals().command_timeout
     }
 }
 
-fn send(stream: &Stream, request: RequestUnion) -> Result<(), Broken> {
+fn send(stream: &Stream, request: RequestUnion) -> Result<(), StreamEnd> {
     let request = WatchRequest {
         request_union: Some(request),
     };
-    stream.requests.send(request).map_err(|_| Broken::Passing)
+    stream
+        .requests
+        .send(request)
+        .map_err(|_| StreamEnd::Transient)
 }
 
 async fn at(due: Option<Instant>) {
@@ -317,14 +324,14 @@ fn entry(kv: KeyValue) -> (Bytes, Entry) {
 }
 
 /// Converts a watch response into a mirror input, if it needs one.
-fn translated(message: WatchResponse) -> Result<Option<Input>, Broken> {
+fn translated(message: WatchResponse) -> Result<Option<Input>, StreamEnd> {
     let revision = message.header.unwrap_or_default().revision;
     if message.canceled {
         return match message.compact_revision {
             0 if message.cancel_reason.contains("permission denied") => {
-                Err(Broken::Refused(Failure::error(message.cancel_reason)))
+                Err(StreamEnd::Refused(Failure::error(message.cancel_reason)))
             }
-            0 => Err(Broken::Passing),
+            0 => Err(StreamEnd::Transient),
             _ => Ok(Some(Input::WatchCompacted)),
         };
     }

@@ -4,8 +4,8 @@ use registrator_catalog::layout::{Kind, Layout};
 use registrator_catalog::record::Record;
 use store_client::mirror::KeyRange;
 
-use super::ask;
-use super::link::{Link, Patience};
+use super::link::{Link, Retry};
+use super::ops;
 use crate::failure::Failure;
 
 #[derive(Clone, Debug)]
@@ -56,8 +56,8 @@ impl Registry {
         link: &Link,
         name: Option<&str>,
     ) -> Result<Vec<Record>, Failure> {
-        let request = ask::read(&self.range(name));
-        let found = link.range(Patience::Short, request).await?;
+        let request = ops::read(&self.range(name));
+        let found = link.range(Retry::Short, request).await?;
         let record = |kv: &store_proto::mvccpb::KeyValue| self.record(&kv.key, &kv.value);
         let records = found.kvs.iter().filter_map(record);
         // Service names may contain slashes, so the prefix can also match other services.
@@ -72,7 +72,7 @@ pub(crate) fn place(record: &Record) -> String {
     std::net::SocketAddr::new(record.address, record.port).to_string()
 }
 
-pub(crate) fn nobody(name: &str) -> Failure {
+pub(crate) fn no_instance_error(name: &str) -> Failure {
     Failure::error(format!("no instance of {name} takes traffic"))
         .hint("run `service list` to see the registered instances and their states")
 }

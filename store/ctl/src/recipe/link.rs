@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep};
 use tonic::{Response, Status};
 
 pub(crate) use crate::channel::backoff;
-use crate::connect::{ANSWER_BYTES_MAX, Connection, connect};
+use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
 
 /// How long a request is retried.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Patience {
+pub(crate) enum Retry {
     /// No retries, for requests that are not idempotent.
     Once,
     /// Until the command timeout.
@@ -56,9 +56,9 @@ impl Link {
     }
 
     /// Sends a request, failing over between members until one responds or the retry limit is reached.
-    pub(crate) async fn ask<T, F>(
+    pub(crate) async fn call<T, F>(
         &self,
-        patience: Patience,
+        retry: Retry,
         call: impl Fn(Connection) -> F,
     ) -> Result<T, Failure>
     where
@@ -74,12 +74,12 @@ impl Link {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
-            let may_pass = Meaning::of_status(&status).may_resume();
-            match patience {
-                Patience::Once => return Err(status.into()),
-                _ if !may_pass => return Err(status.into()),
-                Patience::Short if begun.elapsed() >= limit => return Err(status.into()),
-                Patience::Short | Patience::Endless => {}
+            let is_transient = Meaning::of_status(&status).may_resume();
+            match retry {
+                Retry::Once => return Err(status.into()),
+                _ if !is_transient => return Err(status.into()),
+                Retry::Short if begun.elapsed() >= limit => return Err(status.into()),
+                Retry::Short | Retry::Endless => {}
             }
             sleep(backoff.delay()).await;
             self.replace(number).await;
@@ -88,10 +88,10 @@ impl Link {
 
     pub(crate) async fn range(
         &self,
-        patience: Patience,
+        retry: Retry,
         request: RangeRequest,
     ) -> Result<RangeResponse, Failure> {
-        self.ask(patience, |connection| {
+        self.call(retry, |connection| {
             let request = request.clone();
             async move { kv(connection).range(request).await }
         })
@@ -101,10 +101,10 @@ impl Link {
     /// Allow retries only if the transaction's comparisons make a second attempt harmless.
     pub(crate) async fn txn(
         &self,
-        patience: Patience,
+        retry: Retry,
         request: TxnRequest,
     ) -> Result<TxnResponse, Failure> {
-        self.ask(patience, |connection| {
+        self.call(retry, |connection| {
             let request = request.clone();
             async move { kv(connection).txn(request).await }
         })
@@ -113,5 +113,5 @@ impl Link {
 }
 
 fn kv(connection: Connection) -> KvClient<Connection> {
-    KvClient::new(connection).max_decoding_message_size(ANSWER_BYTES_MAX)
+    KvClient::new(connection).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }

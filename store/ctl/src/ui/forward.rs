@@ -17,7 +17,7 @@ use crate::flags::Globals;
 use crate::web;
 
 /// The API paths that the page uses.
-const READS: [&str; 11] = [
+const ALLOWED_PATHS: [&str; 11] = [
     "/v3/auth/authenticate",
     "/v3/auth/role/get",
     "/v3/auth/user/get",
@@ -28,10 +28,10 @@ const READS: [&str; 11] = [
     "/v3/maintenance/alarm",
     "/v3/maintenance/status",
     "/v3/watch",
-    WRITES,
+    WRITE_PATH,
 ];
 /// The path that the page writes through.
-const WRITES: &str = "/v3/kv/txn";
+const WRITE_PATH: &str = "/v3/kv/txn";
 
 /// Names the member that a request is for, by its id.
 const MEMBER: HeaderName = HeaderName::from_static("muster-member");
@@ -40,10 +40,10 @@ const MEMBER: HeaderName = HeaderName::from_static("muster-member");
 const REQUEST_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// 3 s: a healthy member starts responding within milliseconds, and a hung one is skipped.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The HTTP status and message for a request that could not be forwarded.
-type Unanswered = (StatusCode, String);
+type ForwardError = (StatusCode, String);
 
 pub(super) struct Members {
     globals: Globals,
@@ -69,7 +69,7 @@ impl Members {
             let login = json!({ "name": name, "password": password });
             // Ignore a failed login: either authentication is disabled, or the page's first request reports the
             // problem.
-            if let Ok(answer) = self.told("/v3/auth/authenticate", &login, None).await
+            if let Ok(answer) = self.call_json("/v3/auth/authenticate", &login, None).await
                 && let Some(token) = answer["token"].as_str()
             {
                 session["user"] = name.into();
@@ -83,17 +83,17 @@ impl Members {
     pub(super) async fn ask(
         &self,
         request: Request<Incoming>,
-    ) -> Result<Response<Incoming>, Unanswered> {
+    ) -> Result<Response<Incoming>, ForwardError> {
         let (parts, body) = request.into_parts();
         let path = parts.uri.path();
-        if parts.method != Method::POST || !READS.contains(&path) {
+        if parts.method != Method::POST || !ALLOWED_PATHS.contains(&path) {
             return Err((
                 StatusCode::NOT_FOUND,
                 "This request is not supported.".into(),
             ));
         }
         let token = parts.headers.get(AUTHORIZATION);
-        if path == WRITES && token.is_none() {
+        if path == WRITE_PATH && token.is_none() {
             let why = "Log in to make changes.";
             return Err((StatusCode::FORBIDDEN, why.into()));
         }
@@ -114,7 +114,7 @@ impl Members {
         path: &str,
         body: &Bytes,
         token: Option<&HeaderValue>,
-    ) -> Result<Response<Incoming>, Unanswered> {
+    ) -> Result<Response<Incoming>, ForwardError> {
         let mut endpoints = self.globals.endpoints.clone();
         let count = endpoints.len().max(1);
         let good = self.good.load(Relaxed) % count;
@@ -131,7 +131,7 @@ impl Members {
         path: &str,
         body: &Bytes,
         token: Option<&HeaderValue>,
-    ) -> Result<(usize, Response<Incoming>), Unanswered> {
+    ) -> Result<(usize, Response<Incoming>), ForwardError> {
         let mut why = Failure::error("it has never started");
         for (at, endpoint) in endpoints.iter().enumerate() {
             let mut request = Request::new(Full::new(body.clone()));
@@ -147,8 +147,8 @@ impl Members {
             let asked = web::ask(endpoint, request, &self.globals);
             // No timeout for writes: a slow write may still be applied, so it must not be resent to another member.
             let answer = match path {
-                WRITES => asked.await,
-                _ => tokio::time::timeout(PATIENCE, asked)
+                WRITE_PATH => asked.await,
+                _ => tokio::time::timeout(REQUEST_TIMEOUT, asked)
                     .await
                     .unwrap_or_else(|_| Err(Failure::error(format!("{endpoint} does not answer")))),
             };
@@ -157,16 +157,16 @@ impl Members {
                 Err(failure) => why = failure,
             }
         }
-        Err((StatusCode::BAD_GATEWAY, why.whole()))
+        Err((StatusCode::BAD_GATEWAY, why.one_line()))
     }
 
     /// Sends a JSON request and parses the whole response.
-    async fn told(
+    async fn call_json(
         &self,
         path: &str,
         question: &Value,
         token: Option<&HeaderValue>,
-    ) -> Result<Value, Unanswered> {
+    ) -> Result<Value, ForwardError> {
         let body = question.to_string().into();
         let answer = self.any(path, &body, token).await?;
         let broken = |cause: &dyn std::fmt::Display| (StatusCode::BAD_GATEWAY, cause.to_string());
@@ -180,9 +180,9 @@ impl Members {
         &self,
         id: &HeaderValue,
         token: Option<&HeaderValue>,
-    ) -> Result<Vec<String>, Unanswered> {
+    ) -> Result<Vec<String>, ForwardError> {
         let list = self
-            .told("/v3/cluster/member/list", &json!({}), token)
+            .call_json("/v3/cluster/member/list", &json!({}), token)
             .await?;
         let members = list["members"].as_array();
         let found = members

@@ -25,7 +25,7 @@ pub(super) enum Refused {
 }
 
 impl Refused {
-    pub(super) const fn said(self) -> &'static str {
+    pub(super) const fn message(self) -> &'static str {
         match self {
             Self::Host => "This page is served only as localhost or 127.0.0.1.",
             Self::Origin => "Cross-origin requests are not allowed.",
@@ -52,7 +52,7 @@ impl Gate {
     pub(super) fn admits<B>(&self, request: &Request<B>) -> Result<Option<HeaderValue>, Refused> {
         let headers = request.headers();
         let host = text(headers, HOST).ok_or(Refused::Host)?;
-        if !is_here(host) {
+        if !is_local(host) {
             return Err(Refused::Host);
         }
         if text(headers, ORIGIN).is_some_and(|origin| origin != format!("http://{host}")) {
@@ -92,7 +92,7 @@ fn text(headers: &HeaderMap, name: http::HeaderName) -> Option<&str> {
 }
 
 /// Whether `host` is localhost or a loopback address. The port is ignored, because a tunnel may change it.
-fn is_here(host: &str) -> bool {
+fn is_local(host: &str) -> bool {
     let Ok(authority) = host.parse::<Authority>() else {
         return false;
     };

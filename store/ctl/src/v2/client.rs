@@ -25,7 +25,7 @@ pub(super) struct Client {
     no_sync: bool,
 }
 
-pub(super) struct Told {
+pub(super) struct KeysResponse {
     /// The JSON body.
     pub(super) value: Value,
     /// The `X-Etcd-Index` header.
@@ -46,7 +46,7 @@ impl Client {
         globals.cacert.clone_from(&flags.ca_file);
         globals.dial_timeout = flags.timeout;
         Ok(Self {
-            globals: globals.located().await?,
+            globals: globals.resolve_endpoints().await?,
             user: flags.credentials()?,
             limit: flags.total_timeout,
             debug: flags.debug,
@@ -60,14 +60,18 @@ impl Client {
         method: Method,
         key: &str,
         fields: &[(&str, String)],
-    ) -> Result<Told, Failure> {
-        let answer = self.in_time(self.open(&method, key, fields)).await?;
-        self.in_time(told(answer)).await
+    ) -> Result<KeysResponse, Failure> {
+        let answer = self.with_timeout(self.open(&method, key, fields)).await?;
+        self.with_timeout(parse_response(answer)).await
     }
 
     /// Sends a GET without a timeout, for watches.
-    pub(super) async fn wait(&self, key: &str, fields: &[(&str, String)]) -> Result<Told, Failure> {
-        told(self.open(&Method::GET, key, fields).await?).await
+    pub(super) async fn wait(
+        &self,
+        key: &str,
+        fields: &[(&str, String)],
+    ) -> Result<KeysResponse, Failure> {
+        parse_response(self.open(&Method::GET, key, fields).await?).await
     }
 
     async fn open(
@@ -98,7 +102,7 @@ impl Client {
         path: &str,
         body: &str,
     ) -> Result<(u16, String), Failure> {
-        self.in_time(async {
+        self.with_timeout(async {
             let answer = self.any(&method, path, "application/json", body).await?;
             let status = answer.status().as_u16();
             Ok((status, text(answer).await?))
@@ -108,7 +112,7 @@ impl Client {
 
     /// Queries `/health` of one endpoint.
     pub(super) async fn is_healthy(&self, endpoint: &str) -> Result<bool, Failure> {
-        let asked = self.in_time(async {
+        let asked = self.with_timeout(async {
             let request = self.request(&Method::GET, "/health", "", "")?;
             let answer = web::ask(endpoint, request, &self.globals).await?;
             text(answer).await
@@ -167,7 +171,7 @@ impl Client {
         request.map_err(|cause| Failure::error(format!("request {path}: {cause}")))
     }
 
-    async fn in_time<T>(
+    async fn with_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
@@ -177,7 +181,7 @@ impl Client {
     }
 }
 
-async fn told(answer: Response<Incoming>) -> Result<Told, Failure> {
+async fn parse_response(answer: Response<Incoming>) -> Result<KeysResponse, Failure> {
     let index = answer.headers().get("x-etcd-index");
     let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
     let well = answer.status().is_success();
@@ -186,7 +190,7 @@ async fn told(answer: Response<Incoming>) -> Result<Told, Failure> {
         .map_err(|_| Failure::bad_feature(format!(" the response is not valid JSON: {text:?}")))?;
     if well {
         let index = index.unwrap_or_default();
-        return Ok(Told { value, index });
+        return Ok(KeysResponse { value, index });
     }
     let part = |name: &str| value[name].as_str().unwrap_or_default().to_owned();
     // etcdctl prints two spaces after `Error:`.

@@ -17,25 +17,25 @@ pub(super) enum Member {
     /// List all members
     List,
     /// Add a member: NAME URL
-    Add { words: Vec<String> },
+    Add { args: Vec<String> },
     /// Remove a member: ID
-    Remove { words: Vec<String> },
+    Remove { args: Vec<String> },
     /// Update a member's peer URLs: ID URL
-    Update { words: Vec<String> },
+    Update { args: Vec<String> },
 }
 
 impl Member {
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
         match self {
             Self::List => list(client).await,
-            Self::Add { words } => {
-                let [name, url] = words.as_slice() else {
+            Self::Add { args } => {
+                let [name, url] = args.as_slice() else {
                     return Err(refused("Provide a name and a single member peerURL"));
                 };
                 add(client, name, url).await
             }
-            Self::Remove { words } => {
-                let [id] = words.as_slice() else {
+            Self::Remove { args } => {
+                let [id] = args.as_slice() else {
                     return Err(refused("Provide a single member ID"));
                 };
                 let all = members(client).await?;
@@ -54,8 +54,8 @@ impl Member {
                 println!("Removed member {id} from cluster");
                 Ok(())
             }
-            Self::Update { words } => {
-                let [id, urls] = words.as_slice() else {
+            Self::Update { args } => {
+                let [id, urls] = args.as_slice() else {
                     return Err(refused(
                         "Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)",
                     ));
@@ -155,20 +155,20 @@ pub(super) struct Health {
     forever: bool,
 }
 
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Health {
     /// Queries each member directly.
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
         let asked = members(client).await.map_err(|failure| {
             println!("cluster may be unhealthy: failed to list members");
-            failure.ending(Exit::BadFeature)
+            failure.with_exit(Exit::BadFeature)
         });
         let all = asked?;
         loop {
             let mut well = 0;
             for member in &all {
-                well += usize::from(is_well(client, member).await);
+                well += usize::from(check_member(client, member).await);
             }
             let state = match well {
                 well if well == all.len() => "healthy",
@@ -180,15 +180,17 @@ impl Health {
                 (true, _) => println!("\nnext check after 10 second...\n"),
                 (false, true) => return Ok(()),
                 // etcdctl's exit status. The result has already been printed.
-                (false, false) => return Err(Failure::told().ending(Exit::Interrupted)),
+                (false, false) => {
+                    return Err(Failure::already_reported().with_exit(Exit::Interrupted));
+                }
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Reports a member's health from the first of its URLs that responds.
-async fn is_well(client: &Client, member: &Value) -> bool {
+async fn check_member(client: &Client, member: &Value) -> bool {
     let id = part(member, "id");
     let urls = joined(member, "clientURLs");
     if urls.is_empty() {

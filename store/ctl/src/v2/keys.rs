@@ -6,14 +6,14 @@ use clap::Args;
 use hyper::Method;
 use serde_json::Value;
 
-use super::client::{Client, Told};
+use super::client::{Client, KeysResponse};
 use super::output::Output;
 use crate::failure::Failure;
 
 /// Arguments of the write commands.
 #[derive(Debug, Args)]
 pub(super) struct Write {
-    words: Vec<String>,
+    args: Vec<String>,
     /// TTL in seconds; 0 = never expires
     #[arg(long, default_value_t = 0)]
     ttl: u64,
@@ -72,13 +72,13 @@ impl Write {
         output: Output,
         there: Option<bool>,
     ) -> Result<(), Failure> {
-        let key = first(&self.words)?;
+        let key = first(&self.args)?;
         let mut fields = vec![("dir", "true".to_owned())];
         fields.extend(there.map(|there| ("prevExist", there.to_string())));
         fields.extend(self.time());
-        let told = client.keys(Method::PUT, key, &fields).await?;
+        let reply = client.keys(Method::PUT, key, &fields).await?;
         if output != Output::Simple {
-            output.key(&told);
+            output.key(&reply);
         }
         Ok(())
     }
@@ -89,8 +89,8 @@ impl Write {
 
     /// Returns the key and value. Reads the value from stdin if it is not an argument.
     fn pair(&self) -> Result<(String, String), Failure> {
-        let key = first(&self.words)?.to_owned();
-        if let Some(value) = self.words.get(1) {
+        let key = first(&self.args)?.to_owned();
+        if let Some(value) = self.args.get(1) {
             return Ok((key, value.clone()));
         }
         let mut value = String::new();
@@ -105,7 +105,7 @@ impl Write {
 /// Arguments of `rm` and `rmdir`.
 #[derive(Debug, Args)]
 pub(super) struct Remove {
-    words: Vec<String>,
+    args: Vec<String>,
     /// Allow removing an empty directory
     #[arg(long)]
     dir: bool,
@@ -127,7 +127,7 @@ impl Remove {
         output: Output,
         dir: bool,
     ) -> Result<(), Failure> {
-        let key = first(&self.words)?;
+        let key = first(&self.args)?;
         let mut fields = Vec::new();
         if dir || self.dir {
             fields.push(("dir", "true".to_owned()));
@@ -141,9 +141,9 @@ impl Remove {
         if self.with_index != 0 {
             fields.push(("prevIndex", self.with_index.to_string()));
         }
-        let told = client.keys(Method::DELETE, key, &fields).await?;
-        if output != Output::Simple || !is_dir(&told) {
-            output.key(&told);
+        let reply = client.keys(Method::DELETE, key, &fields).await?;
+        if output != Output::Simple || !is_dir(&reply) {
+            output.key(&reply);
         }
         Ok(())
     }
@@ -152,7 +152,7 @@ impl Remove {
 /// Arguments of `get` and `ls`.
 #[derive(Debug, Args)]
 pub(super) struct Read {
-    words: Vec<String>,
+    args: Vec<String>,
     /// Sort by key
     #[arg(long)]
     sort: bool,
@@ -168,7 +168,7 @@ pub(super) struct Read {
 }
 
 impl Read {
-    async fn ask(&self, client: &Client, key: &str) -> Result<Told, Failure> {
+    async fn ask(&self, client: &Client, key: &str) -> Result<KeysResponse, Failure> {
         let fields = [
             ("quorum", self.quorum),
             ("recursive", self.recursive),
@@ -179,26 +179,26 @@ impl Read {
     }
 
     pub(super) async fn get(self, client: &Client, output: Output) -> Result<(), Failure> {
-        let key = first(&self.words)?;
-        let told = self.ask(client, key).await?;
-        if is_dir(&told) {
-            let key = told.value["node"]["key"].as_str().unwrap_or_default();
+        let key = first(&self.args)?;
+        let reply = self.ask(client, key).await?;
+        if is_dir(&reply) {
+            let key = reply.value["node"]["key"].as_str().unwrap_or_default();
             eprintln!("{key}: is a directory");
-            return Err(Failure::told());
+            return Err(Failure::already_reported());
         }
-        output.key(&told);
+        output.key(&reply);
         Ok(())
     }
 
     pub(super) async fn ls(self, client: &Client, output: Output) -> Result<(), Failure> {
-        let key = self.words.first().map_or("/", String::as_str);
-        let told = self.ask(client, key).await?;
+        let key = self.args.first().map_or("/", String::as_str);
+        let reply = self.ask(client, key).await?;
         if output != Output::Simple {
-            output.key(&told);
+            output.key(&reply);
             return Ok(());
         }
-        let node = &told.value["node"];
-        if !is_dir(&told) {
+        let node = &reply.value["node"];
+        if !is_dir(&reply) {
             println!("{}", node["key"].as_str().unwrap_or_default());
         }
         self.list(node);
@@ -218,11 +218,11 @@ impl Read {
     }
 }
 
-fn is_dir(told: &Told) -> bool {
-    told.value["node"]["dir"] == true
+fn is_dir(reply: &KeysResponse) -> bool {
+    reply.value["node"]["dir"] == true
 }
 
-fn first(words: &[String]) -> Result<&str, Failure> {
-    let first = words.first().map(String::as_str);
+fn first(args: &[String]) -> Result<&str, Failure> {
+    let first = args.first().map(String::as_str);
     first.ok_or_else(|| Failure::error(" key required"))
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::client::Told;
+use super::client::KeysResponse;
 use crate::failure::Failure;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,15 +23,15 @@ impl Output {
     }
 
     /// Prints a key.
-    pub(super) fn key(self, told: &Told) {
-        println!("{}", self.text(told));
+    pub(super) fn key(self, reply: &KeysResponse) {
+        println!("{}", self.text(reply));
     }
 
-    fn text(self, told: &Told) -> String {
+    fn text(self, reply: &KeysResponse) -> String {
         let (action, node, prev) = (
-            &told.value["action"],
-            &told.value["node"],
-            &told.value["prevNode"],
+            &reply.value["action"],
+            &reply.value["node"],
+            &reply.value["prevNode"],
         );
         let deleted = action == "delete";
         let value = |node: &Value| node["value"].as_str().unwrap_or_default().to_owned();
@@ -49,7 +49,7 @@ impl Output {
                     lines.push(format!("PrevNode.Value: {}", value(prev)));
                 }
                 lines.push(format!("TTL: {}", number("ttl")));
-                lines.push(format!("Index: {}", told.index));
+                lines.push(format!("Index: {}", reply.index));
                 if !deleted {
                     lines.extend([String::new(), value(node)]);
                 }

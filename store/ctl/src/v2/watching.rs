@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::Value;
 
-use super::client::{Client, Told};
+use super::client::{Client, KeysResponse};
 use super::output::Output;
 use crate::failure::Failure;
 
@@ -12,7 +12,7 @@ use crate::failure::Failure;
 pub(super) struct Watch {
     /// Key, and for exec-watch the command
     #[arg(trailing_var_arg = true)]
-    words: Vec<String>,
+    args: Vec<String>,
     /// Keep watching after the first change
     #[arg(short, long)]
     forever: bool,
@@ -26,7 +26,12 @@ pub(super) struct Watch {
 
 impl Watch {
     /// Waits for the next change after index `after` (0 means from now). Skips directory changes.
-    async fn next(&self, client: &Client, key: &str, after: &mut u64) -> Result<Told, Failure> {
+    async fn next(
+        &self,
+        client: &Client,
+        key: &str,
+        after: &mut u64,
+    ) -> Result<KeysResponse, Failure> {
         loop {
             let mut fields = vec![
                 ("wait", "true".to_owned()),
@@ -35,11 +40,11 @@ impl Watch {
             if *after != 0 {
                 fields.push(("waitIndex", (*after + 1).to_string()));
             }
-            let told = client.wait(key, &fields).await?;
-            let node = &told.value["node"];
+            let reply = client.wait(key, &fields).await?;
+            let node = &reply.value["node"];
             *after = node["modifiedIndex"].as_u64().unwrap_or_default();
             if node["dir"] != true {
-                return Ok(told);
+                return Ok(reply);
             }
             let key = node["key"].as_str().unwrap_or_default();
             eprintln!("Ignored dir {key} change");
@@ -47,20 +52,20 @@ impl Watch {
     }
 
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), Failure> {
-        let key = self.words.first();
+        let key = self.args.first();
         let key = key.ok_or_else(|| Failure::error(" key required"))?;
         let mut after = self.after_index;
         loop {
-            let told = self.next(client, key, &mut after).await?;
+            let reply = self.next(client, key, &mut after).await?;
             if self.recursive {
                 let part = |value: &Value| value.as_str().unwrap_or_default().to_owned();
                 let (action, key) = (
-                    part(&told.value["action"]),
-                    part(&told.value["node"]["key"]),
+                    part(&reply.value["action"]),
+                    part(&reply.value["node"]["key"]),
                 );
                 println!("[{action}] {key}");
             }
-            output.key(&told);
+            output.key(&reply);
             if !self.forever {
                 return Ok(());
             }
@@ -69,21 +74,21 @@ impl Watch {
 
     pub(super) async fn exec(mut self, client: &Client) -> Result<(), Failure> {
         // A `--` after the key only separates the command.
-        if self.words.get(1).is_some_and(|word| word == "--") {
-            self.words.remove(1);
+        if self.args.get(1).is_some_and(|word| word == "--") {
+            self.args.remove(1);
         }
-        let [key, program, arguments @ ..] = self.words.as_slice() else {
+        let [key, program, arguments @ ..] = self.args.as_slice() else {
             return Err(Failure::error(" key and command to exec required"));
         };
         let mut after = self.after_index;
         loop {
-            let told = self.next(client, key, &mut after).await?;
-            let (node, text) = (&told.value["node"], |value: &Value| {
+            let reply = self.next(client, key, &mut after).await?;
+            let (node, text) = (&reply.value["node"], |value: &Value| {
                 value.as_str().unwrap_or_default().to_owned()
             });
             let status = tokio::process::Command::new(program)
                 .args(arguments)
-                .env("ETCD_WATCH_ACTION", text(&told.value["action"]))
+                .env("ETCD_WATCH_ACTION", text(&reply.value["action"]))
                 .env("ETCD_WATCH_KEY", text(&node["key"]))
                 .env("ETCD_WATCH_VALUE", text(&node["value"]))
                 .env(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Initial backoff. A member restart takes a small multiple of this.
-const FIRST_REST: Duration = Duration::from_millis(500);
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
@@ -17,12 +17,12 @@ pub(crate) struct Candidate {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct EndpointState {
     candidate: Candidate,
     /// Failures since the last success.
     failures: u32,
     /// End of the backoff after a failure, on the caller's clock.
-    rests_until: Option<Duration>,
+    retry_at: Option<Duration>,
     /// The current weight in smooth weighted round-robin.
     credit: i64,
 }
@@ -30,15 +30,15 @@ struct Entry {
 /// All endpoints with their backoff state.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
-    entries: Vec<Entry>,
-    rest_max: Duration,
+    entries: Vec<EndpointState>,
+    backoff_max: Duration,
 }
 
 impl Endpoints {
-    pub(crate) fn new(candidates: Vec<Candidate>, rest_max: Duration) -> Self {
+    pub(crate) fn new(candidates: Vec<Candidate>, backoff_max: Duration) -> Self {
         let mut endpoints = Self {
             entries: Vec::new(),
-            rest_max,
+            backoff_max,
         };
         endpoints.replace(candidates);
         endpoints
@@ -47,7 +47,7 @@ impl Endpoints {
     /// Replaces the endpoints and keeps the state of those that remain. Ignores an empty list, which would make the
     /// gateway useless. Returns whether the list changed.
     pub(crate) fn replace(&mut self, candidates: Vec<Candidate>) -> bool {
-        let known = |entries: &[Entry], url: &str| {
+        let known = |entries: &[EndpointState], url: &str| {
             entries.iter().position(|entry| entry.candidate.url == url)
         };
         let before: Vec<Candidate> = self.candidates();
@@ -60,14 +60,14 @@ impl Endpoints {
                 continue;
             }
             let entry = match known(&old, &candidate.url) {
-                Some(at) => Entry {
+                Some(at) => EndpointState {
                     candidate,
                     ..old.swap_remove(at)
                 },
-                None => Entry {
+                None => EndpointState {
                     candidate,
                     failures: 0,
-                    rests_until: None,
+                    retry_at: None,
                     credit: 0,
                 },
             };
@@ -83,29 +83,29 @@ impl Endpoints {
 
     /// Picks the next endpoint that is not in `tried`.
     pub(crate) fn pick(&mut self, now: Duration, tried: &BTreeSet<String>) -> Option<String> {
-        let untried = |entry: &&mut Entry| !tried.contains(&entry.candidate.url);
+        let untried = |entry: &&mut EndpointState| !tried.contains(&entry.candidate.url);
         let first = self
             .entries
             .iter()
-            .filter(|entry| !tried.contains(&entry.candidate.url) && entry.is_awake(now))
+            .filter(|entry| !tried.contains(&entry.candidate.url) && entry.is_available(now))
             .map(|entry| entry.candidate.priority)
             .min();
         let Some(priority) = first else {
             // All are backing off: try the one whose backoff ends first.
             let all = self.entries.iter_mut().filter(untried);
-            let soonest = all.min_by_key(|entry| entry.rests_until)?;
+            let soonest = all.min_by_key(|entry| entry.retry_at)?;
             return Some(soonest.candidate.url.clone());
         };
         let mut owed = 0;
         for entry in self.entries.iter_mut().filter(untried) {
-            if entry.candidate.priority == priority && entry.is_awake(now) {
+            if entry.candidate.priority == priority && entry.is_available(now) {
                 entry.credit += entry.share();
                 owed += entry.share();
             }
         }
         let group = self.entries.iter_mut().filter(untried);
         let group =
-            group.filter(|entry| entry.candidate.priority == priority && entry.is_awake(now));
+            group.filter(|entry| entry.candidate.priority == priority && entry.is_available(now));
         // The highest credit wins; on a tie, the first endpoint.
         let chosen = group.rev().max_by_key(|entry| entry.credit)?;
         chosen.credit -= owed;
@@ -120,11 +120,11 @@ impl Endpoints {
         // 2^20 times the initial backoff is six days, above any sensible maximum.
         let factor = 1_u32 << entry.failures.min(20);
         entry.failures = entry.failures.saturating_add(1);
-        let rest = FIRST_REST.saturating_mul(factor);
-        let rest_max = self.rest_max;
-        let rest = rest.min(rest_max);
+        let rest = BACKOFF_MIN.saturating_mul(factor);
+        let backoff_max = self.backoff_max;
+        let rest = rest.min(backoff_max);
         if let Some(entry) = self.find(url) {
-            entry.rests_until = Some(now + rest);
+            entry.retry_at = Some(now + rest);
         }
         rest
     }
@@ -133,19 +133,19 @@ impl Endpoints {
     pub(crate) fn worked(&mut self, url: &str) -> bool {
         self.find(url).is_some_and(|entry| {
             entry.failures = 0;
-            entry.rests_until.take().is_some()
+            entry.retry_at.take().is_some()
         })
     }
 
-    fn find(&mut self, url: &str) -> Option<&mut Entry> {
+    fn find(&mut self, url: &str) -> Option<&mut EndpointState> {
         let mut entries = self.entries.iter_mut();
         entries.find(|entry| entry.candidate.url == url)
     }
 }
 
-impl Entry {
-    fn is_awake(&self, now: Duration) -> bool {
-        self.rests_until.is_none_or(|until| until <= now)
+impl EndpointState {
+    fn is_available(&self, now: Duration) -> bool {
+        self.retry_at.is_none_or(|until| until <= now)
     }
 
     fn share(&self) -> i64 {
@@ -213,7 +213,7 @@ mod tests {
         all.failed("a", Duration::ZERO);
         all.failed("b", Duration::from_millis(1));
         let now = Duration::from_millis(2);
-        assert!(!all.entries.iter().any(|entry| entry.is_awake(now)));
+        assert!(!all.entries.iter().any(|entry| entry.is_available(now)));
         assert_eq!(all.pick(now, &NONE), Some("a".to_owned()));
         let mut tried = BTreeSet::from(["a".to_owned()]);
         assert_eq!(all.pick(now, &tried), Some("b".to_owned()));

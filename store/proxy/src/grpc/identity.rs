@@ -22,7 +22,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::pool::Calls;
+use super::pool::PoolService;
 use super::proxy::Proxy;
 use crate::keep_alive::{self, KeepAlives};
 use crate::watch::{self, Coalescer};
@@ -30,19 +30,19 @@ use crate::watch::{self, Coalescer};
 /// Maximum bytes buffered for a client before it counts as slow.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// Initial delay before reopening an upstream stream. It doubles up to the maximum below.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The cache's client ID in the coalescer.
 const CACHE: u64 = 0;
 /// The metadata that determines a call's permissions and whether it fails without a leader.
-pub(crate) const SHOWN: [&str; 3] = ["token", "authorization", "hasleader"];
+pub(crate) const IDENTITY_HEADERS: [&str; 3] = ["token", "authorization", "hasleader"];
 
-/// The concatenated [`SHOWN`] values of a call.
+/// The concatenated [`IDENTITY_HEADERS`] values of a call.
 pub(crate) type Identity = Bytes;
 
 pub(crate) fn identity(headers: &http::HeaderMap) -> Identity {
     let mut shown = Vec::new();
-    for name in SHOWN {
+    for name in IDENTITY_HEADERS {
         for value in headers.get_all(name) {
             shown.extend_from_slice(name.as_bytes());
             shown.push(0);
@@ -56,23 +56,23 @@ pub(crate) fn identity(headers: &http::HeaderMap) -> Identity {
 /// An event for an identity's task.
 pub(crate) enum Input {
     /// A client opened a watch stream.
-    Watches(u64, Outbox),
+    WatchOpened(u64, Outbox),
     /// A client sent a watch request.
-    Said(u64, WatchRequest),
+    WatchRequested(u64, WatchRequest),
     /// A slow client has read all buffered responses.
     Drained(u64),
     /// A client's watch stream ended.
-    Left(u64),
+    WatchClosed(u64),
     /// Watch a range for a cache entry: entry ID, key, range end, start revision.
     Follow(u64, Bytes, Bytes, i64),
     /// Stop watching for a cache entry.
     Unfollow(u64),
     /// A client opened a keep-alive stream.
-    Renews(u64, UnboundedSender<Result<LeaseKeepAliveResponse, Status>>),
+    KeepAliveOpened(u64, UnboundedSender<Result<LeaseKeepAliveResponse, Status>>),
     /// A client renews a lease.
     Renew(u64, i64),
     /// A client's keep-alive stream ended.
-    Renewed(u64),
+    KeepAliveClosed(u64),
 }
 
 /// The queue of watch responses for a client.
@@ -111,14 +111,14 @@ impl Outbox {
     }
 }
 
-enum Line<T> {
+enum UpstreamStream<T> {
     Closed,
     /// Waiting for the response headers, which the server sends only with its first message.
     Opening(BoxFuture<'static, Result<Response<Streaming<T>>, Status>>),
     Open(Box<Streaming<T>>),
 }
 
-impl<T> Line<T> {
+impl<T> UpstreamStream<T> {
     /// Returns the next message. Safe to cancel: a pending open stays in `self`.
     async fn next(&mut self) -> Result<T, Status> {
         loop {
@@ -155,14 +155,14 @@ impl<Q> Retry<Q> {
         Self {
             requests: None,
             at: None,
-            pause: FIRST_PAUSE,
+            pause: RETRY_DELAY_MIN,
         }
     }
 
     fn lost(&mut self) {
         self.requests = None;
         self.at = Some(Instant::now() + self.pause);
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        self.pause = (self.pause * 2).min(RETRY_DELAY_MAX);
     }
 
     async fn due(&self) {
@@ -181,14 +181,14 @@ pub(crate) struct Streams {
     coalescer: Coalescer,
     outboxes: BTreeMap<u64, Outbox>,
     followed: std::collections::BTreeSet<u64>,
-    watching: Line<WatchResponse>,
+    watching: UpstreamStream<WatchResponse>,
     watch_again: Retry<WatchRequest>,
     leases: KeepAlives,
     renewers: BTreeMap<u64, UnboundedSender<Result<LeaseKeepAliveResponse, Status>>>,
-    renewing: Line<LeaseKeepAliveResponse>,
+    renewing: UpstreamStream<LeaseKeepAliveResponse>,
     renew_again: Retry<LeaseKeepAliveRequest>,
     /// The values last reported to the metrics.
-    told: (u64, u64, usize, usize),
+    reported: (u64, u64, usize, usize),
 }
 
 impl Streams {
@@ -200,13 +200,13 @@ impl Streams {
             coalescer: Coalescer::default(),
             outboxes: BTreeMap::new(),
             followed: std::collections::BTreeSet::new(),
-            watching: Line::Closed,
+            watching: UpstreamStream::Closed,
             watch_again: Retry::new(),
             leases: KeepAlives::default(),
             renewers: BTreeMap::new(),
-            renewing: Line::Closed,
+            renewing: UpstreamStream::Closed,
             renew_again: Retry::new(),
-            told: (0, 0, 0, 0),
+            reported: (0, 0, 0, 0),
         }
     }
 
@@ -219,18 +219,18 @@ impl Streams {
                     Some(input) => self.input(input),
                     None => return,
                 },
-                // Both are safe to cancel: see `Line::next`.
+                // Both are safe to cancel: see `UpstreamStream::next`.
                 message = self.watching.next() => match message {
                     Ok(response) => {
-                        self.watch_again.pause = FIRST_PAUSE;
-                        self.coalescer.upstream_said(&response);
+                        self.watch_again.pause = RETRY_DELAY_MIN;
+                        self.coalescer.on_upstream_response(&response);
                     }
                     Err(status) => self.watch_lost(&status),
                 },
                 message = self.renewing.next() => match message {
                     Ok(response) => {
-                        self.renew_again.pause = FIRST_PAUSE;
-                        self.leases.upstream_said(&response);
+                        self.renew_again.pause = RETRY_DELAY_MIN;
+                        self.leases.on_upstream_response(&response);
                     }
                     Err(status) => self.renew_lost(&status),
                 },
@@ -238,18 +238,18 @@ impl Streams {
                 () = self.watch_again.due() => {
                     self.watch_again.at = None;
                     self.open_watch();
-                    self.coalescer.upstream_came();
+                    self.coalescer.on_upstream_connected();
                 }
                 () = self.renew_again.due() => {
                     self.renew_again.at = None;
                     self.open_renewal();
-                    self.leases.upstream_came();
+                    self.leases.on_upstream_connected();
                 }
             }
             self.perform();
             self.count();
-            let nobody = self.outboxes.is_empty() && self.renewers.is_empty();
-            if nobody && self.followed.is_empty() && self.proxy.retire(&self.identity, &inbox) {
+            let no_clients = self.outboxes.is_empty() && self.renewers.is_empty();
+            if no_clients && self.followed.is_empty() && self.proxy.retire(&self.identity, &inbox) {
                 return;
             }
         }
@@ -257,12 +257,14 @@ impl Streams {
 
     fn input(&mut self, input: Input) {
         match input {
-            Input::Watches(client, outbox) => {
+            Input::WatchOpened(client, outbox) => {
                 self.outboxes.insert(client, outbox);
             }
-            Input::Said(client, request) => self.coalescer.client_said(client, request),
+            Input::WatchRequested(client, request) => {
+                self.coalescer.on_client_request(client, request);
+            }
             Input::Drained(client) => self.coalescer.client_is_fast(client),
-            Input::Left(client) => {
+            Input::WatchClosed(client) => {
                 self.outboxes.remove(&client);
                 self.coalescer.client_left(client);
             }
@@ -277,14 +279,14 @@ impl Streams {
                 };
                 let request_union = Some(RequestUnion::CreateRequest(create));
                 self.coalescer
-                    .client_said(CACHE, WatchRequest { request_union });
+                    .on_client_request(CACHE, WatchRequest { request_union });
             }
             Input::Unfollow(number) => self.unfollow(number),
-            Input::Renews(client, outbox) => {
+            Input::KeepAliveOpened(client, outbox) => {
                 self.renewers.insert(client, outbox);
             }
-            Input::Renew(client, lease) => self.leases.client_said(client, lease),
-            Input::Renewed(client) => {
+            Input::Renew(client, lease) => self.leases.on_client_request(client, lease),
+            Input::KeepAliveClosed(client) => {
                 self.renewers.remove(&client);
                 self.leases.client_left(client);
             }
@@ -297,7 +299,7 @@ impl Streams {
             let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id });
             let request_union = Some(cancel);
             self.coalescer
-                .client_said(CACHE, WatchRequest { request_union });
+                .on_client_request(CACHE, WatchRequest { request_union });
         }
     }
 
@@ -311,7 +313,7 @@ impl Streams {
             for effect in effects {
                 match effect {
                     watch::Effect::Upstream(request) => self.ask_watch(request),
-                    watch::Effect::Client(CACHE, response) => self.cache_told(&response),
+                    watch::Effect::Client(CACHE, response) => self.on_cache_response(&response),
                     watch::Effect::Client(client, response) => {
                         self.proxy.counters.events(response.events.len());
                         let outbox = self.outboxes.get(&client);
@@ -334,11 +336,11 @@ impl Streams {
             }
         }
         if self.coalescer.is_idle() {
-            self.watching = Line::Closed;
+            self.watching = UpstreamStream::Closed;
             self.watch_again = Retry::new();
         }
         if self.leases.is_idle() && self.renewers.is_empty() {
-            self.renewing = Line::Closed;
+            self.renewing = UpstreamStream::Closed;
             self.renew_again = Retry::new();
         }
     }
@@ -371,30 +373,32 @@ impl Streams {
     fn open_watch(&mut self) {
         let (sender, receiver) = unbounded_channel();
         let request = self.request(receiver);
-        let mut client = WatchClient::new(Calls(Arc::clone(&self.proxy.pool)))
+        let mut client = WatchClient::new(PoolService(Arc::clone(&self.proxy.pool)))
             .max_decoding_message_size(usize::MAX);
         self.watch_again.requests = Some(sender);
-        self.watching = Line::Opening(Box::pin(async move { client.watch(request).await }));
+        self.watching =
+            UpstreamStream::Opening(Box::pin(async move { client.watch(request).await }));
     }
 
     fn open_renewal(&mut self) {
         let (sender, receiver) = unbounded_channel();
         let request = self.request(receiver);
-        let mut client = LeaseClient::new(Calls(Arc::clone(&self.proxy.pool)));
+        let mut client = LeaseClient::new(PoolService(Arc::clone(&self.proxy.pool)));
         self.renew_again.requests = Some(sender);
-        self.renewing = Line::Opening(Box::pin(
-            async move { client.lease_keep_alive(request).await },
-        ));
+        self.renewing =
+            UpstreamStream::Opening(Box::pin(
+                async move { client.lease_keep_alive(request).await },
+            ));
     }
 
     fn watch_lost(&mut self, status: &Status) {
         // Invalidate the cache entries, because changes may be missed from now on.
         for number in std::mem::take(&mut self.followed) {
-            self.proxy.with_cache(|cache| cache.drop_number(number));
+            self.proxy.with_cache(|cache| cache.invalidate(number));
         }
         self.coalescer.client_left(CACHE);
-        self.coalescer.upstream_lost();
-        if self.is_for_good(status) {
+        self.coalescer.on_upstream_lost();
+        if self.is_permanent(status) {
             for (client, outbox) in std::mem::take(&mut self.outboxes) {
                 let _ = outbox.sender.send(Err(status.clone()));
                 self.coalescer.client_left(client);
@@ -407,7 +411,7 @@ impl Streams {
     }
 
     fn renew_lost(&mut self, status: &Status) {
-        if self.is_for_good(status) {
+        if self.is_permanent(status) {
             for (client, outbox) in std::mem::take(&mut self.renewers) {
                 let _ = outbox.send(Err(status.clone()));
                 self.leases.client_left(client);
@@ -420,7 +424,7 @@ impl Streams {
     }
 
     /// Whether the error must go to the clients: a retry would fail too, or they required a leader.
-    fn is_for_good(&self, status: &Status) -> bool {
+    fn is_permanent(&self, status: &Status) -> bool {
         match status.code() {
             Code::Unavailable => {
                 self.metadata.contains_key("hasleader") && status.message().contains("no leader")
@@ -434,17 +438,17 @@ impl Streams {
         }
     }
 
-    fn cache_told(&mut self, response: &WatchResponse) {
+    fn on_cache_response(&mut self, response: &WatchResponse) {
         let Ok(number) = u64::try_from(response.watch_id) else {
             return;
         };
         if response.created && !response.canceled {
-            self.proxy.with_cache(|cache| cache.vouch(number));
+            self.proxy.with_cache(|cache| cache.mark_watched(number));
         } else if response.canceled {
             self.followed.remove(&number);
-            self.proxy.with_cache(|cache| cache.drop_number(number));
+            self.proxy.with_cache(|cache| cache.invalidate(number));
         } else if !response.events.is_empty() {
-            self.proxy.with_cache(|cache| cache.drop_number(number));
+            self.proxy.with_cache(|cache| cache.invalidate(number));
             self.unfollow(number);
         }
     }
@@ -455,20 +459,20 @@ impl Streams {
             self.coalescer.coalesced(),
             self.leases.coalesced(),
             self.coalescer.feeds(),
-            self.coalescer.riders() - self.followed.len().min(self.coalescer.riders()),
+            self.coalescer.watchers() - self.followed.len().min(self.coalescer.watchers()),
         );
-        if now != self.told {
-            self.proxy.counters.moved(self.told, now);
-            self.told = now;
+        if now != self.reported {
+            self.proxy.counters.moved(self.reported, now);
+            self.reported = now;
         }
     }
 }
 
 impl Drop for Streams {
     fn drop(&mut self) {
-        let (coalesced, renewals, ..) = self.told;
+        let (coalesced, renewals, ..) = self.reported;
         self.proxy
             .counters
-            .moved(self.told, (coalesced, renewals, 0, 0));
+            .moved(self.reported, (coalesced, renewals, 0, 0));
     }
 }

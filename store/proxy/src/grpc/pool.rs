@@ -20,13 +20,13 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::gateway::choice::{Candidate, Endpoints};
-use crate::upstream::{self, Trust, UpstreamError};
+use crate::upstream::{self, UpstreamError, UpstreamTls};
 
 /// The same as in the store: large enough for a request of the default maximum size.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// Maximum backoff for an unreachable member. Short, because clients are waiting.
-const REST_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Timeout of a member list request.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A gRPC status code, as it appears in the header.
@@ -41,7 +41,7 @@ struct Connection {
 
 /// All members and the connection to one of them.
 pub(crate) struct Pool {
-    trust: Trust,
+    trust: UpstreamTls,
     config: Option<Arc<ClientConfig>>,
     endpoints: Mutex<Endpoints>,
     current: tokio::sync::Mutex<Option<Connection>>,
@@ -52,7 +52,7 @@ pub(crate) struct Pool {
 
 impl Pool {
     pub(crate) fn new(
-        trust: Trust,
+        trust: UpstreamTls,
         candidates: Vec<Candidate>,
         keep_alive: (Duration, Duration),
     ) -> Result<Self, UpstreamError> {
@@ -68,7 +68,7 @@ impl Pool {
         Ok(Self {
             trust,
             config,
-            endpoints: Mutex::new(Endpoints::new(candidates, REST_MAX)),
+            endpoints: Mutex::new(Endpoints::new(candidates, BACKOFF_MAX)),
             current: tokio::sync::Mutex::new(None),
             keep_alive,
             began: Instant::now(),
@@ -90,7 +90,7 @@ impl Pool {
         let request = MemberListRequest {
             linearizable: false,
         };
-        let mut client = ClusterClient::new(Calls(Arc::clone(self)));
+        let mut client = ClusterClient::new(PoolService(Arc::clone(self)));
         // Safe to cancel: it only reads.
         let list = tokio::time::timeout(LIST_TIMEOUT, client.member_list(request)).await;
         let list = list.map_err(|_| "member list request timed out".to_owned())?;
@@ -189,19 +189,19 @@ impl Pool {
         let response = match sent.await {
             Ok(response) => response,
             Err(error) => {
-                self.distrust(&connection.url).await;
+                self.mark_failed(&connection.url).await;
                 return Err(Status::unavailable(format!("{}: {error}", connection.url)));
             }
         };
         let status = response.headers().get(Status::GRPC_STATUS);
         if status.is_some_and(|status| status.as_bytes() == UNAVAILABLE) {
-            self.distrust(&connection.url).await;
+            self.mark_failed(&connection.url).await;
         }
         Ok(response.map(Body::new))
     }
 
     /// Marks a member as failed, so that new calls go elsewhere. Calls in flight continue.
-    async fn distrust(&self, url: &str) {
+    async fn mark_failed(&self, url: &str) {
         self.with(|all| all.failed(url, self.began.elapsed()));
         let mut current = self.current.lock().await;
         if current
@@ -215,9 +215,9 @@ impl Pool {
 
 /// Adapts the pool for tonic's generated clients.
 #[derive(Clone)]
-pub(crate) struct Calls(pub(crate) Arc<Pool>);
+pub(crate) struct PoolService(pub(crate) Arc<Pool>);
 
-impl tower::Service<Request<Body>> for Calls {
+impl tower::Service<Request<Body>> for PoolService {
     type Response = Response<Body>;
     type Error = Status;
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Status>> + Send>>;

@@ -25,10 +25,10 @@ use tonic_prost::ProstCodec;
 
 use super::counters::Counters;
 use super::frames::{self, Mapped};
-use super::identity::{self, Identity, Input, Outbox, SHOWN, Streams};
-use super::pool::{Calls, Pool};
-use super::register::{self, Register};
-use crate::cache::{Cache, Question};
+use super::identity::{self, IDENTITY_HEADERS, Identity, Input, Outbox, Streams};
+use super::pool::{Pool, PoolService};
+use super::register::{self, ProxyRegistry};
+use crate::cache::{Cache, CacheKey};
 use crate::namespace::{Damaged, Namespace};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -48,22 +48,22 @@ pub(crate) enum Advertised {
     /// Only this proxy, with the given URL.
     This(String),
     /// All registered proxies.
-    All(Register),
+    All(ProxyRegistry),
 }
 
 impl Advertised {
     /// Keeps this proxy registered, if configured. Never completes.
-    pub(crate) async fn stay(&self) {
+    pub(crate) async fn keep_registered(&self) {
         match self {
-            Self::All(register) => register.stay().await,
+            Self::All(register) => register.keep_registered().await,
             Self::Members | Self::This(_) => std::future::pending().await,
         }
     }
 
     /// Deregisters this proxy.
-    pub(crate) async fn leave(&self) {
+    pub(crate) async fn deregister(&self) {
         if let Self::All(register) = self {
-            register.leave().await;
+            register.deregister().await;
         }
     }
 }
@@ -107,7 +107,7 @@ impl Proxy {
     }
 
     /// Sends an input to an identity's task, starting the task if necessary.
-    fn tell(
+    fn send_input(
         self: &Arc<Self>,
         identity: &Identity,
         headers: &HeaderMap,
@@ -119,7 +119,7 @@ impl Proxy {
             .unwrap_or_else(PoisonError::into_inner);
         let sender = identities.entry(identity.clone()).or_insert_with(|| {
             let mut shown = HeaderMap::new();
-            for name in SHOWN {
+            for name in IDENTITY_HEADERS {
                 for value in headers.get_all(name) {
                     shown.append(name, value.clone());
                 }
@@ -206,15 +206,15 @@ impl Proxy {
         if !asked.serializable || asked.revision > 0 || asked.key.is_empty() {
             return Ok(self.outside(RANGE, self.pool.send(request).await?));
         }
-        let question = Question {
+        let cache_key = CacheKey {
             identity: identity::identity(request.headers()),
             request: message,
         };
         let now = self.began.elapsed();
-        if let Some(answer) = self.with_cache(|cache| cache.get(now, &question)) {
+        if let Some(answer) = self.with_cache(|cache| cache.get(now, &cache_key)) {
             return Ok(frames::answer(answer));
         }
-        let when = (now, self.with_cache(|cache| cache.asked()));
+        let when = (now, self.with_cache(|cache| cache.write_count()));
         let headers = request.headers().clone();
         let response = self.pool.send(request).await?;
         let (parts, body) = self.outside(RANGE, response).into_parts();
@@ -237,7 +237,7 @@ impl Proxy {
             && let Some(header) = answer.header
         {
             let about = (when, &asked);
-            self.keep(&headers, question, about, frame.clone(), header.revision);
+            self.keep(&headers, cache_key, about, frame.clone(), header.revision);
         }
         Ok(frames::answer(frame))
     }
@@ -246,17 +246,17 @@ impl Proxy {
     fn keep(
         self: &Arc<Self>,
         headers: &HeaderMap,
-        question: Question,
+        cache_key: CacheKey,
         (when, asked): ((Duration, u64), &RangeRequest),
         frame: Bytes,
         revision: i64,
     ) {
-        let who = question.identity.clone();
+        let who = cache_key.identity.clone();
         let range = (asked.key.clone(), asked.range_end.clone());
-        let (kept, gone) = self.with_cache(|cache| cache.keep(when, question, range, frame));
+        let (kept, gone) = self.with_cache(|cache| cache.keep(when, cache_key, range, frame));
         if let Some(number) = kept {
             let (key, end) = (asked.key.clone(), asked.range_end.clone());
-            self.tell(&who, headers, Input::Follow(number, key, end, revision + 1));
+            self.send_input(&who, headers, Input::Follow(number, key, end, revision + 1));
         }
         self.unfollow(&gone);
     }
@@ -345,9 +345,9 @@ impl Proxy {
         let client = self.next_client.fetch_add(1, Relaxed);
         let who = identity::identity(headers);
         let (outbox, responses) = Outbox::new();
-        let sender = self.tell(&who, headers, Input::Watches(client, outbox.clone()));
-        let stay = Stay(sender.clone(), Some(Input::Left(client)));
-        let (namespace, saying) = (self.namespace.clone(), sender.clone());
+        let sender = self.send_input(&who, headers, Input::WatchOpened(client, outbox.clone()));
+        let stay = DisconnectGuard(sender.clone(), Some(Input::WatchClosed(client)));
+        let (namespace, inputs) = (self.namespace.clone(), sender.clone());
         tokio::spawn(async move {
             // The end of the requests does not end the watch. The client leaves when its response stream is dropped.
             while let Ok(Some(mut request)) = requests.message().await {
@@ -359,7 +359,7 @@ impl Proxy {
                     }
                     namespace.range(&mut create.key, &mut create.range_end);
                 }
-                if saying.send(Input::Said(client, request)).is_err() {
+                if inputs.send(Input::WatchRequested(client, request)).is_err() {
                     return;
                 }
             }
@@ -407,11 +407,11 @@ impl Proxy {
         let client = self.next_client.fetch_add(1, Relaxed);
         let who = identity::identity(headers);
         let (sender, responses) = unbounded_channel();
-        let saying = self.tell(&who, headers, Input::Renews(client, sender));
-        let stay = Stay(saying.clone(), Some(Input::Renewed(client)));
+        let inputs = self.send_input(&who, headers, Input::KeepAliveOpened(client, sender));
+        let stay = DisconnectGuard(inputs.clone(), Some(Input::KeepAliveClosed(client)));
         tokio::spawn(async move {
             while let Ok(Some(request)) = requests.message().await {
-                if saying.send(Input::Renew(client, request.id)).is_err() {
+                if inputs.send(Input::Renew(client, request.id)).is_err() {
                     return;
                 }
             }
@@ -424,7 +424,7 @@ impl Proxy {
 
     /// Checks that a linearizable read succeeds.
     pub(crate) async fn health(&self) -> Result<(), String> {
-        let mut client = KvClient::new(Calls(Arc::clone(&self.pool)));
+        let mut client = KvClient::new(PoolService(Arc::clone(&self.pool)));
         let request = RangeRequest {
             key: "health".into(),
             ..RangeRequest::default()
@@ -442,9 +442,9 @@ impl Proxy {
 }
 
 /// Reports that a client has left when its response stream is dropped.
-struct Stay(UnboundedSender<Input>, Option<Input>);
+struct DisconnectGuard(UnboundedSender<Input>, Option<Input>);
 
-impl Drop for Stay {
+impl Drop for DisconnectGuard {
     fn drop(&mut self) {
         if let Some(left) = self.1.take() {
             let _ = self.0.send(left);

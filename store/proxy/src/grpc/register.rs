@@ -18,16 +18,16 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::IntervalStream;
 use tonic::Status;
 
-use super::pool::{Calls, Pool};
+use super::pool::{Pool, PoolService};
 
 /// Short, because a client's `MemberList` call waits for the request.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between registration attempts, as in etcd.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Renewals per TTL.
 const RENEWALS: u32 = 3;
 
-pub(crate) struct Register {
+pub(crate) struct ProxyRegistry {
     pool: Arc<Pool>,
     /// Ends with a slash.
     prefix: String,
@@ -38,7 +38,7 @@ pub(crate) struct Register {
     lease: AtomicI64,
 }
 
-impl Register {
+impl ProxyRegistry {
     pub(crate) fn new(pool: Arc<Pool>, prefix: &str, ttl_seconds: u32, url: &str) -> Self {
         Self {
             pool,
@@ -60,9 +60,9 @@ impl Register {
             range_end: end.into(),
             ..RangeRequest::default()
         };
-        let mut client = KvClient::new(Calls(Arc::clone(&self.pool)));
+        let mut client = KvClient::new(PoolService(Arc::clone(&self.pool)));
         // Safe to cancel: it only reads.
-        let listed = match tokio::time::timeout(PATIENCE, client.range(request)).await {
+        let listed = match tokio::time::timeout(REQUEST_TIMEOUT, client.range(request)).await {
             Ok(Ok(response)) => {
                 let pairs = response.into_inner().kvs;
                 pairs.iter().filter_map(entry).collect()
@@ -80,17 +80,17 @@ impl Register {
     }
 
     /// Keeps this proxy registered. Never completes.
-    pub(crate) async fn stay(&self) {
+    pub(crate) async fn keep_registered(&self) {
         loop {
-            let Err(status) = self.stand().await;
+            let Err(status) = self.register_once().await;
             tracing::warn!(%status, "proxy registration failed or was lost; retrying");
             tokio::time::sleep(PAUSE).await;
         }
     }
 
     /// Registers and renews the lease until an error occurs.
-    async fn stand(&self) -> Result<Infallible, Status> {
-        let mut leases = LeaseClient::new(Calls(Arc::clone(&self.pool)));
+    async fn register_once(&self) -> Result<Infallible, Status> {
+        let mut leases = LeaseClient::new(PoolService(Arc::clone(&self.pool)));
         let granted = leases.lease_grant(LeaseGrantRequest {
             ttl: self.ttl_seconds.into(),
             id: 0,
@@ -104,7 +104,7 @@ impl Register {
             lease: granted.id,
             ..PutRequest::default()
         };
-        KvClient::new(Calls(Arc::clone(&self.pool)))
+        KvClient::new(PoolService(Arc::clone(&self.pool)))
             .put(put)
             .await?;
         tracing::info!(url, prefix = self.prefix, "registered this proxy");
@@ -125,13 +125,13 @@ impl Register {
     }
 
     /// Deregisters by revoking the lease.
-    pub(crate) async fn leave(&self) {
+    pub(crate) async fn deregister(&self) {
         let id = self.lease.swap(0, Relaxed);
         if id != 0 {
-            let mut leases = LeaseClient::new(Calls(Arc::clone(&self.pool)));
+            let mut leases = LeaseClient::new(PoolService(Arc::clone(&self.pool)));
             let revoked = leases.lease_revoke(LeaseRevokeRequest { id });
             // If this fails, the lease expires after its TTL.
-            let _ = tokio::time::timeout(PATIENCE, revoked).await;
+            let _ = tokio::time::timeout(REQUEST_TIMEOUT, revoked).await;
         }
     }
 }

@@ -9,8 +9,8 @@ use diagnostics::chain;
 use store_transport::tls::certificate::Certificate;
 use store_transport::tls::{CertificateFiles, Keeper, OwnCertificate, Policy, Settings, TlsError};
 
-use crate::outcome::{Outcome, go_duration};
-use crate::upstream::{Trust, UpstreamArgs};
+use crate::outcome::{StartError, go_duration};
+use crate::upstream::{UpstreamArgs, UpstreamTls};
 
 /// 2 MiB: the store's default request limit plus gRPC overhead.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
@@ -136,7 +136,7 @@ fn pair(certificate: Option<&PathBuf>, key: Option<&PathBuf>) -> Option<Certific
 
 impl Start {
     /// Returns the registry prefix and TTL, if registration is configured.
-    pub(super) fn register(&self) -> Result<Option<(String, u32)>, Outcome> {
+    pub(super) fn register(&self) -> Result<Option<(String, u32)>, StartError> {
         match (self.resolver_prefix.is_empty(), self.resolver_ttl) {
             (true, 0) => Ok(None),
             (false, 1..) => Ok(Some((
@@ -144,22 +144,21 @@ impl Start {
                 format!("{}{}", self.namespace, self.resolver_prefix),
                 self.resolver_ttl,
             ))),
-            _ => Err(
-                Outcome::failed("--resolver-prefix and --resolver-ttl must be used together").hint(
-                    "set both, as in --resolver-prefix=proxies --resolver-ttl=60, or neither",
-                ),
-            ),
+            _ => Err(StartError::failed(
+                "--resolver-prefix and --resolver-ttl must be used together",
+            )
+            .hint("set both, as in --resolver-prefix=proxies --resolver-ttl=60, or neither")),
         }
     }
 
     /// Returns the TLS settings for members. Like etcd, rejects a certificate with a common name: a store with
     /// certificate authentication would treat every client of the proxy as that user, without a login.
-    pub(super) fn trust(&self) -> Result<Trust, Outcome> {
+    pub(super) fn trust(&self) -> Result<UpstreamTls, StartError> {
         let certificate = pair(self.cert.as_ref(), self.key.as_ref());
         if let Some(files) = &certificate {
             let path = &files.certificate;
             let shown = Certificate::of_file(path).map_err(|error| {
-                Outcome::failed(format!("failed to {error}")).hint(error.hint())
+                StartError::failed(format!("failed to {error}")).hint(error.hint())
             })?;
             let name = shown.first().map_or("", |first| &first.common_name);
             if !name.is_empty() {
@@ -167,21 +166,21 @@ impl Start {
                     "--cert: cert has non empty Common Name ({name}): {}",
                     path.display()
                 );
-                return Err(Outcome::failed(line).hint(
+                return Err(StartError::failed(line).hint(
                     "every client of the proxy would act as that user: issue the proxy a certificate without a \
                      common name",
                 ));
             }
         }
-        Ok(Trust {
+        Ok(UpstreamTls {
             authorities: self.cacert.clone(),
             certificate,
-            anybody: self.insecure_skip_tls_verify,
+            skip_verify: self.insecure_skip_tls_verify,
         })
     }
 
     /// Loads the server certificates, if client connections use TLS.
-    pub(super) fn keeper(&self) -> Result<Option<Arc<Keeper>>, Outcome> {
+    pub(super) fn keeper(&self) -> Result<Option<Arc<Keeper>>, StartError> {
         let given = pair(self.cert_file.as_ref(), self.key_file.as_ref());
         let own = (self.auto_tls && given.is_none()).then(|| OwnCertificate {
             folder: self.data_dir.join("fixtures").join("proxy"),
@@ -195,7 +194,7 @@ impl Start {
         let lowest = &self.tls_min_version;
         let policy = Policy::new(lowest, &self.tls_max_version, &self.listen_cipher_suites);
         let policy =
-            policy.map_err(|error| Outcome::failed(error.to_string()).hint(error.hint()))?;
+            policy.map_err(|error| StartError::failed(error.to_string()).hint(error.hint()))?;
         let settings = Settings {
             own: Some(files),
             authorities: self.trusted_ca_file.clone(),
@@ -204,7 +203,7 @@ impl Start {
             ..Settings::default()
         };
         let failed = |error: TlsError| {
-            Outcome::failed(format!("failed to {}", chain(&error))).hint(error.hint())
+            StartError::failed(format!("failed to {}", chain(&error))).hint(error.hint())
         };
         Keeper::new("client", settings, own)
             .map(Some)

@@ -79,7 +79,7 @@ impl World {
     fn ask(&mut self, client: Client, request: RequestUnion) {
         let request_union = Some(request);
         self.coalescer
-            .client_said(client, WatchRequest { request_union });
+            .on_client_request(client, WatchRequest { request_union });
         self.settle();
     }
 
@@ -186,7 +186,7 @@ impl World {
 
     fn deliver(&mut self) {
         if let Some(answer) = self.answers.pop_front() {
-            self.coalescer.upstream_said(&answer);
+            self.coalescer.on_upstream_response(&answer);
             self.settle();
         }
     }
@@ -195,8 +195,8 @@ impl World {
         self.requests.clear();
         self.answers.clear();
         self.upstream.clear();
-        self.coalescer.upstream_lost();
-        self.coalescer.upstream_came();
+        self.coalescer.on_upstream_lost();
+        self.coalescer.on_upstream_connected();
         self.settle();
     }
 
@@ -248,7 +248,7 @@ fn a_hundred_watchers_are_one_upstream() {
     }
     world.rest();
     assert_eq!(
-        (world.coalescer.feeds(), world.coalescer.riders()),
+        (world.coalescer.feeds(), world.coalescer.watchers()),
         (1, 100)
     );
     assert_eq!(world.upstream.len(), 1);
@@ -372,7 +372,7 @@ fn a_refusal_and_a_compaction_reach_those_they_concern() {
     world.rest();
     let ended = world.of(3, 0)[1];
     assert_eq!((ended.canceled, ended.compact_revision), (true, 4));
-    assert_eq!(world.coalescer.riders(), 1);
+    assert_eq!(world.coalescer.watchers(), 1);
 }
 
 #[test]

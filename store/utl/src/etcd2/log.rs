@@ -14,7 +14,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::damaged;
-use super::message::{Entry, LogSnapshot, Record};
+use super::message::{LogSnapshot, RaftEntry, Record};
 use crate::failure::Failure;
 
 const LENGTH_BYTES: usize = 8;
@@ -34,7 +34,7 @@ mod kind {
 #[derive(Debug, Default)]
 pub(super) struct Log {
     /// Consecutive entries.
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<RaftEntry>,
     /// The log ends in a partial record.
     pub(super) torn: bool,
 }
@@ -109,7 +109,7 @@ fn files(dir: &Path, index: u64) -> Result<Vec<PathBuf>, Failure> {
 fn take(log: &mut Log, record: Record, (index, term): (u64, u64)) -> Result<(), String> {
     match record.kind {
         kind::ENTRY => {
-            let entry = Entry::decode(record.data).map_err(|_| "expected an entry")?;
+            let entry = RaftEntry::decode(record.data).map_err(|_| "expected an entry")?;
             let Some(place) = entry.index.checked_sub(index + 1) else {
                 return Ok(());
             };

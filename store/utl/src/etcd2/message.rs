@@ -26,7 +26,7 @@ pub(super) struct LogSnapshot {
 
 /// `raftpb.Entry`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Entry {
+pub(super) struct RaftEntry {
     #[prost(int32, tag = "1")]
     pub(super) kind: i32,
     #[prost(uint64, tag = "3")]
@@ -45,7 +45,7 @@ pub(super) enum EntryKind {
     Other,
 }
 
-impl Entry {
+impl RaftEntry {
     pub(super) const fn kind(&self) -> EntryKind {
         match self.kind {
             0 => EntryKind::Normal,
@@ -152,7 +152,7 @@ pub(super) enum Proposal {
     /// A v2 request.
     Request(Box<Request>),
     /// A v3 request.
-    Foreign,
+    V3,
 }
 
 impl Proposal {
@@ -164,7 +164,7 @@ impl Proposal {
         }
         match Internal::decode(data.clone()) {
             Ok(Internal { v2: Some(request) }) => Some(Self::Request(Box::new(request))),
-            Ok(_) => Some(Self::Foreign),
+            Ok(_) => Some(Self::V3),
             Err(_) => {
                 let request = Request::decode(data.clone()).ok()?;
                 Some(Self::Request(Box::new(request)))

@@ -23,7 +23,7 @@ pub(super) struct Start {
 /// digits each, so they sort by age.
 pub(super) fn newest(dir: &Path) -> Result<(Start, Vec<String>), Failure> {
     let failed = |cause: io::Error| Failure::of(&format!("read {}", dir.display()), &cause);
-    let mut passed_over = Vec::new();
+    let mut skipped = Vec::new();
     let mut files = Vec::new();
     match fs::read_dir(dir) {
         Ok(found) => {
@@ -44,11 +44,11 @@ pub(super) fn newest(dir: &Path) -> Result<(Start, Vec<String>), Failure> {
     files.sort_unstable();
     for path in files.into_iter().rev() {
         match opened(&path) {
-            Ok(start) => return Ok((start, passed_over)),
-            Err(reason) => passed_over.push(format!("{}: {reason}", path.display())),
+            Ok(start) => return Ok((start, skipped)),
+            Err(reason) => skipped.push(format!("{}: {reason}", path.display())),
         }
     }
-    Ok((Start::default(), passed_over))
+    Ok((Start::default(), skipped))
 }
 
 fn opened(path: &Path) -> Result<Start, String> {

@@ -5,8 +5,8 @@ use std::path::Path;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::message::{Entry, Record, Request, Snapshot, SnapshotFile, SnapshotMetadata};
-use super::{Content, Found, read};
+use super::message::{RaftEntry, Record, Request, Snapshot, SnapshotFile, SnapshotMetadata};
+use super::{Content, V2Data, read};
 
 const ENTRY: i64 = 2;
 
@@ -23,7 +23,7 @@ fn put(path: &str, value: &str) -> Request {
 fn log(first: u64, requests: &[Request]) -> Vec<u8> {
     let (mut out, mut crc) = (Vec::new(), 0);
     for (index, request) in (first..).zip(requests) {
-        let data = Entry {
+        let data = RaftEntry {
             kind: 0,
             index,
             data: request.encode_to_vec().into(),
@@ -104,7 +104,7 @@ fn written(folder: &Path, log: &[u8], snapshot: Option<&[u8]>) {
     }
 }
 
-fn value(found: &Found, path: &str) -> Option<String> {
+fn value(found: &V2Data, path: &str) -> Option<String> {
     match &found.tree.get(path)?.content {
         Content::File(value) => Some(String::from_utf8(value.to_vec()).unwrap()),
         Content::Dir(_) => None,
@@ -124,7 +124,7 @@ fn a_log_is_done_again_behind_its_snapshot() {
     let swapped = found.tree.get("/1/k").unwrap();
     assert_eq!((swapped.created, swapped.modified), (3, 7));
     // A swap without a time to live takes away the one there was.
-    assert_eq!(swapped.ends, None);
+    assert_eq!(swapped.expiry, None);
     // Without the snapshot the log begins too late.
     let folder = tempfile::tempdir().unwrap();
     written(folder.path(), &log(10, &requests()), None);

@@ -11,7 +11,7 @@ use time::format_description::well_known::Rfc3339;
 use super::message::{Method, Request};
 
 /// 2000-01-01 in nanoseconds since 1970. An earlier expiry time means "never".
-const MOMENT_MIN: i128 = 946_684_800_000_000_000;
+const EXPIRY_NANOS_MIN: i128 = 946_684_800_000_000_000;
 
 /// A file or a directory.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) struct Node {
     pub(crate) created: u64,
     pub(crate) modified: u64,
     /// Expiry time in nanoseconds since 1970.
-    pub(crate) ends: Option<i128>,
+    pub(crate) expiry: Option<i128>,
     pub(crate) content: Content,
 }
 
@@ -44,11 +44,11 @@ type Names = Vec<Vec<u8>>;
 struct Refused;
 
 impl Node {
-    fn dir(index: u64, ends: Option<i128>) -> Self {
+    fn dir(index: u64, expiry: Option<i128>) -> Self {
         Self {
             created: index,
             modified: index,
-            ends,
+            expiry,
             content: Content::Dir(BTreeMap::new()),
         }
     }
@@ -111,11 +111,12 @@ impl Tree {
 
     fn node(&mut self, saved: &Value, names: &mut Names) -> Result<Node, &'static str> {
         let number = |name: &str| saved[name].as_u64().ok_or("the indexes of a node");
-        let ends = saved["ExpireTime"]
+        let expiry = saved["ExpireTime"]
             .as_str()
             .ok_or("the expiry time of a node")?;
-        let ends = OffsetDateTime::parse(ends, &Rfc3339).map_err(|_| "a timestamp")?;
-        let ends = Some(ends.unix_timestamp_nanos()).filter(|ends| *ends >= MOMENT_MIN);
+        let expiry = OffsetDateTime::parse(expiry, &Rfc3339).map_err(|_| "a timestamp")?;
+        let expiry =
+            Some(expiry.unix_timestamp_nanos()).filter(|expiry| *expiry >= EXPIRY_NANOS_MIN);
         let content = match &saved["Children"] {
             Value::Object(children) => {
                 let mut nodes = BTreeMap::new();
@@ -132,13 +133,13 @@ impl Tree {
             }
             _ => return Err("the children of a directory"),
         };
-        if let Some(ends) = ends {
-            self.ending.insert((ends, names.clone()));
+        if let Some(expiry) = expiry {
+            self.ending.insert((expiry, names.clone()));
         }
         Ok(Node {
             created: number("CreatedIndex")?,
             modified: number("ModifiedIndex")?,
-            ends,
+            expiry,
             content,
         })
     }
@@ -189,7 +190,7 @@ impl Tree {
         let _ = match (method, request.prev_exist) {
             (Method::Get, _) => Ok(()),
             (Method::Sync, _) => {
-                self.end_until(i128::from(request.time));
+                self.expire_until(i128::from(request.time));
                 Ok(())
             }
             (Method::Post, _) => {
@@ -210,7 +211,7 @@ impl Tree {
     fn create(&mut self, path: Names, request: &Request, replace: bool) -> Result<(), Refused> {
         changeable(&path)?;
         let next = self.index + 1;
-        let ends = ends(request).filter(|ends| *ends >= MOMENT_MIN);
+        let expiry = expiry(request).filter(|expiry| *expiry >= EXPIRY_NANOS_MIN);
         let Some((name, above)) = path.split_last() else {
             return Err(Refused);
         };
@@ -226,21 +227,21 @@ impl Tree {
             return Err(Refused);
         };
         let node = if request.dir {
-            Node::dir(next, ends)
+            Node::dir(next, expiry)
         } else {
             Node {
                 content: Content::File(request.value.clone()),
-                ..Node::dir(next, ends)
+                ..Node::dir(next, expiry)
             }
         };
         let before = match children.get(name) {
             Some(before) if !replace || before.is_dir() => return Err(Refused),
-            Some(before) => before.ends,
+            Some(before) => before.expiry,
             None => None,
         };
         children.insert(name.clone(), node);
         self.index = next;
-        self.note_end(path, before, ends);
+        self.update_expiry(path, before, expiry);
         Ok(())
     }
 
@@ -278,10 +279,10 @@ impl Tree {
                 node.modified = next;
             }
         }
-        let (before, after) = (node.ends, ends(request));
-        node.ends = after;
+        let (before, after) = (node.expiry, expiry(request));
+        node.expiry = after;
         self.index = next;
-        self.note_end(path, before, after);
+        self.update_expiry(path, before, after);
         Ok(())
     }
 
@@ -329,22 +330,22 @@ impl Tree {
             return;
         };
         if let Some(node) = children.remove(name) {
-            self.forget_ends(&node, &mut path.to_vec());
+            self.remove_expiries(&node, &mut path.to_vec());
         }
     }
 
-    fn forget_ends(&mut self, node: &Node, path: &mut Names) {
-        if let Some(ends) = node.ends {
-            self.ending.remove(&(ends, path.clone()));
+    fn remove_expiries(&mut self, node: &Node, path: &mut Names) {
+        if let Some(expiry) = node.expiry {
+            self.ending.remove(&(expiry, path.clone()));
         }
         for (name, child) in node.children() {
             path.push(name.clone());
-            self.forget_ends(child, path);
+            self.remove_expiries(child, path);
             path.pop();
         }
     }
 
-    fn note_end(&mut self, path: Names, before: Option<i128>, after: Option<i128>) {
+    fn update_expiry(&mut self, path: Names, before: Option<i128>, after: Option<i128>) {
         if let Some(before) = before {
             self.ending.remove(&(before, path.clone()));
         }
@@ -354,9 +355,9 @@ impl Tree {
     }
 
     /// Deletes expired nodes with their children. Each expired node advances the index.
-    fn end_until(&mut self, moment: i128) {
-        while let Some((ends, _)) = self.ending.first()
-            && *ends <= moment
+    fn expire_until(&mut self, now: i128) {
+        while let Some((expiry, _)) = self.ending.first()
+            && *expiry <= now
             && let Some((_, path)) = self.ending.pop_first()
         {
             self.index += 1;
@@ -365,7 +366,7 @@ impl Tree {
     }
 }
 
-fn ends(request: &Request) -> Option<i128> {
+fn expiry(request: &Request) -> Option<i128> {
     (request.expiration != 0).then(|| i128::from(request.expiration))
 }
 

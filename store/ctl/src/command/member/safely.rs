@@ -11,14 +11,14 @@ use store_proto::etcdserverpb::{
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::super::in_time;
+use super::super::with_timeout;
 use super::client;
 use crate::connect::to;
 use crate::failure::Failure;
 use crate::flags::Globals;
 
 /// Poll interval: responsive for the user, and little load for the cluster.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Timeout of a status request to the new member. Short, because the request is repeated.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ enum Stage {
 ///
 /// # Errors
 /// The member did not respond for `undo_after` and was removed, or it cannot be promoted for another reason.
-pub(super) async fn see_through(
+pub(super) async fn promote_when_ready(
     globals: &Globals,
     id: u64,
     name: &str,
@@ -51,7 +51,7 @@ pub(super) async fn see_through(
         "Ctrl-C leaves it a learner: then run `member promote {id:x}` or `member remove {id:x}`"
     );
     let mut stage = None;
-    let mut heard = Instant::now();
+    let mut last_contact = Instant::now();
     loop {
         let refused = match promote(globals, id).await {
             Ok(promoted) => return Ok(promoted),
@@ -68,26 +68,26 @@ pub(super) async fn see_through(
             Code::FailedPrecondition if !refused.message().ends_with("in sync with leader") => {
                 Some(Stage::Ready)
             }
-            _ => look(globals, id).await,
+            _ => query_stage(globals, id).await,
         };
         if let Some(now) = now {
             let silent = matches!(now, Stage::Unstarted | Stage::Learning(None));
             if !silent || Some(now) != stage && now != Stage::Unstarted {
-                heard = Instant::now();
+                last_contact = Instant::now();
             }
             if stage != Some(now) {
-                eprintln!("{name} {}", told(now, &refused));
+                eprintln!("{name} {}", describe(now, &refused));
                 stage = Some(now);
             }
         }
-        if heard.elapsed() >= undo_after {
+        if last_contact.elapsed() >= undo_after {
             return Err(undo(globals, id, name, undo_after).await);
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn told(stage: Stage, refused: &Status) -> String {
+fn describe(stage: Stage, refused: &Status) -> String {
     match stage {
         Stage::Unstarted => "has not been started yet".to_owned(),
         Stage::Learning(Some(index)) => {
@@ -116,14 +116,14 @@ async fn promote(globals: &Globals, id: u64) -> Result<MemberPromoteResponse, St
             Ok(MemberPromoteResponse::default())
         }
         Ok(Err(status)) => Err(status),
-        Err(_) => Err(Status::unavailable(crate::connect::LATE)),
+        Err(_) => Err(Status::unavailable(crate::connect::DEADLINE_EXCEEDED)),
     }
 }
 
 /// Returns the member's stage, or `None` if it cannot be determined.
-async fn look(globals: &Globals, id: u64) -> Option<Stage> {
+async fn query_stage(globals: &Globals, id: u64) -> Option<Stage> {
     let request = MemberListRequest { linearizable: true };
-    let list = in_time(globals, client(globals).await.ok()?.member_list(request)).await;
+    let list = with_timeout(globals, client(globals).await.ok()?.member_list(request)).await;
     let member = list
         .ok()?
         .members
@@ -132,11 +132,11 @@ async fn look(globals: &Globals, id: u64) -> Option<Stage> {
     if member.name.is_empty() {
         return Some(Stage::Unstarted);
     }
-    let mut patient = globals.clone();
-    patient.command_timeout = STATUS_TIMEOUT;
+    let mut probe_flags = globals.clone();
+    probe_flags.command_timeout = STATUS_TIMEOUT;
     let status = async {
-        let mut client = MaintenanceClient::new(to(&member.client_ur_ls, &patient).await?);
-        in_time(&patient, client.status(StatusRequest {})).await
+        let mut client = MaintenanceClient::new(to(&member.client_ur_ls, &probe_flags).await?);
+        with_timeout(&probe_flags, client.status(StatusRequest {})).await
     };
     Some(Stage::Learning(
         status.await.ok().map(|status| status.raft_applied_index),
@@ -148,7 +148,7 @@ async fn undo(globals: &Globals, id: u64, name: &str, after: Duration) -> Failur
     let silent = format!("no response from {name} for {} s", after.as_secs());
     let removed = async {
         let request = MemberRemoveRequest { id };
-        in_time(globals, client(globals).await?.member_remove(request)).await
+        with_timeout(globals, client(globals).await?.member_remove(request)).await
     };
     match removed.await {
         Ok(_) => Failure::error(format!("{silent}: member {id:x} was removed again")).hint(
@@ -177,7 +177,7 @@ mod tests {
             (Stage::Learning(None), "do not answer"),
             (Stage::Ready, "unhealthy cluster"),
         ] {
-            assert!(told(stage, &refused).contains(said), "{stage:?}");
+            assert!(describe(stage, &refused).contains(said), "{stage:?}");
         }
     }
 }

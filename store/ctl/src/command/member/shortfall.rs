@@ -3,7 +3,7 @@
 
 use store_proto::etcdserverpb::MemberListRequest;
 
-use super::super::in_time;
+use super::super::with_timeout;
 use super::client;
 use crate::failure::Failure;
 use crate::flags::Globals;
@@ -25,7 +25,7 @@ pub(super) enum Change {
 }
 
 /// Passes a result through. If it is one of the two errors above, adds a hint based on the member list.
-pub(super) async fn explained<T>(
+pub(super) async fn with_quorum_hint<T>(
     asked: Result<T, Failure>,
     globals: &Globals,
     change: Change,
@@ -42,7 +42,7 @@ pub(super) async fn explained<T>(
         let request = MemberListRequest {
             linearizable: false,
         };
-        in_time(globals, client(globals).await?.member_list(request)).await
+        with_timeout(globals, client(globals).await?.member_list(request)).await
     };
     // No hint is possible without the member list.
     let Ok(list) = listed.await else {
@@ -73,10 +73,13 @@ fn hint(members: &[Member], change: Change) -> String {
         .iter()
         .filter(|member| !member.name.is_empty())
         .count();
-    let answering = voters.iter().filter(|member| member.said.is_ok()).count();
+    let answering = voters
+        .iter()
+        .filter(|member| member.reported.is_ok())
+        .count();
     let away: Vec<String> = voters
         .iter()
-        .filter(|member| member.said.is_err())
+        .filter(|member| member.reported.is_err())
         .map(|member| match member.name.as_str() {
             "" => format!("{:x} (never started)", member.id),
             name => format!("{name} ({:x})", member.id),
@@ -94,7 +97,7 @@ fn hint(members: &[Member], change: Change) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::overview::status::Said;
+    use crate::overview::status::MemberStatus;
 
     fn member(id: u64, name: &str, learner: bool, answers: bool) -> Member {
         Member {
@@ -102,8 +105,8 @@ mod tests {
             name: name.to_owned(),
             endpoint: String::new(),
             learner,
-            said: match answers {
-                true => Ok(Said::default()),
+            reported: match answers {
+                true => Ok(MemberStatus::default()),
                 false => Err("away".to_owned()),
             },
         }
@@ -117,7 +120,7 @@ mod tests {
             member(0xc, "", false, false),
             member(0xd, "n4", true, false),
         ];
-        for (members, change, said) in [
+        for (members, change, reported) in [
             (
                 &three[..],
                 Change::Remove(0xa),
@@ -140,7 +143,7 @@ mod tests {
                 "it is the last voter: to dissolve the cluster, stop the member and delete its data folder",
             ),
         ] {
-            assert_eq!(hint(members, change), said, "{change:?}");
+            assert_eq!(hint(members, change), reported, "{change:?}");
         }
     }
 }

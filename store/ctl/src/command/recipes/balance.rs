@@ -4,15 +4,15 @@ use clap::{Args, Subcommand, ValueEnum};
 use registrator_catalog::record::Record;
 use store_recipes::choice;
 use store_recipes::name::Name;
-use store_recipes::table::takers;
+use store_recipes::table::eligible;
 
-use super::service::{Place, shown};
+use super::service::{PrefixArgs, shown};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
-use crate::recipe::instances::{Registry, nobody, place};
-use crate::recipe::link::{Link, Patience};
-use crate::recipe::{as_json, ask, say};
+use crate::recipe::instances::{Registry, no_instance_error, place};
+use crate::recipe::link::{Link, Retry};
+use crate::recipe::{as_json, ops, print_line};
 
 /// Load balancing subcommands.
 #[derive(Debug, Subcommand)]
@@ -28,7 +28,7 @@ pub enum Balance {
 pub struct Table {
     name: String,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
 }
 
 /// `balance pick NAME`
@@ -45,7 +45,7 @@ pub struct Pick {
     #[arg(long, default_value = "/balance")]
     turns: String,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
 }
 
 /// How an instance is chosen.
@@ -69,31 +69,31 @@ impl Balance {
     }
 }
 
-async fn table(name: &str, at: &Place, link: &Link) -> Result<Vec<Record>, Failure> {
-    let takers = takers(Registry::new(&at.prefix).read(link, Some(name)).await?);
-    if takers.is_empty() {
-        return Err(nobody(name));
+async fn table(name: &str, at: &PrefixArgs, link: &Link) -> Result<Vec<Record>, Failure> {
+    let eligible = eligible(Registry::new(&at.prefix).read(link, Some(name)).await?);
+    if eligible.is_empty() {
+        return Err(no_instance_error(name));
     }
-    Ok(takers)
+    Ok(eligible)
 }
 
 impl Table {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let link = Link::open(globals).await?;
-        let takers = table(&self.name, &self.place, &link).await?;
-        let sum: f64 = takers.iter().map(|record| f64::from(record.weight)).sum();
+        let eligible = table(&self.name, &self.place, &link).await?;
+        let sum: f64 = eligible.iter().map(|record| f64::from(record.weight)).sum();
         let share = |record: &Record| f64::from(record.weight) / sum;
         if json {
-            let rows = takers.iter().map(|record| {
+            let rows = eligible.iter().map(|record| {
                 serde_json::json!({
                     "instance": record.instance, "address": place(record),
                     "weight": record.weight, "share": share(record),
                 })
             });
-            return say(serde_json::Value::Array(rows.collect()));
+            return print_line(serde_json::Value::Array(rows.collect()));
         }
-        takers.iter().try_for_each(|record| {
-            say(format_args!(
+        eligible.iter().try_for_each(|record| {
+            print_line(format_args!(
                 "{}\t{}\t{}\t{:.1}%",
                 record.instance,
                 place(record),
@@ -110,18 +110,18 @@ impl Pick {
         let name: Name = self.name.replace('/', "-").parse().map_err(wrong)?;
         let key = format!("{}/{name}", self.turns.trim_end_matches('/'));
         let link = Link::open(globals).await?;
-        let takers = table(&self.name, &self.place, &link).await?;
-        let weights: Vec<u32> = takers.iter().map(|record| record.weight).collect();
+        let eligible = table(&self.name, &self.place, &link).await?;
+        let weights: Vec<u32> = eligible.iter().map(|record| record.weight).collect();
         for _ in 0..self.count {
             let chosen = match self.by {
                 By::Weighted => choice::weighted(rand::random(), &weights),
-                By::RoundRobin => choice::round_robin(turn(&key, &link).await?, takers.len()),
+                By::RoundRobin => choice::round_robin(turn(&key, &link).await?, eligible.len()),
                 By::WeightedRoundRobin => {
                     choice::weighted_round_robin(turn(&key, &link).await?, &weights)
                 }
             };
-            let chosen = chosen.and_then(|at| takers.get(at));
-            shown(chosen.ok_or_else(|| nobody(&self.name))?, json)?;
+            let chosen = chosen.and_then(|at| eligible.get(at));
+            shown(chosen.ok_or_else(|| no_instance_error(&self.name))?, json)?;
         }
         Ok(())
     }
@@ -133,16 +133,16 @@ async fn turn(key: &str, link: &Link) -> Result<u64, Failure> {
     let mut known = (0, 0);
     loop {
         let (turn, changed): (u64, i64) = known;
-        let request = ask::txn(
-            [ask::changed(key, changed)],
-            [ask::put(key, turn.wrapping_add(1).to_string(), 0)],
-            [ask::get_key(key)],
+        let request = ops::txn(
+            [ops::changed(key, changed)],
+            [ops::put(key, turn.wrapping_add(1).to_string(), 0)],
+            [ops::get_key(key)],
         );
-        let answer = link.txn(Patience::Short, request).await?;
+        let answer = link.txn(Retry::Short, request).await?;
         if answer.succeeded {
             return Ok(turn);
         }
-        known = match ask::key_of(&answer, 0) {
+        known = match ops::key_of(&answer, 0) {
             None => (0, 0),
             Some(kv) => {
                 let text = std::str::from_utf8(&kv.value).unwrap_or_default();

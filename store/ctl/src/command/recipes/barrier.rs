@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use store_client::mirror::{Event, KeyRange, Snapshot};
-use store_recipes::barrier::{Entry, entry};
+use store_recipes::barrier::{Admission, admission};
 use store_recipes::name::Name;
 
 use crate::child::{self, Job};
-use crate::command::lock::{Held, expired, lost, take_key, under, under_lease};
+use crate::command::lock::{HeldKey, expired, lost, run_while_held, take_key, under_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
 use crate::recipe::follow::{self, Follow};
-use crate::recipe::link::{Link, Patience};
-use crate::recipe::{TOKEN, as_json, ask, checked_ttl, myself, say};
+use crate::recipe::link::{Link, Retry};
+use crate::recipe::{TOKEN, as_json, client_id, ops, print_line, validate_ttl};
 use crate::session::Session;
 
 /// Barrier subcommands.
@@ -24,18 +24,18 @@ pub enum Barrier {
     /// Hold the barrier while a command runs, or until interrupted
     Hold(Hold),
     /// Set the barrier until it is released
-    Set(Which),
+    Set(BarrierArgs),
     /// Release the barrier
-    Release(Which),
+    Release(BarrierArgs),
     /// Wait until the barrier is released
-    Wait(Which),
+    Wait(BarrierArgs),
     /// Enter a double barrier: run a command once --count participants have entered, then wait until all have finished
     Enter(Enter),
 }
 
 /// A barrier.
 #[derive(Debug, Args)]
-pub struct Which {
+pub struct BarrierArgs {
     /// Name of the barrier
     barrier: Name,
     /// Key prefix of barriers
@@ -45,7 +45,7 @@ pub struct Which {
 
 /// Lease flags.
 #[derive(Debug, Args)]
-struct Keeping {
+struct LeaseArgs {
     /// Seconds after which an unresponsive client is dropped
     #[arg(long, default_value_t = 10)]
     ttl: i64,
@@ -58,9 +58,9 @@ struct Keeping {
 #[derive(Debug, Args)]
 pub struct Hold {
     #[command(flatten)]
-    which: Which,
+    which: BarrierArgs,
     #[command(flatten)]
-    keeping: Keeping,
+    lease_args: LeaseArgs,
     /// Command to run while the barrier is held
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -70,12 +70,12 @@ pub struct Hold {
 #[derive(Debug, Args)]
 pub struct Enter {
     #[command(flatten)]
-    which: Which,
+    which: BarrierArgs,
     /// Number of participants
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
     #[command(flatten)]
-    keeping: Keeping,
+    lease_args: LeaseArgs,
     /// Command to run once all participants have entered
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -94,34 +94,34 @@ impl Barrier {
     }
 }
 
-impl Which {
+impl BarrierArgs {
     fn key(&self) -> String {
         format!("{}/{}", self.prefix.trim_end_matches('/'), self.barrier)
     }
 }
 
-async fn set(which: &Which, globals: &Globals) -> Result<(), Failure> {
+async fn set(which: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
     let (link, key) = (Link::open(globals).await?, which.key());
-    let put = [ask::put(&key, myself(), 0)];
-    let request = ask::txn([ask::absent(&key)], put, [ask::get_key(&key)]);
-    let answer = link.txn(Patience::Short, request).await?;
-    match ask::key_of(&answer, 0) {
-        None => say(key),
+    let put = [ops::put(&key, client_id(), 0)];
+    let request = ops::txn([ops::absent(&key)], put, [ops::get_key(&key)]);
+    let answer = link.txn(Retry::Short, request).await?;
+    match ops::key_of(&answer, 0) {
+        None => print_line(key),
         // A retried transaction finds the key that its first attempt created.
-        Some(kv) if kv.lease == 0 => say(key),
+        Some(kv) if kv.lease == 0 => print_line(key),
         Some(_) => Err(Failure::error(format!(
             "{key} is already held by another client"
         ))),
     }
 }
 
-async fn release(which: &Which, globals: &Globals) -> Result<(), Failure> {
+async fn release(which: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
     let link = Link::open(globals).await?;
-    let request = ask::txn([], [ask::delete(which.key())], []);
-    link.txn(Patience::Short, request).await.map(|_| ())
+    let request = ops::txn([], [ops::delete(which.key())], []);
+    link.txn(Retry::Short, request).await.map(|_| ())
 }
 
-async fn wait(which: &Which, globals: &Globals) -> Result<(), Failure> {
+async fn wait(which: &BarrierArgs, globals: &Globals) -> Result<(), Failure> {
     let (link, key) = (Link::open(globals).await?, which.key());
     // Safe to cancel: it only waits.
     tokio::select! {
@@ -132,10 +132,10 @@ async fn wait(which: &Which, globals: &Globals) -> Result<(), Failure> {
 
 impl Hold {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        checked_ttl(self.keeping.ttl)?;
+        validate_ttl(self.lease_args.ttl)?;
         under_lease(
-            self.keeping.ttl,
-            self.keeping.grace,
+            self.lease_args.ttl,
+            self.lease_args.grace,
             globals,
             async |link, session, grace| self.held(link, session, grace).await,
         )
@@ -151,7 +151,7 @@ impl Hold {
         let (key, lease) = (self.which.key(), session.lease());
         let held = take_key(link, &key, lease, true).await;
         let held = held.map_err(|why| why.hint("wait for it, or release it"))?;
-        say(format_args!("{key}\n{}", held.token))?;
+        print_line(format_args!("{key}\n{}", held.token))?;
         if self.command.is_empty() {
             return tokio::select! {
                 () = lost(session, link, &held) => Err(expired()),
@@ -159,7 +159,7 @@ impl Hold {
             };
         }
         let job = Job {
-            words: &self.command,
+            args: &self.command,
             variables: vec![
                 ("MUSTER_BARRIER", self.which.barrier.to_string()),
                 (TOKEN, held.token.to_string()),
@@ -167,16 +167,16 @@ impl Hold {
             grace,
             ..Job::default()
         };
-        under(session, link, &held, job).await
+        run_while_held(session, link, &held, job).await
     }
 }
 
 impl Enter {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        checked_ttl(self.keeping.ttl)?;
+        validate_ttl(self.lease_args.ttl)?;
         under_lease(
-            self.keeping.ttl,
-            self.keeping.grace,
+            self.lease_args.ttl,
+            self.lease_args.grace,
             globals,
             async |link, session, grace| self.passed(link, session, grace).await,
         )
@@ -211,7 +211,7 @@ impl Enter {
             () = child::interrupted() => return Err(Failure::error("context canceled")),
         };
         let job = Job {
-            words: &self.command,
+            args: &self.command,
             variables: vec![
                 ("MUSTER_BARRIER", self.which.barrier.to_string()),
                 (TOKEN, held.token.to_string()),
@@ -219,11 +219,11 @@ impl Enter {
             grace,
             ..Job::default()
         };
-        let done = under(session, link, &held, job).await;
+        let done = run_while_held(session, link, &held, job).await;
         // Leave even if the command failed, so that the others stop waiting for this participant.
         let left = async {
-            let request = ask::txn([ask::created(&own, held.token)], [ask::delete(&own)], []);
-            link.txn(Patience::Endless, request).await?;
+            let request = ops::txn([ops::created(&own, held.token)], [ops::delete(&own)], []);
+            link.txn(Retry::Endless, request).await?;
             self.left(link).await
         };
         // Safe to cancel: it only waits.
@@ -234,7 +234,7 @@ impl Enter {
     }
 
     /// Waits until all participants have entered.
-    async fn entered(&self, link: &Link, held: &Held) -> Result<(), Failure> {
+    async fn entered(&self, link: &Link, held: &HeldKey) -> Result<(), Failure> {
         let root = format!("{}/", self.which.key());
         let wanted = usize::try_from(self.count).unwrap_or(usize::MAX);
         let (participants, ready) = (self.participants(), self.ready());
@@ -244,7 +244,7 @@ impl Enter {
                 .map(|(_, entry)| entry.create_revision)
                 .collect();
             let is_ready = snapshot.get(ready.as_bytes()).is_some();
-            entry(&there, held.token, is_ready, wanted)
+            admission(&there, held.token, is_ready, wanted)
         };
         let mut follow = Follow::new(link, KeyRange::prefix(root.as_bytes()));
         loop {
@@ -255,21 +255,21 @@ impl Enter {
                 continue;
             }
             match stands(&snapshot) {
-                Entry::Open => return Ok(()),
-                Entry::Wait { .. } => {}
-                Entry::Complete => {
-                    let put = [ask::put(&ready, myself(), 0)];
-                    let request = ask::txn([ask::absent(&ready)], put, []);
-                    link.txn(Patience::Endless, request).await?;
+                Admission::Open => return Ok(()),
+                Admission::Wait { .. } => {}
+                Admission::Complete => {
+                    let put = [ops::put(&ready, client_id(), 0)];
+                    let request = ops::txn([ops::absent(&ready)], put, []);
+                    link.txn(Retry::Endless, request).await?;
                 }
-                Entry::Full => {
+                Admission::Full => {
                     let line = format!(
                         "barrier {} already has {wanted} participants",
                         self.which.barrier
                     );
                     return Err(Failure::error(line).hint("try again when they have finished"));
                 }
-                Entry::Gone => return Err(expired()),
+                Admission::Gone => return Err(expired()),
             }
         }
     }
@@ -284,8 +284,8 @@ impl Enter {
                 follow.next().await?;
             if snapshot.is_empty() {
                 // Keep the key if a new round has started.
-                let request = ask::txn([ask::empty(&range)], [ask::delete(&ready)], []);
-                return link.txn(Patience::Endless, request).await.map(|_| ());
+                let request = ops::txn([ops::empty(&range)], [ops::delete(&ready)], []);
+                return link.txn(Retry::Endless, request).await.map(|_| ());
             }
         }
     }

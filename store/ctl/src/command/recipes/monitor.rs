@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use store_client::mirror::{Change, Event, KeyRange};
-use store_recipes::membership::{Happening, happened};
+use store_recipes::membership::{MembershipEvent, membership_events};
 use store_recipes::name::Name;
 
-use super::service::told;
+use super::service::run_hook;
 use crate::child::{self, Job};
-use crate::command::lock::{Held, lost, take_key, under, under_lease};
+use crate::command::lock::{HeldKey, lost, run_while_held, take_key, under_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
 use crate::recipe::follow::Follow;
-use crate::recipe::link::{Link, Patience};
-use crate::recipe::{TOKEN, as_json, ask, checked_ttl, say};
+use crate::recipe::link::{Link, Retry};
+use crate::recipe::{TOKEN, as_json, ops, print_line, validate_ttl};
 use crate::session::Session;
 
 /// Group membership subcommands.
@@ -24,14 +24,14 @@ pub enum Monitor {
     /// Join a group while a command runs, or until interrupted
     Join(Join),
     /// List the live members
-    List(Which),
+    List(GroupArgs),
     /// Print the current members, then every join and leave
     Watch(Watch),
 }
 
 /// A group.
 #[derive(Debug, Args)]
-pub struct Which {
+pub struct GroupArgs {
     /// Name of the group
     group: Name,
     /// Key prefix of groups
@@ -43,7 +43,7 @@ pub struct Which {
 #[derive(Debug, Args)]
 pub struct Join {
     #[command(flatten)]
-    which: Which,
+    which: GroupArgs,
     /// Name of this member; if it is taken, wait until it is free
     id: Name,
     /// Fail immediately if the name is taken
@@ -64,7 +64,7 @@ pub struct Join {
 #[derive(Debug, Args)]
 pub struct Watch {
     #[command(flatten)]
-    which: Which,
+    which: GroupArgs,
     /// Report only joins or only leaves
     #[arg(long, value_enum)]
     only: Option<Only>,
@@ -91,7 +91,7 @@ impl Monitor {
     }
 }
 
-impl Which {
+impl GroupArgs {
     fn root(&self) -> String {
         format!("{}/{}/", self.prefix.trim_end_matches('/'), self.group)
     }
@@ -99,7 +99,7 @@ impl Which {
 
 impl Join {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        checked_ttl(self.ttl)?;
+        validate_ttl(self.ttl)?;
         under_lease(
             self.ttl,
             self.grace,
@@ -120,12 +120,12 @@ impl Join {
         let key = format!("{}{}", self.which.root(), self.id);
         let lease = session.lease();
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
-        let held: Held = tokio::select! {
+        let held: HeldKey = tokio::select! {
             held = take_key(link, &key, lease, self.at_once) => held?,
             () = session.lost() => return Err(gone()),
             () = child::interrupted() => return Err(Failure::error("context canceled")),
         };
-        say(format_args!("{key}\n{}", held.token))?;
+        print_line(format_args!("{key}\n{}", held.token))?;
         if self.command.is_empty() {
             return tokio::select! {
                 () = lost(session, link, &held) => Err(gone()),
@@ -133,7 +133,7 @@ impl Join {
             };
         }
         let job = Job {
-            words: &self.command,
+            args: &self.command,
             variables: vec![
                 ("MUSTER_GROUP", self.which.group.to_string()),
                 ("MUSTER_ID", self.id.to_string()),
@@ -142,15 +142,15 @@ impl Join {
             grace,
             ..Job::default()
         };
-        under(session, link, &held, job).await
+        run_while_held(session, link, &held, job).await
     }
 }
 
-async fn list(which: &Which, globals: &Globals, json: bool) -> Result<(), Failure> {
+async fn list(which: &GroupArgs, globals: &Globals, json: bool) -> Result<(), Failure> {
     let root = which.root();
     let link = Link::open(globals).await?;
-    let request = ask::read(&KeyRange::prefix(root.as_bytes()));
-    let range = link.range(Patience::Short, request).await?;
+    let request = ops::read(&KeyRange::prefix(root.as_bytes()));
+    let range = link.range(Retry::Short, request).await?;
     let mut rows = Vec::new();
     // Skip the group's own key, which is the directory marker of the v2 API.
     for kv in range.kvs.iter().filter(|kv| kv.key.len() > root.len()) {
@@ -161,11 +161,11 @@ async fn list(which: &Which, globals: &Globals, json: bool) -> Result<(), Failur
                 "id": id, "value": value, "token": kv.create_revision,
             }));
         } else {
-            say(format_args!("{id}\t{value}"))?;
+            print_line(format_args!("{id}\t{value}"))?;
         }
     }
     if json {
-        say(serde_json::Value::Array(rows))?;
+        print_line(serde_json::Value::Array(rows))?;
     }
     Ok(())
 }
@@ -180,7 +180,7 @@ impl Watch {
                 let (Event::Listed { changes, .. } | Event::Advanced { changes, .. }) =
                     follow.next().await?;
                 for change in changes.iter().filter(|one| one.key.len() > root.len()) {
-                    self.tell(&root, change, json).await?;
+                    self.emit(&root, change, json).await?;
                 }
             }
         };
@@ -191,15 +191,15 @@ impl Watch {
         }
     }
 
-    async fn tell(&self, root: &str, change: &Change, json: bool) -> Result<(), Failure> {
+    async fn emit(&self, root: &str, change: &Change, json: bool) -> Result<(), Failure> {
         let life = |entry: &Option<store_client::mirror::Entry>| {
             entry.as_ref().map(|entry| entry.create_revision)
         };
         let id = String::from_utf8_lossy(&change.key[root.len()..]).into_owned();
-        for happening in happened(life(&change.before), life(&change.after)) {
+        for happening in membership_events(life(&change.before), life(&change.after)) {
             let (entry, only) = match happening {
-                Happening::Joined => (&change.after, Only::Joined),
-                Happening::Left => (&change.before, Only::Left),
+                MembershipEvent::Joined => (&change.after, Only::Joined),
+                MembershipEvent::Left => (&change.before, Only::Left),
             };
             if self.only.is_some_and(|wanted| wanted != only) {
                 continue;
@@ -208,14 +208,14 @@ impl Watch {
             let value = entry.as_ref().map(|entry| entry.value.clone());
             let value = String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
             if json {
-                say(serde_json::json!({
+                print_line(serde_json::json!({
                     "event": word, "id": id, "value": value, "token": life(entry),
                 }))?;
             } else {
-                say(format_args!("{word}\t{id}\t{value}"))?;
+                print_line(format_args!("{word}\t{id}\t{value}"))?;
             }
             let job = Job {
-                words: &self.command,
+                args: &self.command,
                 variables: vec![
                     ("MUSTER_EVENT", word.to_owned()),
                     ("MUSTER_GROUP", self.which.group.to_string()),
@@ -224,7 +224,7 @@ impl Watch {
                 ],
                 ..Job::default()
             };
-            told(job).await;
+            run_hook(job).await;
         }
         Ok(())
     }

@@ -6,18 +6,18 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use store_client::mirror::{Event, KeyRange, Snapshot};
 use store_recipes::name::Name;
-use store_recipes::progress::{Report, Said, Stage, stage};
+use store_recipes::progress::{Report, ReportedState, Stage, stage};
 use tokio::sync::mpsc;
 
-use super::service::told;
+use super::service::run_hook;
 use crate::child::{self, Job};
-use crate::command::lock::{Held, expired, take_key, under, under_lease};
+use crate::command::lock::{HeldKey, expired, run_while_held, take_key, under_lease};
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
 use crate::recipe::follow::Follow;
-use crate::recipe::link::{Link, Patience};
-use crate::recipe::{TOKEN, as_json, ask, checked_ttl, myself, say};
+use crate::recipe::link::{Link, Retry};
+use crate::recipe::{TOKEN, as_json, client_id, ops, print_line, validate_ttl};
 use crate::session::Session;
 
 /// Task progress subcommands.
@@ -26,7 +26,7 @@ pub enum Progress {
     /// Run a task; each line that the command prints becomes its progress
     Run(Run),
     /// Report progress from within the running command
-    Report(Tell),
+    Report(ReportArgs),
     /// Show the status of one task or all tasks
     Show(Show),
     /// Show the status of tasks, then every change
@@ -35,7 +35,7 @@ pub enum Progress {
 
 /// Location of the task keys.
 #[derive(Debug, Args)]
-struct Place {
+struct PrefixArgs {
     /// Key prefix of tasks
     #[arg(long, default_value = "/tasks")]
     prefix: String,
@@ -47,7 +47,7 @@ pub struct Run {
     /// Name of the task
     task: Name,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
     /// Fail immediately if another worker holds the task
     #[arg(long = "try")]
     at_once: bool,
@@ -64,7 +64,7 @@ pub struct Run {
 
 /// `progress report TASK TEXT`
 #[derive(Debug, Args)]
-pub struct Tell {
+pub struct ReportArgs {
     /// Name of the task
     task: Name,
     /// Progress text
@@ -73,7 +73,7 @@ pub struct Tell {
     #[arg(long, env = TOKEN, value_name = "REVISION")]
     token: i64,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
 }
 
 /// `progress show [TASK]`
@@ -82,7 +82,7 @@ pub struct Show {
     /// Name of the task
     task: Option<Name>,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
 }
 
 /// `progress watch [TASK] [-- COMMAND]`
@@ -91,7 +91,7 @@ pub struct Watch {
     /// Name of the task
     task: Option<Name>,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
     /// Command to run for each change, with the details in `MUSTER_…` variables
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -109,7 +109,7 @@ impl Progress {
     }
 }
 
-impl Place {
+impl PrefixArgs {
     fn root(&self) -> String {
         format!("{}/", self.prefix.trim_end_matches('/'))
     }
@@ -132,9 +132,9 @@ impl Place {
 
     /// Writes a report if its worker still holds the task.
     async fn put(&self, task: &Name, report: &Report, link: &Link) -> Result<(), Failure> {
-        let put = [ask::put(self.report(task), report.to_json(), 0)];
-        let mine = [ask::created(self.worker(task), report.token)];
-        let answer = link.txn(Patience::Short, ask::txn(mine, put, [])).await?;
+        let put = [ops::put(self.report(task), report.to_json(), 0)];
+        let mine = [ops::created(self.worker(task), report.token)];
+        let answer = link.txn(Retry::Short, ops::txn(mine, put, [])).await?;
         if answer.succeeded {
             Ok(())
         } else {
@@ -147,7 +147,7 @@ impl Place {
 
 impl Run {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        checked_ttl(self.ttl)?;
+        validate_ttl(self.ttl)?;
         under_lease(
             self.ttl,
             self.grace,
@@ -165,21 +165,21 @@ impl Run {
     ) -> Result<(), Failure> {
         let (key, lease) = (self.place.worker(&self.task), session.lease());
         // Each is safe to cancel: any created key is attached to the lease, which is revoked next.
-        let held: Held = tokio::select! {
+        let held: HeldKey = tokio::select! {
             held = take_key(link, &key, lease, self.at_once) => held?,
             () = session.lost() => return Err(expired()),
             () = child::interrupted() => return Err(Failure::error("context canceled")),
         };
         let mut report = Report {
-            state: Said::Running,
+            state: ReportedState::Running,
             progress: String::new(),
-            worker: myself(),
+            worker: client_id(),
             token: held.token,
         };
         self.place.put(&self.task, &report, link).await?;
-        let (tell, mut heard) = mpsc::unbounded_channel();
+        let (tell, mut lines) = mpsc::unbounded_channel();
         let job = Job {
-            words: &self.command,
+            args: &self.command,
             variables: vec![
                 ("MUSTER_TASK", self.task.to_string()),
                 ("ETCDCTL_ENDPOINTS", link.globals().endpoints.join(",")),
@@ -190,15 +190,15 @@ impl Run {
             ..Job::default()
         };
         let running = async {
-            let done = under(session, link, &held, job).await;
+            let done = run_while_held(session, link, &held, job).await;
             Ok::<_, Failure>(done)
         };
         // If several lines arrive during a write, only the last is written next.
         let writing = async {
             let mut last = String::new();
-            while let Some(line) = heard.recv().await {
+            while let Some(line) = lines.recv().await {
                 last = line;
-                while let Ok(newer) = heard.try_recv() {
+                while let Ok(newer) = lines.try_recv() {
                     last = newer;
                 }
                 let report = Report {
@@ -206,30 +206,30 @@ impl Run {
                     ..report.clone()
                 };
                 if let Err(failure) = self.place.put(&self.task, &report, link).await {
-                    eprintln!("progress: {}", failure.whole());
+                    eprintln!("progress: {}", failure.one_line());
                 }
             }
             Ok(last)
         };
         let (done, last) = tokio::try_join!(running, writing)?;
         report.state = if done.is_ok() {
-            Said::Done
+            ReportedState::Done
         } else {
-            Said::Failed
+            ReportedState::Failed
         };
         // If the command printed nothing, keep the text from `progress report`.
         report.progress = match last.is_empty() {
-            true => self.said(link).await?,
+            true => self.last_progress(link).await?,
             false => last,
         };
-        let told = self.place.put(&self.task, &report, link).await;
-        done.and(told)
+        let written = self.place.put(&self.task, &report, link).await;
+        done.and(written)
     }
 
-    async fn said(&self, link: &Link) -> Result<String, Failure> {
+    async fn last_progress(&self, link: &Link) -> Result<String, Failure> {
         let key = self.place.report(&self.task);
-        let request = ask::read(&KeyRange::key(key.as_bytes()));
-        let found = link.range(Patience::Short, request).await?;
+        let request = ops::read(&KeyRange::key(key.as_bytes()));
+        let found = link.range(Retry::Short, request).await?;
         let report = found
             .kvs
             .first()
@@ -238,13 +238,13 @@ impl Run {
     }
 }
 
-impl Tell {
+impl ReportArgs {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
         let link = Link::open(globals).await?;
         let report = Report {
-            state: Said::Running,
+            state: ReportedState::Running,
             progress: self.text,
-            worker: myself(),
+            worker: client_id(),
             token: self.token,
         };
         self.place.put(&self.task, &report, &link).await
@@ -252,7 +252,7 @@ impl Tell {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Standing {
+struct TaskStatus {
     stage: Stage,
     progress: String,
     worker: String,
@@ -268,11 +268,11 @@ fn tasks(root: &str, snapshot: &Snapshot) -> BTreeSet<String> {
     snapshot.iter().filter_map(|(key, _)| name(key)).collect()
 }
 
-fn standing(root: &str, task: &str, snapshot: &Snapshot) -> Standing {
+fn task_status(root: &str, task: &str, snapshot: &Snapshot) -> TaskStatus {
     let worker = snapshot.get(format!("{root}{task}/worker").as_bytes());
     let report = snapshot.get(format!("{root}{task}/report").as_bytes());
     let report = report.and_then(|entry| Report::from_json(&entry.value));
-    Standing {
+    TaskStatus {
         stage: stage(report.as_ref(), worker.map(|entry| entry.create_revision)),
         worker: match (worker, &report) {
             (Some(worker), _) => String::from_utf8_lossy(&worker.value).into_owned(),
@@ -283,22 +283,26 @@ fn standing(root: &str, task: &str, snapshot: &Snapshot) -> Standing {
     }
 }
 
-fn print(task: &str, standing: &Standing, json: bool) -> Result<(), Failure> {
-    let (stage, worker, progress) = (standing.stage.word(), &standing.worker, &standing.progress);
+fn print(task: &str, task_status: &TaskStatus, json: bool) -> Result<(), Failure> {
+    let (stage, worker, progress) = (
+        task_status.stage.word(),
+        &task_status.worker,
+        &task_status.progress,
+    );
     if json {
-        return say(serde_json::json!({
+        return print_line(serde_json::json!({
             "task": task, "stage": stage, "worker": worker, "progress": progress,
         }));
     }
-    say(format_args!("{task}\t{stage}\t{worker}\t{progress}"))
+    print_line(format_args!("{task}\t{stage}\t{worker}\t{progress}"))
 }
 
 impl Show {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let root = self.place.root();
         let link = Link::open(globals).await?;
-        let request = ask::read(&self.place.range(self.task.as_ref()));
-        let found = link.range(Patience::Short, request).await?;
+        let request = ops::read(&self.place.range(self.task.as_ref()));
+        let found = link.range(Retry::Short, request).await?;
         let entry = |kv: store_proto::mvccpb::KeyValue| {
             let entry = store_client::mirror::Entry {
                 value: kv.value,
@@ -312,7 +316,7 @@ impl Show {
         shown.extend(self.task.map(|task| task.to_string()));
         shown
             .iter()
-            .try_for_each(|task| print(task, &standing(&root, task, &snapshot), json))
+            .try_for_each(|task| print(task, &task_status(&root, task, &snapshot), json))
     }
 }
 
@@ -329,10 +333,10 @@ impl Watch {
                 let mut known = tasks(&root, &before);
                 known.extend(tasks(&root, &snapshot));
                 for task in &known {
-                    let now = standing(&root, task, &snapshot);
-                    if now != standing(&root, task, &before) {
+                    let now = task_status(&root, task, &snapshot);
+                    if now != task_status(&root, task, &before) {
                         print(task, &now, json)?;
-                        self.tell(task, &now).await;
+                        self.emit(task, &now).await;
                     }
                 }
                 before = snapshot;
@@ -345,17 +349,17 @@ impl Watch {
         }
     }
 
-    async fn tell(&self, task: &str, standing: &Standing) {
+    async fn emit(&self, task: &str, task_status: &TaskStatus) {
         let job = Job {
-            words: &self.command,
+            args: &self.command,
             variables: vec![
                 ("MUSTER_TASK", task.to_owned()),
-                ("MUSTER_STAGE", standing.stage.word().to_owned()),
-                ("MUSTER_WORKER", standing.worker.clone()),
-                ("MUSTER_PROGRESS", standing.progress.clone()),
+                ("MUSTER_STAGE", task_status.stage.word().to_owned()),
+                ("MUSTER_WORKER", task_status.worker.clone()),
+                ("MUSTER_PROGRESS", task_status.progress.clone()),
             ],
             ..Job::default()
         };
-        told(job).await;
+        run_hook(job).await;
     }
 }

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use clap::Args;
 use store_client::mirror::{Change, ChangeKind, Event, KeyRange};
 
-use super::service::told;
+use super::service::run_hook;
 use crate::child::{self, Job};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
 use crate::recipe::follow::Follow;
-use crate::recipe::link::{Link, Patience};
-use crate::recipe::{as_json, ask, say};
+use crate::recipe::link::{Link, Retry};
+use crate::recipe::{as_json, ops, print_line};
 
 /// `publish KEY [VALUE]`
 #[derive(Debug, Args)]
@@ -46,31 +46,31 @@ impl Publish {
         let json = as_json(printer)?;
         let value = value(self.value)?;
         let link = Link::open(globals).await?;
-        let conditions: Vec<ask::If> = self
+        let conditions: Vec<ops::Comparison> = self
             .after
-            .map(|revision| ask::changed(&self.key, revision))
+            .map(|revision| ops::changed(&self.key, revision))
             .into_iter()
             .collect();
         // An unconditional put is safe to retry.
         let patience = if conditions.is_empty() {
-            Patience::Short
+            Retry::Short
         } else {
-            Patience::Once
+            Retry::Once
         };
-        let put = [ask::put(&self.key, value, 0)];
-        let request = ask::txn(conditions, put, [ask::get_key(&self.key)]);
+        let put = [ops::put(&self.key, value, 0)];
+        let request = ops::txn(conditions, put, [ops::get_key(&self.key)]);
         let answer = link.txn(patience, request).await?;
         if !answer.succeeded {
-            let at = ask::key_of(&answer, 0).map_or(0, |kv| kv.mod_revision);
+            let at = ops::key_of(&answer, 0).map_or(0, |kv| kv.mod_revision);
             let line = format!("{} was last changed at revision {at}", self.key);
             return Err(Failure::error(line)
                 .hint("check the current value, then pass that revision to --after"));
         }
-        let revision = ask::revision_of(&answer);
+        let revision = ops::revision_of(&answer);
         if json {
-            say(serde_json::json!({"key": self.key, "revision": revision}))
+            print_line(serde_json::json!({"key": self.key, "revision": revision}))
         } else {
-            say(revision)
+            print_line(revision)
         }
     }
 }
@@ -105,7 +105,7 @@ impl Subscribe {
                 }
                 | Event::Advanced { changes, snapshot }) = follow.next().await?;
                 for change in &changes {
-                    self.tell(change, snapshot.revision(), json).await?;
+                    self.emit(change, snapshot.revision(), json).await?;
                 }
             }
         };
@@ -116,7 +116,7 @@ impl Subscribe {
         }
     }
 
-    async fn tell(&self, change: &Change, seen: i64, json: bool) -> Result<(), Failure> {
+    async fn emit(&self, change: &Change, seen: i64, json: bool) -> Result<(), Failure> {
         let key = String::from_utf8_lossy(&change.key);
         let word = match change.kind() {
             ChangeKind::Deleted => "DELETE",
@@ -129,17 +129,17 @@ impl Subscribe {
             .map_or(seen, |entry| entry.mod_revision);
         let text = value.as_deref().map(String::from_utf8_lossy);
         if json {
-            say(serde_json::json!({
+            print_line(serde_json::json!({
                 "event": word, "key": key, "value": text, "revision": revision,
             }))?;
         } else {
             match &text {
-                Some(text) => say(format_args!("{word}\n{key}\n{text}"))?,
-                None => say(format_args!("{word}\n{key}"))?,
+                Some(text) => print_line(format_args!("{word}\n{key}\n{text}"))?,
+                None => print_line(format_args!("{word}\n{key}"))?,
             }
         }
         let job = Job {
-            words: &self.command,
+            args: &self.command,
             variables: vec![
                 ("MUSTER_EVENT", word.to_owned()),
                 ("MUSTER_KEY", key.into_owned()),
@@ -148,7 +148,7 @@ impl Subscribe {
             input: Some(value.unwrap_or_default()),
             ..Job::default()
         };
-        told(job).await;
+        run_hook(job).await;
         Ok(())
     }
 }

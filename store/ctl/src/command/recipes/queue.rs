@@ -14,12 +14,12 @@ use store_recipes::condition::{Condition, ConditionError};
 use store_recipes::name::Name;
 use store_recipes::queue::{self, Queue as Keys};
 
-use self::taking::Take;
+use self::taking::Consumer;
 use crate::failure::Failure;
 use crate::flags::{Globals, duration};
 use crate::format::Printer;
-use crate::recipe::link::{Link, Patience};
-use crate::recipe::{as_json, ask, say};
+use crate::recipe::link::{Link, Retry};
+use crate::recipe::{as_json, ops, print_line};
 
 /// Queue subcommands.
 #[derive(Debug, Subcommand)]
@@ -31,16 +31,16 @@ pub enum Queue {
     /// Run a command for each item in turn, until interrupted
     Work(Work),
     /// List the items and their consumers
-    List(Which),
+    List(QueueArgs),
     /// Show or set the start condition: count=N, item=NAME, told (wait for `queue start`), or none
     Condition(SetCondition),
     /// Allow consumers to start taking items
-    Start(Which),
+    Start(QueueArgs),
 }
 
 /// A queue.
 #[derive(Debug, Args)]
-pub struct Which {
+pub struct QueueArgs {
     /// Name of the queue
     queue: Name,
     /// Key prefix of queues
@@ -52,7 +52,7 @@ pub struct Which {
 #[derive(Debug, Args)]
 pub struct Push {
     #[command(flatten)]
-    which: Which,
+    which: QueueArgs,
     value: Option<std::ffi::OsString>,
     /// Name of the item, for the item=NAME condition
     #[arg(long, value_name = "NAME")]
@@ -61,7 +61,7 @@ pub struct Push {
 
 /// Consumer flags.
 #[derive(Debug, Args)]
-struct Taking {
+struct ConsumerArgs {
     /// Remove the item before running the command; the item is lost if the consumer dies
     #[arg(long)]
     at_most_once: bool,
@@ -77,12 +77,12 @@ struct Taking {
 #[derive(Debug, Args)]
 pub struct Pop {
     #[command(flatten)]
-    which: Which,
+    which: QueueArgs,
     /// Fail instead of waiting if no item is available
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    taking: Taking,
+    taking: ConsumerArgs,
     /// Command to run, with the item on stdin
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -92,12 +92,12 @@ pub struct Pop {
 #[derive(Debug, Args)]
 pub struct Work {
     #[command(flatten)]
-    which: Which,
+    which: QueueArgs,
     /// Exit successfully when no item is available
     #[arg(long)]
     until_empty: bool,
     #[command(flatten)]
-    taking: Taking,
+    taking: ConsumerArgs,
     /// Command to run, with the item on stdin
     #[arg(last = true, required = true)]
     command: Vec<std::ffi::OsString>,
@@ -107,7 +107,7 @@ pub struct Work {
 #[derive(Debug, Args)]
 pub struct SetCondition {
     #[command(flatten)]
-    which: Which,
+    which: QueueArgs,
     condition: Option<String>,
 }
 
@@ -125,7 +125,7 @@ impl Queue {
     }
 }
 
-impl Which {
+impl QueueArgs {
     fn keys(&self) -> Keys {
         Keys::new(&self.prefix, &self.queue)
     }
@@ -138,24 +138,24 @@ impl Push {
         let link = Link::open(globals).await?;
         // The item's number is the next revision. If an item with that number or higher exists, another client has
         // pushed in between, and we retry.
-        let probe = ask::txn([], [ask::get_key(keys.condition())], []);
-        let mut answer = link.txn(Patience::Short, probe).await?;
+        let probe = ops::txn([], [ops::get_key(keys.condition())], []);
+        let mut answer = link.txn(Retry::Short, probe).await?;
         loop {
-            let number = ask::revision_of(&answer) + 1;
+            let number = ops::revision_of(&answer) + 1;
             let key = keys.item(&queue::id(number, self.item.as_ref()));
             let end = KeyRange::prefix(keys.items().as_bytes()).end;
             let behind = KeyRange {
                 start: keys.item(&queue::id(number, None)).into(),
                 end,
             };
-            let request = ask::txn(
-                [ask::empty(&behind)],
-                [ask::put(&key, value.clone(), 0)],
-                [ask::get_key(keys.condition())],
+            let request = ops::txn(
+                [ops::empty(&behind)],
+                [ops::put(&key, value.clone(), 0)],
+                [ops::get_key(keys.condition())],
             );
-            answer = link.txn(Patience::Once, request).await?;
+            answer = link.txn(Retry::Once, request).await?;
             if answer.succeeded {
-                return say(key);
+                return print_line(key);
             }
         }
     }
@@ -163,7 +163,7 @@ impl Push {
 
 impl Pop {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        let mut take = Take::open(&self.which, self.taking, globals).await?;
+        let mut take = Consumer::open(&self.which, self.taking, globals).await?;
         let popped = take.one(self.no_wait, &self.command).await;
         take.close().await;
         match popped? {
@@ -178,32 +178,32 @@ impl Pop {
 
 impl Work {
     async fn run(self, globals: &Globals) -> Result<(), Failure> {
-        let mut take = Take::open(&self.which, self.taking, globals).await?;
+        let mut take = Consumer::open(&self.which, self.taking, globals).await?;
         let worked = take.all(self.until_empty, &self.command).await;
         take.close().await;
         worked
     }
 }
 
-async fn list(which: &Which, globals: &Globals, json: bool) -> Result<(), Failure> {
+async fn list(which: &QueueArgs, globals: &Globals, json: bool) -> Result<(), Failure> {
     let keys = which.keys();
     let link = Link::open(globals).await?;
-    let request = ask::txn(
+    let request = ops::txn(
         [],
         [
-            ask::get_keys(&KeyRange::prefix(keys.items().as_bytes()), 0),
-            ask::get(&KeyRange::prefix(keys.claims().as_bytes())),
+            ops::get_keys(&KeyRange::prefix(keys.items().as_bytes()), 0),
+            ops::get(&KeyRange::prefix(keys.claims().as_bytes())),
         ],
         [],
     );
-    let answer = link.txn(Patience::Short, request).await?;
+    let answer = link.txn(Retry::Short, request).await?;
     let items = keys.items();
-    let claims = ask::found(&answer, 1);
-    let claims = claims.iter().map(|kv| (behind(&keys.claims(), kv), kv));
+    let claims = ops::found(&answer, 1);
+    let claims = claims.iter().map(|kv| (key_suffix(&keys.claims(), kv), kv));
     let claims: BTreeMap<&str, &KeyValue> = claims.collect();
     let mut rows = Vec::new();
-    for item in ask::found(&answer, 0) {
-        let id = behind(&items, item);
+    for item in ops::found(&answer, 0) {
+        let id = key_suffix(&items, item);
         if !queue::is_id(id) {
             continue;
         }
@@ -215,20 +215,20 @@ async fn list(which: &Which, globals: &Globals, json: bool) -> Result<(), Failur
                 "token": claim.map(|claim| claim.create_revision),
             }));
         } else {
-            say(format_args!(
+            print_line(format_args!(
                 "{id}\t{}",
                 worker.as_deref().unwrap_or("free")
             ))?;
         }
     }
     if json {
-        say(serde_json::Value::Array(rows))?;
+        print_line(serde_json::Value::Array(rows))?;
     }
     Ok(())
 }
 
 /// Returns the part of the key after `prefix`.
-fn behind<'a>(prefix: &str, kv: &'a KeyValue) -> &'a str {
+fn key_suffix<'a>(prefix: &str, kv: &'a KeyValue) -> &'a str {
     let key = std::str::from_utf8(&kv.key).unwrap_or_default();
     key.strip_prefix(prefix).unwrap_or_default()
 }
@@ -239,37 +239,37 @@ impl SetCondition {
         let (condition, started) = (keys.condition(), keys.started());
         let Some(text) = self.condition else {
             let link = Link::open(globals).await?;
-            let look = [ask::get_key(&condition), ask::get_key(&started)];
-            let answer = link.txn(Patience::Short, ask::txn([], look, [])).await?;
-            let Some(found) = ask::key_of(&answer, 0) else {
-                return say("none");
+            let look = [ops::get_key(&condition), ops::get_key(&started)];
+            let answer = link.txn(Retry::Short, ops::txn([], look, [])).await?;
+            let Some(found) = ops::key_of(&answer, 0) else {
+                return print_line("none");
             };
-            let stands = ask::key_of(&answer, 1).map_or("waiting", |_| "started");
-            return say(format_args!(
+            let stands = ops::key_of(&answer, 1).map_or("waiting", |_| "started");
+            return print_line(format_args!(
                 "{}\t{stands}",
                 String::from_utf8_lossy(&found.value)
             ));
         };
         let set = if text == "none" {
-            ask::delete(&condition)
+            ops::delete(&condition)
         } else {
             let wanted: Condition = text
                 .parse()
                 .map_err(|why: ConditionError| Failure::bad_arguments(why.to_string()))?;
-            ask::put(&condition, wanted.to_string(), 0)
+            ops::put(&condition, wanted.to_string(), 0)
         };
         let link = Link::open(globals).await?;
-        let request = ask::txn([], [set, ask::delete(&started)], []);
-        link.txn(Patience::Short, request).await?;
+        let request = ops::txn([], [set, ops::delete(&started)], []);
+        link.txn(Retry::Short, request).await?;
         Ok(())
     }
 }
 
-async fn start(which: &Which, globals: &Globals) -> Result<(), Failure> {
+async fn start(which: &QueueArgs, globals: &Globals) -> Result<(), Failure> {
     let started = which.keys().started();
     let link = Link::open(globals).await?;
-    let put = [ask::put(&started, "told", 0)];
-    let request = ask::txn([ask::absent(&started)], put, []);
-    link.txn(Patience::Short, request).await?;
+    let put = [ops::put(&started, "told", 0)];
+    let request = ops::txn([ops::absent(&started)], put, []);
+    link.txn(Retry::Short, request).await?;
     Ok(())
 }

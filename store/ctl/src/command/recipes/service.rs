@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use registrator_catalog::record::Record;
 use store_client::mirror::{Change, ChangeKind, Event};
 use store_recipes::choice;
-use store_recipes::table::takers;
+use store_recipes::table::eligible;
 
 use self::register::Register;
 use crate::child::{self, Job};
@@ -15,9 +15,9 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
 use crate::recipe::follow::Follow;
-use crate::recipe::instances::{Registry, nobody, place};
+use crate::recipe::instances::{Registry, no_instance_error, place};
 use crate::recipe::link::Link;
-use crate::recipe::{as_json, say};
+use crate::recipe::{as_json, print_line};
 
 /// Service subcommands.
 #[derive(Debug, Subcommand)]
@@ -34,7 +34,7 @@ pub enum Service {
 
 /// Location of the registry.
 #[derive(Debug, Args)]
-pub(super) struct Place {
+pub(super) struct PrefixArgs {
     /// Key prefix of the registry
     #[arg(long, default_value = "/services")]
     pub(super) prefix: String,
@@ -45,7 +45,7 @@ pub(super) struct Place {
 pub struct List {
     name: Option<String>,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
 }
 
 /// `service watch [NAME] [-- COMMAND]`
@@ -53,7 +53,7 @@ pub struct List {
 pub struct Watch {
     name: Option<String>,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
     /// Command to run for each change, with the details in `MUSTER_…` variables
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -64,7 +64,7 @@ pub struct Watch {
 pub struct Resolve {
     name: String,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
 }
 
 impl Service {
@@ -86,9 +86,11 @@ impl List {
         let records = registry.read(&link, self.name.as_deref()).await?;
         if json {
             let records: Vec<String> = records.iter().map(Record::to_json).collect();
-            return say(format_args!("[{}]", records.join(",")));
+            return print_line(format_args!("[{}]", records.join(",")));
         }
-        records.iter().try_for_each(|record| say(line(record)))
+        records
+            .iter()
+            .try_for_each(|record| print_line(line(record)))
     }
 }
 
@@ -102,7 +104,7 @@ impl Watch {
                 let (Event::Listed { changes, .. } | Event::Advanced { changes, .. }) =
                     follow.next().await?;
                 for change in &changes {
-                    self.tell(&registry, change, json).await?;
+                    self.emit(&registry, change, json).await?;
                 }
             }
         };
@@ -113,7 +115,7 @@ impl Watch {
         }
     }
 
-    async fn tell(&self, registry: &Registry, change: &Change, json: bool) -> Result<(), Failure> {
+    async fn emit(&self, registry: &Registry, change: &Change, json: bool) -> Result<(), Failure> {
         let (word, entry) = match change.kind() {
             ChangeKind::Created => ("joined", &change.after),
             ChangeKind::Modified => ("changed", &change.after),
@@ -130,12 +132,12 @@ impl Watch {
         }
         if json {
             let record = record.to_json();
-            say(format_args!(r#"{{"event":"{word}","record":{record}}}"#))?;
+            print_line(format_args!(r#"{{"event":"{word}","record":{record}}}"#))?;
         } else {
-            say(format_args!("{word}\t{}", line(&record)))?;
+            print_line(format_args!("{word}\t{}", line(&record)))?;
         }
         let job = Job {
-            words: &self.command,
+            args: &self.command,
             variables: vec![
                 ("MUSTER_EVENT", word.to_owned()),
                 ("MUSTER_SERVICE", record.name.clone()),
@@ -145,13 +147,13 @@ impl Watch {
             ],
             ..Job::default()
         };
-        told(job).await;
+        run_hook(job).await;
         Ok(())
     }
 }
 
 /// Runs the command for an event. A failure is reported but does not stop the watch.
-pub(super) async fn told(job: Job<'_>) {
+pub(super) async fn run_hook(job: Job<'_>) {
     if let Err(failure) = job.run(std::future::pending()).await {
         failure.report();
     }
@@ -161,19 +163,19 @@ impl Resolve {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         let registry = Registry::new(&self.place.prefix);
         let link = Link::open(globals).await?;
-        let takers = takers(registry.read(&link, Some(&self.name)).await?);
-        let weights: Vec<u32> = takers.iter().map(|record| record.weight).collect();
+        let eligible = eligible(registry.read(&link, Some(&self.name)).await?);
+        let weights: Vec<u32> = eligible.iter().map(|record| record.weight).collect();
         let chosen = choice::weighted(rand::random(), &weights);
-        let chosen = chosen.and_then(|at| takers.get(at));
-        shown(chosen.ok_or_else(|| nobody(&self.name))?, json)
+        let chosen = chosen.and_then(|at| eligible.get(at));
+        shown(chosen.ok_or_else(|| no_instance_error(&self.name))?, json)
     }
 }
 
 pub(super) fn shown(record: &Record, json: bool) -> Result<(), Failure> {
     if json {
-        say(record.to_json())
+        print_line(record.to_json())
     } else {
-        say(place(record))
+        print_line(place(record))
     }
 }
 

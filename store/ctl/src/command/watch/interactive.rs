@@ -8,10 +8,10 @@ use clap::Parser;
 use tokio::sync::mpsc;
 
 use super::{Progress, Source, Watch};
-use crate::command::words::words;
+use crate::cmdline;
+use crate::command::tokenize::split_args;
 use crate::failure::Failure;
 use crate::format::Printer;
-use crate::spelling;
 
 /// A line, read as a command line.
 #[derive(Debug, Parser)]
@@ -42,8 +42,8 @@ pub(super) async fn run(
             .ok_or_else(|| ended("EOF"))?
             .map_err(|cause| ended(&cause.to_string()))?;
         let shown = String::from_utf8_lossy(&line);
-        let words = words(&line).unwrap_or_default();
-        match words.split_first() {
+        let args = split_args(&line).unwrap_or_default();
+        match args.split_first() {
             None => eprintln!("Invalid command: {shown} (watch and progress supported)"),
             Some((word, _)) if word == "progress" => {
                 // Drop watches that have ended.
@@ -90,11 +90,11 @@ fn lines() -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
 
 /// Parses a watch line. The key defaults to the one from the environment.
 fn asked(typed: &Watch, rest: &[OsString]) -> Result<Watch, String> {
-    let line = spelling::read::<Line>(rest.iter().cloned());
+    let line = cmdline::read::<Line>(rest.iter().cloned());
     let mut watch = line.map_err(|error| store_flags::first_line(&error))?.watch;
     watch.watch_key.clone_from(&typed.watch_key);
     watch.watch_range_end.clone_from(&typed.watch_range_end);
-    if watch.words.is_empty() && watch.watch_key.is_none() {
+    if watch.args.is_empty() && watch.watch_key.is_none() {
         return Err("command type or key is not provided".to_owned());
     }
     watch.request().map_err(|failure| failure.to_string())?;

@@ -9,20 +9,20 @@ use store_proto::mvccpb::KeyValue;
 use store_recipes::condition::Condition;
 use store_recipes::queue::{self, Queue as Keys};
 
-use super::{Taking, Which, behind};
+use super::{ConsumerArgs, QueueArgs, key_suffix};
 use crate::child::{self, Job};
-use crate::command::lock::{Held, grace, under};
+use crate::command::lock::{HeldKey, grace, run_while_held};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::recipe::follow::Follow;
-use crate::recipe::link::{Link, Patience};
-use crate::recipe::{TOKEN, ask, checked_ttl, myself};
+use crate::recipe::link::{Link, Retry};
+use crate::recipe::{TOKEN, client_id, ops, validate_ttl};
 use crate::session::Session;
 
 /// 1,000: more than a queue has consumers, so the first page contains a free item.
 const ITEMS_READ: i64 = 1_000;
 
-pub(super) struct Take {
+pub(super) struct Consumer {
     keys: Keys,
     name: String,
     link: Link,
@@ -32,25 +32,25 @@ pub(super) struct Take {
     grace: Duration,
 }
 
-struct Free {
+struct FreeItem {
     id: String,
     created: i64,
 }
 
-struct Taken {
+struct TakenItem {
     id: String,
     value: Bytes,
     /// `None` in at-most-once mode, where the item is already removed.
-    claim: Option<Held>,
+    claim: Option<HeldKey>,
 }
 
-impl Take {
+impl Consumer {
     pub(super) async fn open(
-        which: &Which,
-        taking: Taking,
+        which: &QueueArgs,
+        taking: ConsumerArgs,
         globals: &Globals,
     ) -> Result<Self, Failure> {
-        checked_ttl(taking.ttl)?;
+        validate_ttl(taking.ttl)?;
         let link = Link::open(globals).await?;
         let grace = grace(taking.grace, taking.ttl);
         Ok(Self {
@@ -85,7 +85,7 @@ impl Take {
         };
         match taken {
             None => Ok(false),
-            Some(taken) => self.worked(taken, command).await.map(|()| true),
+            Some(taken) => self.process(taken, command).await.map(|()| true),
         }
     }
 
@@ -106,13 +106,13 @@ impl Take {
             };
             match taken {
                 None => return Ok(()),
-                Some(taken) => self.worked(taken, command).await?,
+                Some(taken) => self.process(taken, command).await?,
             }
         }
     }
 
     /// The next item, claimed or removed.
-    async fn next(&mut self, at_once: bool) -> Result<Option<Taken>, Failure> {
+    async fn next(&mut self, at_once: bool) -> Result<Option<TakenItem>, Failure> {
         loop {
             if let Some(free) = self.free().await? {
                 if let Some(taken) = self.claim(free).await? {
@@ -139,28 +139,28 @@ impl Take {
     }
 
     /// Returns the first free item, provided that the start condition is met.
-    async fn free(&self) -> Result<Option<Free>, Failure> {
+    async fn free(&self) -> Result<Option<FreeItem>, Failure> {
         let (items, claims) = (self.keys.items(), self.keys.claims());
         let mut limit = ITEMS_READ;
         loop {
-            let request = ask::txn(
+            let request = ops::txn(
                 [],
                 [
-                    ask::get_keys(&KeyRange::prefix(items.as_bytes()), limit),
-                    ask::get_keys(&KeyRange::prefix(claims.as_bytes()), 0),
-                    ask::get_key(self.keys.condition()),
-                    ask::get_key(self.keys.started()),
+                    ops::get_keys(&KeyRange::prefix(items.as_bytes()), limit),
+                    ops::get_keys(&KeyRange::prefix(claims.as_bytes()), 0),
+                    ops::get_key(self.keys.condition()),
+                    ops::get_key(self.keys.started()),
                 ],
                 [],
             );
-            let answer = self.link.txn(Patience::Endless, request).await?;
-            let (found, claimed) = (ask::found(&answer, 0), ask::found(&answer, 1));
-            let more = ask::range_of(&answer, 0).is_some_and(|range| range.more);
-            let ids = found.iter().map(|kv| behind(&items, kv));
+            let answer = self.link.txn(Retry::Endless, request).await?;
+            let (found, claimed) = (ops::found(&answer, 0), ops::found(&answer, 1));
+            let more = ops::range_of(&answer, 0).is_some_and(|range| range.more);
+            let ids = found.iter().map(|kv| key_suffix(&items, kv));
             let ids = ids.filter(|id| queue::is_id(id));
-            let claimed = claimed.iter().map(|kv| behind(&claims, kv)).collect();
-            let condition = ask::key_of(&answer, 2);
-            if let (Some(condition), None) = (condition, ask::key_of(&answer, 3)) {
+            let claimed = claimed.iter().map(|kv| key_suffix(&claims, kv)).collect();
+            let condition = ops::key_of(&answer, 2);
+            if let (Some(condition), None) = (condition, ops::key_of(&answer, 3)) {
                 if !fulfilled(condition, ids.clone())? {
                     if !more {
                         return Ok(None);
@@ -171,8 +171,8 @@ impl Take {
                 self.start(condition).await?;
             }
             if let Some(id) = queue::next(ids, &claimed) {
-                let created = found.iter().find(|kv| behind(&items, kv) == id);
-                return Ok(Some(Free {
+                let created = found.iter().find(|kv| key_suffix(&items, kv) == id);
+                return Ok(Some(FreeItem {
                     id: id.to_owned(),
                     created: created.map_or(0, |kv| kv.create_revision),
                 }));
@@ -188,61 +188,61 @@ impl Take {
     async fn start(&self, condition: &KeyValue) -> Result<(), Failure> {
         let (key, started) = (self.keys.condition(), self.keys.started());
         let conditions = [
-            ask::changed(&key, condition.mod_revision),
-            ask::absent(&started),
+            ops::changed(&key, condition.mod_revision),
+            ops::absent(&started),
         ];
-        let put = [ask::put(&started, condition.value.clone(), 0)];
-        let request = ask::txn(conditions, put, []);
-        self.link.txn(Patience::Endless, request).await.map(|_| ())
+        let put = [ops::put(&started, condition.value.clone(), 0)];
+        let request = ops::txn(conditions, put, []);
+        self.link.txn(Retry::Endless, request).await.map(|_| ())
     }
 
     /// Takes a free item. Returns `None` if another consumer took it first.
-    async fn claim(&self, free: Free) -> Result<Option<Taken>, Failure> {
+    async fn claim(&self, free: FreeItem) -> Result<Option<TakenItem>, Failure> {
         let (item, claim) = (self.keys.item(&free.id), self.keys.claim(&free.id));
-        let is_free = [ask::created(&item, free.created), ask::absent(&claim)];
+        let is_free = [ops::created(&item, free.created), ops::absent(&claim)];
         if self.at_most_once {
-            let remove = [ask::get_key(&item), ask::delete(&item)];
-            let request = ask::txn(is_free, remove, []);
-            let answer = self.link.txn(Patience::Once, request).await?;
-            return Ok(ask::key_of(&answer, 0).map(|kv| Taken {
+            let remove = [ops::get_key(&item), ops::delete(&item)];
+            let request = ops::txn(is_free, remove, []);
+            let answer = self.link.txn(Retry::Once, request).await?;
+            return Ok(ops::key_of(&answer, 0).map(|kv| TakenItem {
                 id: free.id,
                 value: kv.value.clone(),
                 claim: None,
             }));
         }
         let lease = self.session.lease();
-        let look = || [ask::get_key(&claim), ask::get_key(&item)];
+        let look = || [ops::get_key(&claim), ops::get_key(&item)];
         let [mine, value] = look();
-        let request = ask::txn(
+        let request = ops::txn(
             is_free,
-            [ask::put(&claim, myself(), lease), mine, value],
+            [ops::put(&claim, client_id(), lease), mine, value],
             look(),
         );
-        let answer = match self.link.txn(Patience::Endless, request).await {
+        let answer = match self.link.txn(Retry::Endless, request).await {
             Err(failure) if failure.to_string().contains("lease not found") => return Ok(None),
             answer => answer?,
         };
         let at = usize::from(answer.succeeded);
         // Compare leases: a retried transaction finds the claim that its first attempt created.
-        let claimed = ask::key_of(&answer, at).filter(|kv| kv.lease == lease);
-        let (Some(claimed), Some(found)) = (claimed, ask::key_of(&answer, at + 1)) else {
+        let claimed = ops::key_of(&answer, at).filter(|kv| kv.lease == lease);
+        let (Some(claimed), Some(found)) = (claimed, ops::key_of(&answer, at + 1)) else {
             return Ok(None);
         };
-        Ok(Some(Taken {
+        Ok(Some(TakenItem {
             value: found.value.clone(),
-            claim: Some(Held {
+            claim: Some(HeldKey {
                 key: claim.into(),
                 token: claimed.create_revision,
-                revision: ask::revision_of(&answer),
+                revision: ops::revision_of(&answer),
             }),
             id: free.id,
         }))
     }
 
     /// Runs the command for an item, then confirms or releases the item.
-    async fn worked(
+    async fn process(
         &mut self,
-        taken: Taken,
+        taken: TakenItem,
         command: &[std::ffi::OsString],
     ) -> Result<(), Failure> {
         if command.is_empty() {
@@ -256,7 +256,7 @@ impl Take {
             variables.push((TOKEN, claim.token.to_string()));
         }
         let job = Job {
-            words: command,
+            args: command,
             variables,
             input: Some(taken.value),
             grace: self.grace,
@@ -265,25 +265,25 @@ impl Take {
         let Some(claim) = taken.claim else {
             return job.run(std::future::pending()).await;
         };
-        let done = under(&mut self.session, &self.link, &claim, job).await;
+        let done = run_while_held(&mut self.session, &self.link, &claim, job).await;
         let item = self.keys.item(&taken.id);
-        let mine = [ask::created(&claim.key, claim.token)];
+        let mine = [ops::created(&claim.key, claim.token)];
         match done {
             Ok(()) => {
-                let removed = [ask::delete(&item), ask::delete(&claim.key)];
-                let request = ask::txn(mine, removed, [ask::get_key(&item)]);
-                let answer = self.link.txn(Patience::Short, request).await?;
+                let removed = [ops::delete(&item), ops::delete(&claim.key)];
+                let request = ops::txn(mine, removed, [ops::get_key(&item)]);
+                let answer = self.link.txn(Retry::Short, request).await?;
                 // A retried transaction finds the item already removed.
-                if answer.succeeded || ask::key_of(&answer, 0).is_none() {
+                if answer.succeeded || ops::key_of(&answer, 0).is_none() {
                     return Ok(());
                 }
                 let line = format!("the claim on {} was lost before it was confirmed", taken.id);
                 Err(Failure::error(line).hint("the item will be processed again"))
             }
             Err(failure) => {
-                let request = ask::txn(mine, [ask::delete(&claim.key)], []);
+                let request = ops::txn(mine, [ops::delete(&claim.key)], []);
                 // If this fails, the item is released when the lease ends.
-                let _ = self.link.txn(Patience::Short, request).await;
+                let _ = self.link.txn(Retry::Short, request).await;
                 Err(failure)
             }
         }

@@ -17,20 +17,20 @@ use store_transport::dial::Place as Dial;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::sleep;
 
-use super::Place;
+use super::PrefixArgs;
 use crate::child::{self, Job};
 use crate::connect::Target;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::recipe::instances::{Registry, place};
-use crate::recipe::link::{Link, Patience};
-use crate::recipe::{ask, checked_ttl, follow, host, say};
+use crate::recipe::link::{Link, Retry};
+use crate::recipe::{follow, host, ops, print_line, validate_ttl};
 use crate::session::Session;
 
 /// 50 ms: detects the open port quickly without flooding the service's log.
-const KNOCK: Duration = Duration::from_millis(50);
+const PORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before retrying a request that the store rejected.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// `service register NAME --port PORT [-- COMMAND]`
 #[derive(Debug, Args)]
@@ -70,7 +70,7 @@ pub struct Register {
     #[arg(long, conflicts_with = "udp")]
     ready: bool,
     #[command(flatten)]
-    place: Place,
+    place: PrefixArgs,
     /// Command that provides the service; the instance is deregistered when it exits
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
@@ -78,13 +78,13 @@ pub struct Register {
 
 impl Register {
     pub(super) async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        checked_ttl(self.ttl)?;
+        validate_ttl(self.ttl)?;
         let record = self.record(globals).await?;
         let (key, value) = Registry::new(&self.place.prefix).entry(&record)?;
         let link = Link::open(globals).await?;
         // Grant the lease first, so that a service that cannot be registered is not started.
         let mut session = Some(Session::open(&link, self.ttl, Duration::ZERO).await?);
-        let told = if json {
+        let announcement = if json {
             record.to_json()
         } else {
             format!("{key}\n{}", place(&record))
@@ -93,7 +93,7 @@ impl Register {
             if self.ready {
                 accepting(SocketAddr::new(record.address, record.port)).await;
             }
-            keep((&key, &value), &told, &link, self.ttl, &mut session).await
+            keep((&key, &value), &announcement, &link, self.ttl, &mut session).await
         };
         let running = async {
             if self.command.is_empty() {
@@ -101,7 +101,7 @@ impl Register {
                 return Ok(());
             }
             let job = Job {
-                words: &self.command,
+                args: &self.command,
                 variables: vec![
                     ("MUSTER_SERVICE", record.name.clone()),
                     ("MUSTER_INSTANCE", record.instance.clone()),
@@ -195,54 +195,54 @@ impl Register {
 /// writing to stdout fails. Safe to cancel: all state is in the session.
 async fn keep(
     (key, value): (&str, &str),
-    told: &str,
+    announcement: &str,
     link: &Link,
     ttl_seconds: i64,
     session: &mut Option<Session>,
 ) -> Failure {
-    let mut said = false;
+    let mut announced = false;
     loop {
         let held = match session {
             Some(held) => held,
             None => match Session::open(link, ttl_seconds, Duration::ZERO).await {
                 Ok(opened) => session.insert(opened),
                 Err(failure) => {
-                    complain(&failure);
-                    sleep(AGAIN).await;
+                    warn_retry(&failure);
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
             },
         };
         // Overwrite: an existing record with this name is stale or our own.
-        let request = ask::txn(
+        let request = ops::txn(
             [],
             [
-                ask::put(key, value.to_owned(), held.lease()),
-                ask::get_key(key),
+                ops::put(key, value.to_owned(), held.lease()),
+                ops::get_key(key),
             ],
             [],
         );
         let put = tokio::select! {
             // Both are safe to cancel: the record is attached to the lease.
-            put = link.txn(Patience::Endless, request) => put,
+            put = link.txn(Retry::Endless, request) => put,
             () = held.lost() => {
                 *session = None;
                 continue;
             }
         };
         let created = match &put {
-            Ok(answer) => ask::key_of(answer, 1).map_or(0, |kv| kv.create_revision),
+            Ok(answer) => ops::key_of(answer, 1).map_or(0, |kv| kv.create_revision),
             Err(failure) => {
-                complain(failure);
-                sleep(AGAIN).await;
+                warn_retry(failure);
+                sleep(RETRY_DELAY).await;
                 // The put may have failed because the lease has expired.
                 *session = None;
                 continue;
             }
         };
-        if !said {
-            said = true;
-            if let Err(failure) = say(told) {
+        if !announced {
+            announced = true;
+            if let Err(failure) = print_line(announcement) {
                 return failure;
             }
         }
@@ -258,8 +258,8 @@ async fn keep(
     }
 }
 
-fn complain(failure: &Failure) {
-    eprintln!("register: {}; trying again", failure.whole());
+fn warn_retry(failure: &Failure) {
+    eprintln!("register: {}; trying again", failure.one_line());
 }
 
 /// Waits until the address accepts TCP connections.
@@ -268,7 +268,7 @@ async fn accepting(mut at: SocketAddr) {
         at.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     while TcpStream::connect(at).await.is_err() {
-        sleep(KNOCK).await;
+        sleep(PORT_POLL_INTERVAL).await;
     }
 }
 

@@ -58,13 +58,13 @@ pub(super) enum Auth {
 /// The user or role name, if the command takes one.
 #[derive(Debug, Args)]
 pub(super) struct Name {
-    words: Vec<String>,
+    args: Vec<String>,
 }
 
 /// Roles of a user.
 #[derive(Debug, Args)]
 pub(super) struct Roles {
-    words: Vec<String>,
+    args: Vec<String>,
     /// A role; may be given several times
     #[arg(long)]
     roles: Vec<String>,
@@ -73,7 +73,7 @@ pub(super) struct Roles {
 /// A permission of a role.
 #[derive(Debug, Args)]
 pub(super) struct Permission {
-    words: Vec<String>,
+    args: Vec<String>,
     /// Key pattern: a path, or a prefix followed by `*`
     #[arg(long, default_value = "")]
     path: String,
@@ -90,19 +90,19 @@ pub(super) struct Permission {
 
 impl Name {
     fn one(&self, what: &str) -> Result<&str, Failure> {
-        one(&self.words, what)
+        one(&self.args, what)
     }
 
     fn none(&self) -> Result<(), Failure> {
-        match self.words.is_empty() {
+        match self.args.is_empty() {
             true => Ok(()),
             false => Err(refused("No arguments accepted")),
         }
     }
 }
 
-fn one<'w>(words: &'w [String], what: &str) -> Result<&'w str, Failure> {
-    match words {
+fn one<'w>(args: &'w [String], what: &str) -> Result<&'w str, Failure> {
+    match args {
         [word] => Ok(word),
         _ => Err(refused(format_args!("Please provide a {what}"))),
     }
@@ -193,7 +193,7 @@ impl Roles {
         if self.roles.is_empty() {
             return Err(refused("No roles specified; please use `--roles`"));
         }
-        let name = one(&self.words, "username")?;
+        let name = one(&self.args, "username")?;
         let path = at("users", name);
         let body = json!({ "user": name, "roles": null, how: self.roles });
         ask(client, Method::PUT, &path, &body.to_string()).await?;
@@ -269,7 +269,7 @@ impl Permission {
                 ));
             }
         };
-        let name = one(&self.words, "role name")?;
+        let name = one(&self.args, "role name")?;
         let path = at("roles", name);
         let before = ask(client, Method::GET, &path, "").await?;
         let pattern = |yes: bool| yes.then_some([&self.path]);
@@ -294,13 +294,13 @@ impl Permission {
 
 impl Auth {
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
-        let (name, method, told) = match self {
+        let (name, method, reply) = match self {
             Self::Enable(name) => (name, Method::PUT, "Authentication Enabled"),
             Self::Disable(name) => (name, Method::DELETE, "Authentication Disabled"),
         };
         name.none()?;
         ask(client, method, "enable", "").await?;
-        println!("{told}");
+        println!("{reply}");
         Ok(())
     }
 }

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
 /// Splits at whitespace outside single or double quotes. Returns `None` for an unclosed quote.
-pub(super) fn words(line: &[u8]) -> Option<Vec<OsString>> {
-    let mut words = Vec::new();
+pub(super) fn split_args(line: &[u8]) -> Option<Vec<OsString>> {
+    let mut args = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.first() {
         let word;
@@ -20,10 +20,10 @@ pub(super) fn words(line: &[u8]) -> Option<Vec<OsString>> {
             let end = end.unwrap_or(rest.len());
             (word, rest) = (rest[..end].to_vec(), &rest[end..]);
         }
-        words.push(OsString::from_vec(word));
+        args.push(OsString::from_vec(word));
         rest = rest.trim_ascii_start();
     }
-    Some(words)
+    Some(args)
 }
 
 /// Parses a double-quoted string with the escapes of Go's `%q`, or a raw string in backquotes. Also returns the
@@ -107,9 +107,9 @@ mod tests {
     #[test]
     fn quotes_keep_blanks() {
         let expected = ["put", "k x", "a \"b", "c"].map(OsString::from).to_vec();
-        assert_eq!(words(br#"put "k x" 'a "b' c"#), Some(expected));
-        assert_eq!(words(b"put \"open"), None);
-        assert_eq!(words(b" "), Some(Vec::new()));
+        assert_eq!(split_args(br#"put "k x" 'a "b' c"#), Some(expected));
+        assert_eq!(split_args(b"put \"open"), None);
+        assert_eq!(split_args(b" "), Some(Vec::new()));
     }
 
     #[test]

@@ -31,7 +31,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// The initial members of the new cluster.
 #[derive(Debug, Args)]
-pub(crate) struct Founders {
+pub(crate) struct InitialCluster {
     /// Name of the member
     #[arg(long, default_value = "default")]
     pub(crate) name: String,
@@ -46,7 +46,7 @@ pub(crate) struct Founders {
     initial_advertise_peer_urls: String,
 }
 
-impl Founders {
+impl InitialCluster {
     /// Plans this member's data folder, by default `NAME.etcd`.
     pub(crate) fn plan(&self, doing: &'static str, dir: Option<&Path>) -> Result<Plan, Failure> {
         let members = cluster::listed(
@@ -119,7 +119,7 @@ impl Plan {
     }
 
     /// Resets the members, the log position and the token key in `state` for the new cluster.
-    pub(crate) fn found(&self, state: &mut State) {
+    pub(crate) fn reset_state(&self, state: &mut State) {
         state.applied = Index(INDEX);
         state.lease_term = 0;
         state.members = self.members.clone();
@@ -127,12 +127,12 @@ impl Plan {
         state.auth = self.with_token_key(&state.auth);
     }
 
-    /// Returns a copy of `machine` with [`Plan::found`] applied.
-    pub(crate) fn founded(&self, machine: &Machine) -> Result<Machine, Failure> {
+    /// Returns a copy of `machine` with [`Plan::reset_state`] applied.
+    pub(crate) fn rebuild(&self, machine: &Machine) -> Result<Machine, Failure> {
         let damaged = |expected| Failure::error(format!("{}: expected {expected}", self.doing));
         let mut content = machine.snapshot_begin();
         let mut state = content.state();
-        self.found(&mut state);
+        self.reset_state(&mut state);
         let limits = Limits {
             quota_bytes: u64::MAX,
         };
@@ -232,7 +232,7 @@ impl Plan {
     }
 
     /// Prints a summary to stderr, where etcdutl logs it.
-    pub(crate) fn tell(&self, done: &str, machine: &Machine) {
+    pub(crate) fn print_summary(&self, done: &str, machine: &Machine) {
         for member in &self.members {
             // Scripts wait for this text from etcdutl.
             let urls = member.peer_urls.join(",");

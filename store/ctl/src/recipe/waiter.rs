@@ -5,20 +5,20 @@ use bytes::Bytes;
 use store_client::mirror::KeyRange;
 use store_recipes::turn::{Turn, turn};
 
-use super::ask;
 use super::follow;
-use super::link::{Link, Patience};
+use super::link::{Link, Retry};
+use super::ops;
 use crate::failure::Failure;
 
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Waiter {
     pub(crate) key: Bytes,
     /// The key's create revision, used as the fencing token.
     pub(crate) token: i64,
     prefix: Vec<u8>,
 }
 
-impl Place {
+impl Waiter {
     /// Joins the end of the queue `name`.
     pub(crate) async fn take(
         link: &Link,
@@ -29,13 +29,13 @@ impl Place {
         let prefix = [name, b"/"].concat();
         let key = Bytes::from([&prefix[..], format!("{lease:x}").as_bytes()].concat());
         // One key per lease: a retried transaction finds the key that its first attempt created.
-        let request = ask::txn(
-            [ask::absent(&key)],
-            [ask::put(&key, value, lease), ask::get_key(&key)],
-            [ask::get_key(&key), ask::get_key(&key)],
+        let request = ops::txn(
+            [ops::absent(&key)],
+            [ops::put(&key, value, lease), ops::get_key(&key)],
+            [ops::get_key(&key), ops::get_key(&key)],
         );
-        let answer = link.txn(Patience::Endless, request).await?;
-        let standing = ask::key_of(&answer, 1).ok_or_else(lost)?;
+        let answer = link.txn(Retry::Endless, request).await?;
+        let standing = ops::key_of(&answer, 1).ok_or_else(lost)?;
         Ok(Self {
             token: standing.create_revision,
             key,
@@ -46,9 +46,9 @@ impl Place {
     /// Returns the key of the preceding waiter, if any, and the store revision.
     async fn turn(&self, link: &Link) -> Result<(Option<Bytes>, i64), Failure> {
         let range = KeyRange::prefix(&self.prefix);
-        let mut request = ask::read(&range);
+        let mut request = ops::read(&range);
         request.keys_only = true;
-        let line = link.range(Patience::Endless, request).await?;
+        let line = link.range(Retry::Endless, request).await?;
         let standing = line.kvs.iter().map(|kv| (&kv.key[..], kv.create_revision));
         let revision = line.header.unwrap_or_default().revision;
         match turn(&self.key, self.token, standing) {

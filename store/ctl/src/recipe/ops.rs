@@ -11,16 +11,16 @@ use store_proto::etcdserverpb::{
 };
 use store_proto::mvccpb::KeyValue;
 
-pub(crate) type If = Compare;
-pub(crate) type Do = RequestOp;
+pub(crate) type Comparison = Compare;
+pub(crate) type Operation = RequestOp;
 
 /// The key does not exist.
-pub(crate) fn absent(key: impl AsRef<[u8]>) -> If {
+pub(crate) fn absent(key: impl AsRef<[u8]>) -> Comparison {
     created(key, 0)
 }
 
 /// The key was created at that revision and not deleted since.
-pub(crate) fn created(key: impl AsRef<[u8]>, revision: i64) -> If {
+pub(crate) fn created(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
     compare(
         &KeyRange::key(key.as_ref()),
         CompareTarget::Create,
@@ -29,7 +29,7 @@ pub(crate) fn created(key: impl AsRef<[u8]>, revision: i64) -> If {
 }
 
 /// The key was last changed at `revision`; 0 means that it does not exist.
-pub(crate) fn changed(key: impl AsRef<[u8]>, revision: i64) -> If {
+pub(crate) fn changed(key: impl AsRef<[u8]>, revision: i64) -> Comparison {
     compare(
         &KeyRange::key(key.as_ref()),
         CompareTarget::Mod,
@@ -38,11 +38,11 @@ pub(crate) fn changed(key: impl AsRef<[u8]>, revision: i64) -> If {
 }
 
 /// There is no key in the range.
-pub(crate) fn empty(range: &KeyRange) -> If {
+pub(crate) fn empty(range: &KeyRange) -> Comparison {
     compare(range, CompareTarget::Create, TargetUnion::CreateRevision(0))
 }
 
-fn compare(range: &KeyRange, target: CompareTarget, than: TargetUnion) -> If {
+fn compare(range: &KeyRange, target: CompareTarget, than: TargetUnion) -> Comparison {
     let (key, range_end) = range.to_wire();
     Compare {
         result: CompareResult::Equal.into(),
@@ -54,7 +54,7 @@ fn compare(range: &KeyRange, target: CompareTarget, than: TargetUnion) -> If {
 }
 
 /// A `lease` of 0 means no lease.
-pub(crate) fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) -> Do {
+pub(crate) fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) -> Operation {
     done(Request::RequestPut(PutRequest {
         key: Bytes::copy_from_slice(key.as_ref()),
         value: value.into(),
@@ -63,19 +63,19 @@ pub(crate) fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: i64) ->
     }))
 }
 
-pub(crate) fn delete(key: impl AsRef<[u8]>) -> Do {
+pub(crate) fn delete(key: impl AsRef<[u8]>) -> Operation {
     done(Request::RequestDeleteRange(DeleteRangeRequest {
         key: Bytes::copy_from_slice(key.as_ref()),
         ..DeleteRangeRequest::default()
     }))
 }
 
-pub(crate) fn get(range: &KeyRange) -> Do {
+pub(crate) fn get(range: &KeyRange) -> Operation {
     done(Request::RequestRange(read(range)))
 }
 
 /// Reads up to `limit` keys without their values; 0 means no limit.
-pub(crate) fn get_keys(range: &KeyRange, limit: i64) -> Do {
+pub(crate) fn get_keys(range: &KeyRange, limit: i64) -> Operation {
     done(Request::RequestRange(RangeRequest {
         keys_only: true,
         limit,
@@ -83,12 +83,12 @@ pub(crate) fn get_keys(range: &KeyRange, limit: i64) -> Do {
     }))
 }
 
-pub(crate) fn get_key(key: impl AsRef<[u8]>) -> Do {
+pub(crate) fn get_key(key: impl AsRef<[u8]>) -> Operation {
     get(&KeyRange::key(key.as_ref()))
 }
 
-const fn done(request: Request) -> Do {
-    Do {
+const fn done(request: Request) -> Operation {
+    Operation {
         request: Some(request),
     }
 }
@@ -103,9 +103,9 @@ pub(crate) fn read(range: &KeyRange) -> RangeRequest {
 }
 
 pub(crate) fn txn(
-    conditions: impl Into<Vec<If>>,
-    then: impl Into<Vec<Do>>,
-    otherwise: impl Into<Vec<Do>>,
+    conditions: impl Into<Vec<Comparison>>,
+    then: impl Into<Vec<Operation>>,
+    otherwise: impl Into<Vec<Operation>>,
 ) -> TxnRequest {
     TxnRequest {
         compare: conditions.into(),

@@ -8,7 +8,7 @@ use store_proto::mvccpb::event::EventType;
 use super::range::Range;
 
 #[derive(Debug)]
-pub(super) struct Rider {
+pub(super) struct Watcher {
     pub(super) range: Range,
     /// The next revision to deliver; 0 means from its creation.
     pub(super) from: i64,
@@ -22,7 +22,7 @@ pub(super) struct Rider {
     without_deletes: bool,
 }
 
-impl Rider {
+impl Watcher {
     pub(super) fn new(create: &WatchCreateRequest) -> Self {
         let filters: Vec<FilterType> = create.filters().collect();
         Self {
