@@ -1,4 +1,5 @@
 //! Per-endpoint commands: `endpoint health`, `status`, `hashkv`, and `defrag`.
+//! A failing endpoint is reported and does not stop the others from being queried.
 
 use std::time::Instant;
 
@@ -179,15 +180,17 @@ async fn health(endpoints: &[String], globals: &Globals, printer: &Printer) -> R
     let all = futures::future::join_all(endpoints.iter().map(async |endpoint| {
         let began = Instant::now();
         let error = check_health(endpoint, globals).await.err();
-        Health {
+        let health = Health {
             endpoint: endpoint.clone(),
             took: store_duration::written(began.elapsed()),
-            error: error.map(|failure| failure.to_string()),
-        }
+            error: error.as_ref().map(ToString::to_string),
+        };
+        (health, error)
     }))
     .await;
-    let errors = all.iter().filter_map(|health| health.error.as_deref());
-    let hint = advice(errors);
+    let last_error = all.iter().rev().find_map(|(_, error)| error.as_ref());
+    let hint = last_error.map(Unhealthy::hint);
+    let all = all.into_iter().map(|(health, _)| health).collect();
     printer.print(&CommandOutput::Health(all))?;
     match hint {
         Some(hint) => Err(Failure::error("unhealthy cluster").hint(hint)),
@@ -195,25 +198,37 @@ async fn health(endpoints: &[String], globals: &Globals, printer: &Printer) -> R
     }
 }
 
-/// Returns a hint for unhealthy endpoints, or `None` if all are healthy.
-fn advice<'e>(errors: impl Iterator<Item = &'e str>) -> Option<&'static str> {
-    let mut advice = None;
-    for error in errors {
-        advice = Some(if error.starts_with(ALARMS) {
-            "`alarm list` shows the affected member. For NOSPACE, compact or raise the quota, then run `alarm \
-             disarm`; for CORRUPT, rebuild the member's data"
-        } else {
-            "run `muster doctor` to check every member; writes continue while a majority is healthy"
-        });
-    }
-    advice
+#[derive(Debug, thiserror::Error)]
+enum Unhealthy {
+    /// The alarm names, each followed by a space as in etcdctl.
+    #[error("Active Alarm(s): {0}")]
+    Alarms(String),
+    #[error("{0}")]
+    Failed(Failure),
 }
 
-/// Prefix of the error of an endpoint with active alarms.
-const ALARMS: &str = "Active Alarm(s)";
+impl Unhealthy {
+    const fn hint(&self) -> &'static str {
+        match self {
+            Self::Alarms(_) => {
+                "`alarm list` shows the affected member. For NOSPACE, compact or raise the quota, then run \
+                 `alarm disarm`; for CORRUPT, rebuild the member's data"
+            }
+            Self::Failed(_) => {
+                "run `muster doctor` to check every member; writes continue while a majority is healthy"
+            }
+        }
+    }
+}
+
+impl From<Failure> for Unhealthy {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
 
 /// An endpoint is healthy if a linearizable read succeeds and no alarm is active.
-async fn check_health(endpoint: &str, globals: &Globals) -> Result<(), Failure> {
+async fn check_health(endpoint: &str, globals: &Globals) -> Result<(), Unhealthy> {
     let connection = to(&[endpoint.to_owned()], globals).await?;
     let request = RangeRequest {
         key: "health".into(),
@@ -224,7 +239,7 @@ async fn check_health(endpoint: &str, globals: &Globals) -> Result<(), Failure> 
     if let Err(failure) = read
         && failure.to_string() != "etcdserver: permission denied"
     {
-        return Err(failure);
+        return Err(failure.into());
     }
     let alarms = with_timeout(
         globals,
@@ -239,10 +254,10 @@ async fn check_health(endpoint: &str, globals: &Globals) -> Result<(), Failure> 
         .alarms
         .iter()
         .map(|alarm| AlarmType::try_from(alarm.alarm).map_or("", |alarm| alarm.as_str_name()));
-    let mut text = format!("{ALARMS}: ");
+    let mut text = String::new();
     for name in names {
         text.push_str(name);
         text.push(' ');
     }
-    Err(Failure::error(text))
+    Err(Unhealthy::Alarms(text))
 }
