@@ -1,4 +1,5 @@
 //! The global flags and their `ETCDCTL_…` variables: endpoints, timeouts, credentials and output format.
+//! `doctor`, `upgrade`, `ui` and the overview commands take the same flags.
 
 use std::error::Error as _;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
 //! Terminal prompts: reads lines, and passwords without echo.
+//! If stdin is not a terminal, a password is read as an ordinary line.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 

@@ -1,4 +1,5 @@
 //! Builds the TLS client configuration from the certificate flags.
+//! `store-transport` loads and validates the files.
 
 use std::error::Error as _;
 use std::sync::Arc;

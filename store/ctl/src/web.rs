@@ -1,4 +1,5 @@
 //! HTTP/1 requests to a member's client port, with one connection per request.
+//! Used by the v2 client, `muster ui` and `check datascale`.
 
 use bytes::Bytes;
 use http_body_util::Full;

@@ -1,4 +1,5 @@
 //! Parses flag values like Go's `strconv`, with the same error messages.
+//! The functions are used as clap's `value_parser`.
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("strconv.{function}: parsing {text:?}: {reason}")]

@@ -1,4 +1,5 @@
 //! The listener for client connections, on a TCP port or a Unix socket. Shared by the gateway and the gRPC proxy.
+//! TLS is left to the caller.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,5 @@
 //! `etcd grpc-proxy start`: startup, listeners and connections. `grpc/proxy.rs` handles the calls.
+//! The same listeners serve the health and metrics routes.
 
 mod counters;
 mod frames;

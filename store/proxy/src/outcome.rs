@@ -1,4 +1,5 @@
 //! Startup errors with their hints, shutdown signals, and the parser for duration flags.
+//! Shared by the gateway and the gRPC proxy.
 
 use std::process::ExitCode;
 use std::time::Duration;

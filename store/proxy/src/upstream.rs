@@ -1,4 +1,5 @@
 //! The upstream cluster: its endpoints, from flags or SRV records, and how to connect to them.
+//! `gateway/choice.rs` decides which endpoint to use.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

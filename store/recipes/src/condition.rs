@@ -1,4 +1,5 @@
 //! The start condition of a queue. Once met, it stays met until a new condition is set.
+//! Its text form is the value of the queue's `condition` key.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
 //! Validated names of queues, barriers, tasks, groups and group members. Each becomes one segment of a key.
+//! A valid name is also usable through the v2 API.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
 //! `snapshot export`: converts a snapshot to the format of another store.
+//! An existing output file is never overwritten.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
 //! Command failures: an `Error:` line on stderr, an optional hint, and etcdutl's exit status.
+//! `store-ctl` converts them for the commands that it shares with this crate.
 
 use std::error::Error;
 use std::process::ExitCode;

@@ -1,4 +1,5 @@
 //! `defrag` on the data folder of a stopped member. It only validates the folder.
+//! The command exists so that scripts written for etcdutl keep working.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
 //! `hashkv`: computes the same hash of a snapshot's keys as etcdutl.
+//! It reads the bbolt pages directly, in two passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
 //! A progress bar on stderr, shown only on a terminal.
+//! `store-ctl` uses it too.
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
 //! Opens a snapshot file and verifies its type and checksum.
+//! `store-bolt` parses the contents.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,5 @@
 //! `snapshot status`: prints a snapshot's hash, revision, key count, size and version.
+//! The hash is a CRC-32C over all bucket names, keys and values.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

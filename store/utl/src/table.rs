@@ -1,4 +1,5 @@
 //! Prints one result row in etcdutl's output formats.
+//! `store-ctl` shares the table and size formatting.
 
 use std::io::Write as _;
 

@@ -1,4 +1,5 @@
 //! Alarms: `alarm list` and `alarm disarm`.
+//! Disarming lists the active alarms and deactivates each one.
 
 use clap::Subcommand;
 use store_proto::etcdserverpb::alarm_request::AlarmAction;

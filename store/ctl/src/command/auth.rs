@@ -1,4 +1,5 @@
 //! Authentication: `auth enable`, `disable` and `status`.
+//! Also provides the auth client for `user.rs` and `role.rs`.
 
 use clap::Subcommand;
 use store_proto::etcdserverpb::auth_client::AuthClient;

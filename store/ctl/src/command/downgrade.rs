@@ -1,4 +1,5 @@
 //! `downgrade validate`, `enable` and `cancel`.
+//! The server validates the target version.
 
 use clap::Subcommand;
 use store_proto::etcdserverpb::DowngradeRequest;

@@ -1,4 +1,5 @@
 //! Keys: `get`, `put`, `del` and `compaction`.
+//! `txn.rs` reuses their flags and request builders.
 
 use std::ffi::OsString;
 use std::io::{IsTerminal as _, Read as _};

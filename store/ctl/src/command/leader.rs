@@ -1,4 +1,5 @@
 //! `move-leader`: transfers leadership to another member.
+//! The current leader must be one of the configured endpoints.
 
 use clap::Args;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;

@@ -1,4 +1,5 @@
 //! Leases: `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`.
+//! Leases that back locks and elections are managed by `session.rs`.
 
 use std::time::Duration;
 

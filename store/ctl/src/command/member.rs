@@ -1,4 +1,5 @@
 //! Members: `member list`, `add`, `remove`, `update` and `promote`. `add --safe` continues in `safely.rs`.
+//! `shortfall.rs` explains changes that were refused to protect the quorum.
 
 mod safely;
 mod shortfall;

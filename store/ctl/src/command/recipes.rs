@@ -1,4 +1,5 @@
 //! The recipe commands, which etcdctl does not have. `docs/recipes.md` describes their key layout.
+//! Their shared building blocks are in `crate::recipe`.
 
 mod balance;
 mod barrier;

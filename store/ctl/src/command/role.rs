@@ -1,4 +1,5 @@
 //! Roles: `role add`, `delete`, `get`, `list`, `grant-permission` and `revoke-permission`.
+//! Permissions cover key ranges, selected with the same flags as in `get`.
 
 use std::ffi::OsString;
 

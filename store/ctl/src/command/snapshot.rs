@@ -1,4 +1,5 @@
 //! Snapshots: `snapshot save`, and the etcdutl commands that etcdctl 3.5 still offers.
+//! A saved file gets its final name only after it is verified and synced.
 
 use std::fs::File;
 use std::io::Write as _;

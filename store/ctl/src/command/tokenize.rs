@@ -1,4 +1,5 @@
 //! Splits the input lines of `txn` and `watch -i` into arguments. Works on bytes and supports quotes and Go's escapes.
+//! The callers parse the result like a command line.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;

@@ -1,4 +1,5 @@
 //! Users: `user add`, `delete`, `get`, `list`, `passwd`, `grant-role` and `revoke-role`.
+//! Passwords come from an argument, a prompt or stdin.
 
 use clap::{ArgAction, Subcommand};
 use store_proto::authpb::UserAddOptions;

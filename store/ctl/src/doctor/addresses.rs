@@ -1,4 +1,5 @@
 //! Address checks: whether the advertised URLs are usable, and whether this machine can bind its listen URLs.
+//! Peer URLs are probed with a plain connection.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs as _};

@@ -1,4 +1,5 @@
 //! Checks the expiry of certificates, both in files and as presented by the members.
+//! A chain is rated by the certificate that expires first.
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,5 @@
 //! The result of one check, printed in the same line format as `registrator doctor`.
+//! The worst severity determines the exit status.
 
 use serde_json::{Value, json};
 

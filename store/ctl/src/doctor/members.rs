@@ -1,4 +1,5 @@
 //! Member checks: reachability, leadership, lag, versions, quota use and open files.
+//! Data collection is separate from evaluation, so `upgrade.rs` can reuse it.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
 //! Fetches an HTTP page together with the server's `Date`, and extracts values from the Prometheus text format.
+//! The member, clock and upgrade checks use it for `/metrics`.
 
 use std::time::SystemTime;
 

@@ -1,4 +1,5 @@
 //! Finds the largest prefixes in one pass over the sorted keys, in memory independent of the store's size.
+//! Prefixes end at a `/` and are ranked by bytes and by number of versions.
 
 use super::finding::bytes;
 

@@ -1,4 +1,5 @@
 //! The `fields` format for scripts: one `"Name" : value` per line, numbers in decimal, bytes quoted.
+//! Field names and their order match etcdctl.
 
 use std::fmt::Display;
 

@@ -1,4 +1,5 @@
 //! The `protobuf` format: the encoded response message.
+//! Results that combine several endpoints are not supported.
 
 use prost::Message as _;
 use store_proto::etcdserverpb::AuthEnableResponse;

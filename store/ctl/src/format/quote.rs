@@ -1,4 +1,5 @@
 //! Quotes bytes like Go's `%q`: printable characters stay, all others are escaped.
+//! Used for the `fields` format and the variables that `watch` passes to its command.
 
 use std::fmt::Write as _;
 

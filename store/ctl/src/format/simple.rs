@@ -1,4 +1,5 @@
 //! The default `simple` format: raw keys and values, one per line.
+//! The texts match etcdctl, because scripts parse them.
 
 use store_proto::authpb::{Permission, permission::Type};
 use store_proto::etcdserverpb::{

@@ -1,4 +1,5 @@
 //! The `table` format, for member lists and per-endpoint results.
+//! This file builds the rows; `store-utl` draws the borders.
 
 use store_utl::{render_table, size};
 

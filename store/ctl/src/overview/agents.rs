@@ -1,4 +1,5 @@
 //! Pure: renders `muster agents` from the status records that the agents publish.
+//! One table lists the agents, and a second the files that confd manages.
 
 use registrator_catalog::agent::{Agent, Confd, PREFIX, Registrator, Resource};
 use serde_json::{Value, json};

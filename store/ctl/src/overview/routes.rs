@@ -1,4 +1,5 @@
 //! Pure: renders `muster routes`, the service behind each host name and path, and the rejected claims.
+//! The front ends that serve the routes come from the status records of confd.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
 //! Output of the overview commands: a redrawn page on a terminal, or text lines or JSON objects in a pipe.
+//! A live page is truncated to the height of the terminal.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,5 @@
 //! Pure: renders `muster services`, the registered instances of each service.
+//! Keys that match none of the selected layouts are hidden.
 
 use registrator_catalog::layout::Layout;
 use registrator_catalog::record::{Record, State};

@@ -1,4 +1,5 @@
 //! Pure: renders `muster status`: members, size, history, alarms, and leases that are about to expire.
+//! `survey.rs` collects the data.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
 //! Pure: text tables with a header line, two spaces between columns, and optional colours.
+//! Also formats the ages shown in them.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
 //! Reads and encodes service instances in the native layout, which the registrator and confd also use.
+//! Shared by the `service` and `balance` commands.
 
 use registrator_catalog::layout::{Kind, Layout};
 use registrator_catalog::record::Record;

@@ -1,4 +1,5 @@
 //! Builders for the comparisons and operations of transactions, and accessors for their responses.
+//! `link.rs` sends the requests.
 
 use bytes::Bytes;
 use store_client::mirror::KeyRange;

@@ -1,4 +1,5 @@
 //! The HTTP client for the v2 API. Sends each request to the first reachable endpoint.
+//! Error texts and exit statuses match etcdctl 3.4.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
 //! Members: `member list|add|remove|update` and `cluster-health`.
+//! They use `/v2/members` and the `/health` route of each member.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
 //! Keys and directories: `mk mkdir set setdir update updatedir rm rmdir get ls`.
+//! Each command is one request to `/v2/keys`.
 
 use std::io::Read as _;
 

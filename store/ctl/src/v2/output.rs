@@ -1,4 +1,5 @@
 //! The v2 output formats: `simple` (the value), `extended` (with metadata) and `json` (as Go's client encodes it).
+//! They apply only to responses of the keys API.
 
 use serde_json::{Map, Value, json};
 

@@ -1,4 +1,5 @@
 //! The v2 commands `watch` and `exec-watch`.
+//! Both long-poll, resuming after the index of the last change.
 
 use clap::Args;
 use serde_json::Value;

@@ -1,4 +1,5 @@
 //! The proxy's Prometheus metrics. They use etcd's names where etcd has an equivalent.
+//! Each identity's task reports its changes here.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 

@@ -1,4 +1,5 @@
 //! gRPC message framing: a one-byte compression flag, a four-byte length, then the message.
+//! Compressed messages are rejected.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,4 +1,5 @@
 //! The flags of `etcd grpc-proxy start`, and the TLS settings derived from them.
+//! Some of etcd's flags are accepted but ignored; their help says so.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! [pure] The coalescing key: watchers can share a feed if their range and `prev_kv` setting are equal.
+//! Filters and start revisions may differ; see `watcher.rs`.
 
 use bytes::Bytes;
 use store_proto::etcdserverpb::WatchCreateRequest;

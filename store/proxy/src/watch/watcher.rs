@@ -1,4 +1,5 @@
 //! [pure] A client's watcher: its position and its event filters.
+//! The position prevents duplicate events when the watcher moves to another feed.
 
 use store_proto::etcdserverpb::watch_create_request::FilterType;
 use store_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};

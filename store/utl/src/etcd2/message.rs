@@ -1,4 +1,5 @@
 //! The protobuf messages in etcd's files, reduced to the fields that the migration needs.
+//! Comments name the corresponding Go types.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,4 +1,5 @@
 //! Reads `member/snap`: snapshots of the key tree at a log index.
+//! A damaged snapshot is skipped in favour of an older one.
 
 use std::fs;
 use std::io;

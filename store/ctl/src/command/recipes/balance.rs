@@ -1,4 +1,5 @@
 //! `balance`: lists the instances that take traffic, and picks one of them round-robin or by weight.
+//! The selection algorithms are in `store_recipes::choice`.
 
 use clap::{Args, Subcommand, ValueEnum};
 use registrator_catalog::record::Record;

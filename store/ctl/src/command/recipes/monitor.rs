@@ -1,4 +1,5 @@
 //! `monitor`: group membership based on heartbeats. `watch` can run a command for each member that joins or leaves.
+//! Each member is a key under its own lease.
 
 use std::time::Duration;
 

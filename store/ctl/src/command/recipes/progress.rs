@@ -1,4 +1,5 @@
 //! `progress`: tracks the progress and liveness of tasks. One worker at a time holds a task, under its lease.
+//! The key layout and the stages are in `store_recipes::progress`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
 //! `watch -i`: each line from stdin starts a concurrent watch or requests the progress of all watches.
+//! An invalid line is reported and skipped.
 
 use std::ffi::OsString;
 use std::io::BufRead as _;

@@ -1,4 +1,5 @@
 //! The queue consumer: finds the first free item, claims it, runs the command, then confirms or releases the item.
+//! Claims are leased, so the item of a crashed consumer becomes free again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
