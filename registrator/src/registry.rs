@@ -28,7 +28,7 @@ use backend::{Opened, Session};
 pub(crate) use error::RegistryError;
 pub(crate) use etcd::{Etcd, LockKeeper, LockTable, Presence};
 pub(crate) use override_store::OverrideStore;
-pub(crate) use upstreams::Upstreams;
+pub(crate) use upstreams::UpstreamIds;
 
 /// 5 s: a registry with a leader answers within milliseconds; etcd itself gives up after 7 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,7 +45,7 @@ pub(crate) struct Registry {
     backend: Box<dyn Backend>,
     announce: Announce,
     expiry: SessionExpiry,
-    facts: UnboundedSender<Input>,
+    inputs: UnboundedSender<Input>,
     requests: UnboundedReceiver<(Epoch, RegistryRequest)>,
     /// How many [`Input::Leased`] were sent.
     epoch: Epoch,
@@ -69,7 +69,7 @@ impl SessionExpiry {
     }
 
     /// Records a renewal that is valid for `left`.
-    fn hear(&self, left: Duration) {
+    fn renewed(&self, left: Duration) {
         self.set(Some(Instant::now() + left));
     }
 }
@@ -80,14 +80,14 @@ impl Registry {
         backend: Box<dyn Backend>,
         announce: Announce,
         expiry: SessionExpiry,
-        facts: UnboundedSender<Input>,
+        inputs: UnboundedSender<Input>,
         requests: UnboundedReceiver<(Epoch, RegistryRequest)>,
     ) -> Self {
         Self {
             backend,
             announce,
             expiry,
-            facts,
+            inputs,
             requests,
             epoch: 0,
             last: None,
@@ -107,7 +107,7 @@ impl Registry {
             };
             self.last = None;
             self.expiry.set(None);
-            self.tell(Input::StoreAway {
+            self.send(Input::StoreDown {
                 why: error.to_string(),
                 standby: error.is_standby(),
             });
@@ -128,11 +128,11 @@ impl Registry {
     async fn session(&mut self, opened: Opened) -> RegistryError {
         let session = opened.session;
         self.last = Some(Arc::clone(&session));
-        self.tell(opened.overrides);
+        self.send(opened.overrides);
         self.announce.begin(&opened.held);
-        let began = self.tell_leased(opened.held);
-        let (expiry, facts) = (self.expiry.clone(), self.facts.clone());
-        let mut hold = session.hold(&expiry, &facts);
+        let began = self.send_leased(opened.held);
+        let (expiry, inputs) = (self.expiry.clone(), self.inputs.clone());
+        let mut hold = session.hold(&expiry, &inputs);
         let mut tasks = JoinSet::new();
         let mut announcements = JoinSet::new();
         loop {
@@ -151,18 +151,18 @@ impl Registry {
                             tasks.spawn(session.list_keys());
                         }
                         RegistryRequest::Reload => match session.reload().await {
-                            Ok(fact @ Input::Leased { .. }) => {
-                                self.tell_leased(fact);
+                            Ok(input @ Input::Leased { .. }) => {
+                                self.send_leased(input);
                             }
-                            Ok(fact) => self.tell(fact),
+                            Ok(input) => self.send(input),
                             Err(why) => return why,
                         },
                     }
                 }
                 Some(done) = tasks.join_next() => match done {
-                    Ok(Ok(fact)) => {
-                        self.announce.heard(&fact);
-                        self.tell(fact);
+                    Ok(Ok(input)) => {
+                        self.announce.heard(&input);
+                        self.send(input);
                     }
                     Ok(Err(error)) => return error,
                     Err(error) => return RegistryError::Failed(error.to_string()),
@@ -175,7 +175,7 @@ impl Registry {
                 },
                 // Safe to cancel: it only waits.
                 value = self.announce.due() => {
-                    announcements.spawn(Arc::clone(&session).say(value));
+                    announcements.spawn(Arc::clone(&session).announce(value));
                 }
                 // Safe to cancel: it is polled to its end, or dropped with the session.
                 why = &mut hold => return why,
@@ -183,14 +183,14 @@ impl Registry {
         }
     }
 
-    fn tell_leased(&mut self, fact: Input) -> Epoch {
+    fn send_leased(&mut self, input: Input) -> Epoch {
         self.epoch += 1;
-        self.tell(fact);
+        self.send(input);
         self.epoch
     }
 
-    fn tell(&self, fact: Input) {
+    fn send(&self, input: Input) {
         // Fails only during shutdown.
-        let _ = self.facts.send(fact);
+        let _ = self.inputs.send(input);
     }
 }

@@ -1,13 +1,13 @@
 //! Dispatches `muster registrator <verb>`. A verb inspects containers, or writes an override that the agents read from
-//! the store. It runs as a separate process, with the running agent's settings if there is one (`verb/beside.rs`).
+//! the store. It runs as a separate process, with the running agent's settings if there is one (`verb/running_agent.rs`).
 
 pub(crate) mod address;
-mod beside;
 mod drain;
 mod front_ends;
+mod inspector;
 mod lint;
-mod look;
 mod migration;
+mod running_agent;
 mod show;
 
 use std::process::ExitCode;
@@ -77,7 +77,7 @@ fn sentence(text: &str) -> String {
 }
 
 /// A verb's exit status, or an error message.
-type Done = Result<u8, String>;
+type VerbResult = Result<u8, String>;
 
 /// Runs the given verb, or the agent if there is none.
 #[must_use]
@@ -130,7 +130,7 @@ fn run(args: &Args) -> Option<ExitCode> {
     let done = runtime.block_on(async {
         let config = match verb.as_str() {
             "events" | "doctor" | "check-migration" => config,
-            _ => beside::settled(args, config).await,
+            _ => running_agent::with_agent_settings(args, config).await,
         };
         match verb.as_str() {
             "explain" => show::explain(&config, &operands[0], args.json).await,
@@ -154,21 +154,23 @@ pub fn of_clients(args: &Args) -> Args {
     if args.endpoints.is_some() || args.registry.is_some() || args.config.is_some() {
         return args;
     }
-    let said = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    args.endpoints = said("ETCDCTL_ENDPOINTS");
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    args.endpoints = variable("ETCDCTL_ENDPOINTS");
     if args.endpoints.is_some() {
-        args.user = args.user.or_else(|| said("ETCDCTL_USER"));
-        args.password = args.password.or_else(|| said("ETCDCTL_PASSWORD"));
+        args.user = args.user.or_else(|| variable("ETCDCTL_USER"));
+        args.password = args.password.or_else(|| variable("ETCDCTL_PASSWORD"));
         args.cacert = args
             .cacert
-            .or_else(|| said("ETCDCTL_CACERT").map(Into::into));
-        args.cert = args.cert.or_else(|| said("ETCDCTL_CERT").map(Into::into));
-        args.key = args.key.or_else(|| said("ETCDCTL_KEY").map(Into::into));
+            .or_else(|| variable("ETCDCTL_CACERT").map(Into::into));
+        args.cert = args
+            .cert
+            .or_else(|| variable("ETCDCTL_CERT").map(Into::into));
+        args.key = args.key.or_else(|| variable("ETCDCTL_KEY").map(Into::into));
     }
     args
 }
 
-fn answer(done: Done) -> ExitCode {
+fn answer(done: VerbResult) -> ExitCode {
     match done {
         Ok(status) => ExitCode::from(status),
         Err(why) => fail(FAILED, &why, None),

@@ -12,7 +12,7 @@ use crate::registry::SessionExpiry;
 use crate::rules::explain::Explanation;
 
 /// A container's name, and the channel for its explanation.
-pub(crate) type Ask = (String, oneshot::Sender<Option<Explanation>>);
+pub(crate) type ExplainRequest = (String, oneshot::Sender<Option<Explanation>>);
 
 /// The data behind the API.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct Sources {
     /// One per engine.
     pub(crate) expiry: Vec<SessionExpiry>,
     /// One queue per engine's loop.
-    pub(crate) asks: Vec<mpsc::Sender<Ask>>,
+    pub(crate) explain_requests: Vec<mpsc::Sender<ExplainRequest>>,
 }
 
 /// Paths of the status API.
@@ -53,7 +53,7 @@ pub(crate) async fn serve(listener: TcpListener, sources: Sources) {
 /// Serves `/explain/<container>`.
 async fn explained(sources: &Sources, name: &str) -> Response {
     let mut ready = true;
-    for engine in &sources.asks {
+    for engine in &sources.explain_requests {
         let (answer, said) = oneshot::channel();
         let asked = engine.send((name.to_owned(), answer)).await;
         match (asked, said.await) {
@@ -146,7 +146,7 @@ mod tests {
             status: watch::channel(status.clone()).1,
             journal: Journal::default(),
             expiry: vec![SessionExpiry::default()],
-            asks: vec![mpsc::channel(1).0],
+            explain_requests: vec![mpsc::channel(1).0],
         };
         answer(path, &sources)
     }

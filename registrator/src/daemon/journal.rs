@@ -14,10 +14,10 @@ const ENTRIES_MAX: usize = 512;
 
 /// The last [`ENTRIES_MAX`] changes. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Journal(Arc<Mutex<VecDeque<Entry>>>);
+pub(crate) struct Journal(Arc<Mutex<VecDeque<JournalEntry>>>);
 
 #[derive(Clone, Debug, Serialize)]
-struct Entry {
+struct JournalEntry {
     at: String,
     level: &'static str,
     subject: String,
@@ -31,7 +31,7 @@ impl Journal {
         if entries.len() == ENTRIES_MAX {
             entries.pop_front();
         }
-        entries.push_back(Entry {
+        entries.push_back(JournalEntry {
             at: timestamp::format_millis(u64::try_from(wall_nanos / 1_000_000).unwrap_or(0)),
             level: if note.level == Level::Warn {
                 "warn"

@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::daemon::api::{self, Ask};
+use crate::daemon::api::{self, ExplainRequest};
 use crate::daemon::file_sd;
 use crate::daemon::journal::Journal;
 use crate::daemon::systemd;
@@ -27,7 +27,7 @@ use crate::observe::probe;
 use crate::registry::consul::{ConsulKv, ConsulServices};
 use crate::registry::zookeeper::ZooKeeper;
 use crate::registry::{
-    Announce, Backend, Epoch, Etcd, LockKeeper, Presence, Registry, SessionExpiry, Upstreams,
+    Announce, Backend, Epoch, Etcd, LockKeeper, Presence, Registry, SessionExpiry, UpstreamIds,
 };
 use crate::rules::desired::{Preference, Rules};
 use crate::settings::config::{self, Args, Config, StopPolicy};
@@ -36,20 +36,20 @@ use crate::system::host;
 
 /// 20 ms between status updates: a change shows immediately, but a burst of a thousand changes does not build a
 /// thousand statuses.
-const PICTURE_PERIOD: Duration = Duration::from_millis(20);
+const STATUS_PERIOD: Duration = Duration::from_millis(20);
 /// 256 inputs per turn: bounds how long timers can be delayed.
-const FACTS_PER_TURN: usize = 256;
+const INPUTS_PER_TURN: usize = 256;
 /// 5 s: an unresponsive store must not block a shutdown.
-const FAREWELL: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// 16 explain requests are queued; further ones wait in their connections.
-const ASKS_MAX: usize = 16;
+const EXPLAIN_REQUESTS_MAX: usize = 16;
 
 /// State that the loop shares with the HTTP API.
-struct Outside {
+struct Shared {
     journal: Journal,
     expiry: SessionExpiry,
-    asked: mpsc::Receiver<Ask>,
+    asked: mpsc::Receiver<ExplainRequest>,
 }
 
 /// A running registrator.
@@ -62,7 +62,7 @@ pub struct Agent {
     api: Option<JoinHandle<()>>,
     listening: Option<std::net::SocketAddr>,
     /// Explain requests, one queue per engine.
-    asks: Vec<mpsc::Sender<Ask>>,
+    explain_requests: Vec<mpsc::Sender<ExplainRequest>>,
 }
 
 impl Agent {
@@ -74,7 +74,7 @@ impl Agent {
     pub fn start(config: Config) -> Result<Self, StartError> {
         let (publish, status) = watch::channel(Status::default());
         let stop = CancellationToken::new();
-        let (policy, wish) = watch::channel(config.on_stop);
+        let (policy, policy_changes) = watch::channel(config.on_stop);
         let listener = config.listen.map(|address| {
             let listener = listen(address).map_err(|source| StartError { address, source })?;
             let at = listener.local_addr().ok();
@@ -85,42 +85,48 @@ impl Agent {
             status: status.clone(),
             journal: Journal::default(),
             expiry: Vec::new(),
-            asks: Vec::new(),
+            explain_requests: Vec::new(),
         };
         let mut parts = JoinSet::new();
-        let mut pictures = Vec::new();
+        let mut statuses = Vec::new();
         let engines = config.per_engine();
         let alone = engines.len() == 1;
         for part in engines {
-            let (asks, asked) = mpsc::channel(ASKS_MAX);
+            let (explain_requests, asked) = mpsc::channel(EXPLAIN_REQUESTS_MAX);
             let part_publish = if alone {
                 publish.clone()
             } else {
-                let (part_publish, picture) = watch::channel(Status::default());
-                pictures.push(picture);
+                let (part_publish, part_status) = watch::channel(Status::default());
+                statuses.push(part_status);
                 part_publish
             };
-            let outside = Outside {
+            let shared = Shared {
                 journal: sources.journal.clone(),
                 expiry: SessionExpiry::default(),
                 asked,
             };
-            sources.expiry.push(outside.expiry.clone());
-            sources.asks.push(asks);
-            parts.spawn(run(part, part_publish, stop.clone(), wish.clone(), outside));
+            sources.expiry.push(shared.expiry.clone());
+            sources.explain_requests.push(explain_requests);
+            parts.spawn(run(
+                part,
+                part_publish,
+                stop.clone(),
+                policy_changes.clone(),
+                shared,
+            ));
         }
         let watched = publish.subscribe();
         let main = tokio::spawn(async move {
             tokio::select! {
                 // Both are safe to cancel: they only show what the parts have published.
-                () = one_picture(pictures, publish) => {}
+                () = merge_statuses(statuses, publish) => {}
                 () = file_sd::keep(config.file_sd.as_deref(), watched) => {}
                 // Safe to cancel: `join_next` loses no result. Completes when all parts have ended.
                 () = async { while parts.join_next().await.is_some() {} } => {}
             }
         });
         let listening = listener.as_ref().and_then(|(_, at)| *at);
-        let asks = sources.asks.clone();
+        let explain_requests = sources.explain_requests.clone();
         let api = listener.map(|(listener, _)| tokio::spawn(api::serve(listener, sources)));
         Ok(Self {
             status,
@@ -129,7 +135,7 @@ impl Agent {
             main,
             api,
             listening,
-            asks,
+            explain_requests,
         })
     }
 
@@ -147,10 +153,15 @@ impl Agent {
 
     /// Whether every engine's loop still responds. Does not return while one hangs.
     pub(crate) async fn answers(&self) -> bool {
-        for asks in &self.asks {
+        for explain_requests in &self.explain_requests {
             let (answer, answered) = oneshot::channel();
             // No container has this name.
-            if asks.send((String::new(), answer)).await.is_err() || answered.await.is_err() {
+            if explain_requests
+                .send((String::new(), answer))
+                .await
+                .is_err()
+                || answered.await.is_err()
+            {
                 return false;
             }
         }
@@ -170,7 +181,7 @@ impl Agent {
 }
 
 /// Publishes the merged status of several engines whenever one changes.
-async fn one_picture(mut parts: Vec<watch::Receiver<Status>>, publish: watch::Sender<Status>) {
+async fn merge_statuses(mut parts: Vec<watch::Receiver<Status>>, publish: watch::Sender<Status>) {
     if parts.is_empty() {
         return std::future::pending().await;
     }
@@ -216,17 +227,17 @@ async fn run(
     publish: watch::Sender<Status>,
     stop: CancellationToken,
     policy: watch::Receiver<StopPolicy>,
-    outside: Outside,
+    shared: Shared,
 ) {
-    let (facts, inbox) = mpsc::unbounded_channel();
+    let (inputs, inbox) = mpsc::unbounded_channel();
     let (requests, queued) = mpsc::unbounded_channel();
-    let engine = Engine::new(&config, facts.clone());
+    let engine = Engine::new(&config, inputs.clone());
     let node = match &config.node {
         Some(node) => node.clone(),
         None => {
             tokio::select! {
                 // Safe to cancel: it only reads.
-                name = engine.host_name(|why| tell_nameless(&publish, why)) => name,
+                name = engine.host_name(|why| report_engine_down(&publish, why)) => name,
                 () = stop.cancelled() => return,
             }
         }
@@ -236,7 +247,7 @@ async fn run(
         layout: layout.clone(),
         hold: config.route_hold,
         status: publish.subscribe(),
-        facts: facts.clone(),
+        inputs: inputs.clone(),
     });
     let backend = backend(&config, id, &node, locks);
     let announce = Announce::new(
@@ -244,7 +255,7 @@ async fn run(
         config.publish_status,
         config.deciding.clone(),
     );
-    let mut registry = Registry::new(backend, announce, outside.expiry, facts.clone(), queued);
+    let mut registry = Registry::new(backend, announce, shared.expiry, inputs.clone(), queued);
     let rules = rules(&config, &node);
     let settings = Settings {
         resync_ms: u64::try_from(config.resync.as_millis()).unwrap_or(u64::MAX),
@@ -257,9 +268,9 @@ async fn run(
         requests,
         epoch: 0,
         began: Instant::now(),
-        facts: facts.clone(),
-        journal: outside.journal,
-        asked: outside.asked,
+        inputs: inputs.clone(),
+        journal: shared.journal,
+        asked: shared.asked,
         work: Work::default(),
         interface: config.interface.clone(),
         preference: config.rules.preference.clone(),
@@ -272,7 +283,7 @@ async fn run(
         () = stop.cancelled() => {}
     }
     let revoke = *policy.borrow() == StopPolicy::Revoke;
-    match tokio::time::timeout(FAREWELL, registry.leave(revoke)).await {
+    match tokio::time::timeout(LEAVE_TIMEOUT, registry.leave(revoke)).await {
         Ok(Ok(())) if revoke => tracing::info!("revoked the lease: all keys are gone"),
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!("{error}; the keys expire after their TTL"),
@@ -291,7 +302,7 @@ pub(crate) fn backend(
     node: &str,
     locks: Option<LockKeeper>,
 ) -> Box<dyn Backend> {
-    let upstreams = config.cleanup.then(|| Upstreams::of(node));
+    let upstreams = config.cleanup.then(|| UpstreamIds::of(node));
     let ttl = Duration::from_secs(u64::try_from(config.ttl_seconds).unwrap_or(0));
     match &config.registry {
         config::Registry::Etcd => {
@@ -335,7 +346,7 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
 }
 
 /// Reports that the engine is unreachable at startup. The node's name, and so the lease, depend on it.
-fn tell_nameless(publish: &watch::Sender<Status>, why: String) {
+fn report_engine_down(publish: &watch::Sender<Status>, why: String) {
     publish.send_if_modified(|status| {
         let new = status.engine.detail != why;
         if new {
@@ -363,9 +374,9 @@ struct Loop {
     /// Zero of the machine's clock.
     began: Instant,
     /// Receives probe results.
-    facts: mpsc::UnboundedSender<Input>,
+    inputs: mpsc::UnboundedSender<Input>,
     journal: Journal,
-    asked: mpsc::Receiver<Ask>,
+    asked: mpsc::Receiver<ExplainRequest>,
     work: Work,
     /// The interface whose addresses are the host's.
     interface: Option<String>,
@@ -379,8 +390,8 @@ impl Loop {
         publish: &watch::Sender<Status>,
     ) {
         let mut effects = Vec::new();
-        let mut next_picture: Option<Instant> = Some(Instant::now());
-        let mut last_picture = Instant::now();
+        let mut next_status: Option<Instant> = Some(Instant::now());
+        let mut last_status = Instant::now();
         loop {
             let deadline = self
                 .machine
@@ -388,56 +399,56 @@ impl Loop {
                 .map(|ms| self.began + Duration::from_millis(ms));
             tokio::select! {
                 // Safe to cancel: `recv` loses no message.
-                fact = inbox.recv() => {
-                    let Some(fact) = fact else { return };
-                    self.take(fact, &mut effects);
-                    for _ in 1..FACTS_PER_TURN {
-                        let Ok(fact) = inbox.try_recv() else { break };
-                        self.take(fact, &mut effects);
+                input = inbox.recv() => {
+                    let Some(input) = input else { return };
+                    self.take(input, &mut effects);
+                    for _ in 1..INPUTS_PER_TURN {
+                        let Ok(input) = inbox.try_recv() else { break };
+                        self.take(input, &mut effects);
                     }
-                    next_picture.get_or_insert(last_picture + PICTURE_PERIOD);
+                    next_status.get_or_insert(last_status + STATUS_PERIOD);
                 }
                 // Safe to cancel: they only wait.
                 () = until(deadline) => {
                     self.take(Input::Tick, &mut effects);
-                    next_picture.get_or_insert(last_picture + PICTURE_PERIOD);
+                    next_status.get_or_insert(last_status + STATUS_PERIOD);
                 }
                 // Safe to cancel: `recv` loses no message.
                 Some((name, answer)) = self.asked.recv() => {
                     // The client may have disconnected.
                     let _ = answer.send(self.machine.explain(&name));
                 }
-                () = until(next_picture) => {
+                () = until(next_status) => {
                     let mut status = self.machine.status();
                     status.work = self.work;
                     publish.send_replace(status);
-                    last_picture = Instant::now();
-                    next_picture = None;
+                    last_status = Instant::now();
+                    next_status = None;
                 }
             }
         }
     }
 
-    fn take(&mut self, fact: Input, effects: &mut Vec<Effect>) {
-        self.epoch += u64::from(matches!(fact, Input::Leased { .. }));
-        if matches!(fact, Input::EngineUp | Input::Listed { .. }) {
+    fn take(&mut self, input: Input, effects: &mut Vec<Effect>) {
+        self.epoch += u64::from(matches!(input, Input::Leased { .. }));
+        if matches!(input, Input::EngineUp | Input::Listed { .. }) {
             // Addresses can change, and detecting them takes microseconds.
             let addresses = host::addresses(self.interface.as_deref(), &self.preference);
             self.step(Input::HostAddresses(addresses), effects);
         }
-        self.step(fact, effects);
+        self.step(input, effects);
         for effect in effects.drain(..) {
             self.perform(effect);
         }
     }
 
-    fn step(&mut self, fact: Input, effects: &mut Vec<Effect>) {
+    fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
         let now = Now {
             mono_ms: u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX),
             wall_nanos: wall_nanos(),
         };
         let begun = std::time::Instant::now();
-        self.machine.step(now, fact, effects);
+        self.machine.step(now, input, effects);
         let took = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
         self.work.record(took);
     }
@@ -449,11 +460,11 @@ impl Loop {
             // Fails only during shutdown.
             Effect::Registry(request) => drop(self.requests.send((self.epoch, request))),
             Effect::Probe { token, check } => {
-                let (engine, facts) = (self.engine.clone(), self.facts.clone());
+                let (engine, inputs) = (self.engine.clone(), self.inputs.clone());
                 tokio::spawn(async move {
-                    let answer = probe::ask(&engine, &check).await;
+                    let answer = probe::run(&engine, &check).await;
                     // Fails only during shutdown.
-                    let _ = facts.send(Input::Probed {
+                    let _ = inputs.send(Input::Probed {
                         token,
                         instance: check.instance,
                         answer,

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use store_client::backoff::Backoff;
 
 pub use effect::{Effect, Level, Note, RegistryRequest};
-pub use input::{Action, Event, Input, Inspected, Now, Secret, Summary, Token};
+pub use input::{Action, Event, Input, Inspected, Now, Restricted, Summary, Token};
 
 use crate::decide::latency::Latency;
 use crate::decide::status::Counts;
@@ -36,10 +36,10 @@ use crate::rules::desired::Rules;
 use inspection::Change;
 use monitoring::Monitor;
 use notes::note;
-use registry::Flight;
+use registry::PendingCommit;
 use stored::Stored;
 use timers::{Timer, Timers};
-use tracked::{Halted, Look, ToldToStop, Tracked};
+use tracked::{Halted, Inspection, StopSignal, Tracked};
 
 /// 64: enough to fill the store's group commit, few enough not to trip its admission limit.
 pub const COMMITS_MAX: usize = 64;
@@ -75,7 +75,7 @@ pub struct Agent {
     /// Whether the whole first listing has been inspected. From then on, unclaimed keys are deleted as leftovers.
     synced: bool,
     to_inspect: VecDeque<Arc<str>>,
-    /// Inspections in flight. Invariant: the number of containers in [`Look::Asked`].
+    /// Inspections in flight. Invariant: the number of containers in [`Inspection::InFlight`].
     asked: usize,
     /// The lease, while it is held.
     lease: Option<i64>,
@@ -84,7 +84,7 @@ pub struct Agent {
     /// Whether the last session failed because another agent has this node.
     standby: bool,
     /// The data that this user may not read from the registry, with the error.
-    hidden: BTreeMap<Secret, String>,
+    denied: BTreeMap<Restricted, String>,
     /// Whether overrides were read once.
     knows_overrides: bool,
     /// Everything on the lease, as last known.
@@ -100,7 +100,7 @@ pub struct Agent {
     #[cfg(test)]
     claims_tried: usize,
     to_write: VecDeque<Arc<str>>,
-    flights: BTreeMap<Token, Flight>,
+    in_flight: BTreeMap<Token, PendingCommit>,
     /// The lease's keys should be read again as soon as no transaction is under way.
     reload_due: bool,
     /// The lease's keys are being read; no transaction may start.
@@ -142,7 +142,7 @@ impl Agent {
             lease: None,
             store_down: "not connected yet".to_owned(),
             standby: false,
-            hidden: BTreeMap::new(),
+            denied: BTreeMap::new(),
             knows_overrides: false,
             held: BTreeMap::new(),
             followers: BTreeMap::new(),
@@ -151,7 +151,7 @@ impl Agent {
             #[cfg(test)]
             claims_tried: 0,
             to_write: VecDeque::new(),
-            flights: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             reload_due: false,
             reloading: false,
             checking: None,
@@ -190,7 +190,7 @@ impl Agent {
                 }
             }
             Input::Overrides(found) => {
-                self.hidden.remove(&Secret::Overrides);
+                self.denied.remove(&Restricted::Overrides);
                 self.knows_overrides = true;
                 if self.rules.overrides != found {
                     self.rules.overrides = found;
@@ -203,9 +203,9 @@ impl Agent {
                 adopted,
                 held,
             } => self.leased(now, lease, adopted, held, effects),
-            Input::Hidden { what, why } => self.is_hidden(what, why, effects),
+            Input::ReadDenied { what, why } => self.read_denied(what, why, effects),
             Input::OnLease(keys) => self.on_lease(&keys),
-            Input::StoreAway { why, standby } => self.store_away(why, standby, effects),
+            Input::StoreDown { why, standby } => self.store_is_down(why, standby, effects),
             Input::Committed { token, revision } => self.committed(now, token, revision, effects),
             Input::Conflicted { token, actual } => self.conflicted(token, actual, effects),
             Input::CommitFailed { token, why } => self.commit_failed(now, token, why, effects),
@@ -216,8 +216,8 @@ impl Agent {
             } => self.probed(now, token, &instance, answer, effects),
             Input::Tick => self.tick(now, effects),
         }
-        self.order_inspections(now, effects);
-        self.order_transactions(now, effects);
+        self.start_inspections(now, effects);
+        self.start_transactions(now, effects);
     }
 
     fn engine_up(&mut self, now: Now, effects: &mut Vec<Effect>) {
@@ -287,7 +287,7 @@ impl Agent {
             tracked.name = summary.name;
             tracked.shape = shape;
             if full || changed {
-                self.look_again(&summary.id, Change::Content);
+                self.queue_inspection(&summary.id, Change::Content);
             }
         }
         // The listing may be older than a recent event, so a missing container is inspected, not removed.
@@ -298,9 +298,9 @@ impl Agent {
             .cloned()
             .collect();
         for id in absent {
-            self.look_again(&id, Change::Content);
+            self.queue_inspection(&id, Change::Content);
         }
-        self.looked_at("");
+        self.mark_inspected("");
     }
 
     fn list_failed(&mut self, now: Now, token: Token, why: &str, effects: &mut Vec<Effect>) {
@@ -341,8 +341,8 @@ impl Agent {
             Action::Stop | Action::Rename | Action::Update | Action::Health
         );
         if replay || content {
-            if tracked.look != Look::Rested || tracked.runs() {
-                self.look_again(id, Change::Content);
+            if tracked.inspection != Inspection::Idle || tracked.runs() {
+                self.queue_inspection(id, Change::Content);
             }
             return;
         }
@@ -361,12 +361,12 @@ impl Agent {
                 if reset.is_some() {
                     self.evaluate(now, id, effects);
                 }
-                self.look_again(id, Change::Process);
+                self.queue_inspection(id, Change::Process);
             }
-            Action::Unpause => self.look_again(id, Change::Process),
+            Action::Unpause => self.queue_inspection(id, Change::Process),
             // Unlike a start, a pause leaves no timestamp in the container, so trust the newer inspection.
             Action::Pause if tracked.seen_after(event.time_nanos) => {
-                self.look_again(id, Change::Process);
+                self.queue_inspection(id, Change::Process);
             }
             Action::Fail if keep_ms.is_some() => {
                 tracked.died_nanos = Some(event.time_nanos);
@@ -385,19 +385,19 @@ impl Agent {
                 tracked.halted = Some(Halted::Removed);
                 tracked.kept_until_ms = None;
                 tracked.seen = None;
-                let asked = matches!(tracked.look, Look::Asked { .. });
+                let asked = matches!(tracked.inspection, Inspection::InFlight { .. });
                 self.evaluate(now, id, effects);
-                self.looked_at(id);
+                self.mark_inspected(id);
                 if asked {
-                    self.look_again(id, Change::Process);
+                    self.queue_inspection(id, Change::Process);
                 }
             }
             Action::Pause => self.halt(now, id, event.time_nanos, Halted::Paused, effects),
             Action::Kill { signal } => {
-                tracked.hear(ToldToStop {
+                tracked.record_signal(StopSignal {
                     time_nanos: event.time_nanos,
                     signal,
-                    heard_ms: now.mono_ms,
+                    received_ms: now.mono_ms,
                 });
                 self.drain(now, id, effects);
             }
@@ -424,7 +424,7 @@ impl Agent {
             tracked.halted = Some(why);
             self.evaluate(now, id, effects);
         }
-        self.look_again(id, Change::Process);
+        self.queue_inspection(id, Change::Process);
     }
 
     /// Handles a signal. If it will stop the container, deletes the keys immediately, so that traffic ends before the
@@ -448,30 +448,30 @@ impl Agent {
                 Timer::Recheck => self.reload_due = true,
                 Timer::Retry(id) => {
                     if let Some(tracked) = self.containers.get_mut(id.as_str()) {
-                        if tracked.look == Look::Waiting {
-                            tracked.look = Look::Rested;
-                            self.look_again(&id, Change::Content);
+                        if tracked.inspection == Inspection::Waiting {
+                            tracked.inspection = Inspection::Idle;
+                            self.queue_inspection(&id, Change::Content);
                         }
                         self.queue_write(&id);
                     }
                 }
-                Timer::Reconsider(id) => {
+                Timer::Reevaluate(id) => {
                     self.evaluate(now, &id, effects);
                     if self
                         .containers
                         .get(id.as_str())
                         .is_some_and(|t| t.kept_until_ms.is_none() && !t.runs())
                     {
-                        self.look_again(&id, Change::Content);
+                        self.queue_inspection(&id, Change::Content);
                     }
                 }
                 Timer::Probe(instance) => self.probe(now, &instance, effects),
-                Timer::Relook(id) => self.look_again(&id, Change::Content),
+                Timer::Reinspect(id) => self.queue_inspection(&id, Change::Content),
                 Timer::Drained(id) => {
                     if let Some(tracked) = self.containers.get_mut(id.as_str()) {
                         // The container outlived its stop timeout. It is registered again if it still runs.
-                        tracked.told = None;
-                        self.look_again(&id, Change::Content);
+                        tracked.last_signal = None;
+                        self.queue_inspection(&id, Change::Content);
                     }
                 }
             }

@@ -280,7 +280,7 @@ impl Story {
             "on-lease" => Input::OnLease(rest.iter().map(|key| (*key).to_owned()).collect()),
             "store-away" => {
                 self.open.retain(|_, asked| asked != "commit");
-                Input::StoreAway {
+                Input::StoreDown {
                     why: text(),
                     standby: false,
                 }
@@ -496,7 +496,7 @@ impl Agent {
         let asked = self
             .containers
             .values()
-            .filter(|tracked| matches!(tracked.look, Look::Asked { .. }))
+            .filter(|tracked| matches!(tracked.inspection, Inspection::InFlight { .. }))
             .count();
         assert_eq!(asked, self.asked, "inspections under way");
         for (key, id) in &self.owners {
@@ -528,12 +528,15 @@ impl Agent {
             assert_eq!(tracked.queued, waits, "{id} in the queue for writing");
             let waits = self.to_inspect.contains(id);
             assert_eq!(
-                tracked.look == Look::Queued,
+                tracked.inspection == Inspection::Queued,
                 waits,
                 "{id} in the queue for looking"
             );
             if let Some(token) = tracked.commit {
-                assert!(self.flights.contains_key(&token), "{id} waits for #{token}");
+                assert!(
+                    self.in_flight.contains_key(&token),
+                    "{id} waits for #{token}"
+                );
             }
         }
     }
@@ -552,7 +555,7 @@ fn the_standby_hint_does_not_depend_on_the_error_text() {
             wall_nanos: 0,
         };
         let why = why.to_owned();
-        agent.step(now, Input::StoreAway { why, standby }, &mut Vec::new());
+        agent.step(now, Input::StoreDown { why, standby }, &mut Vec::new());
         let hint = agent.status().faults.pop().unwrap().hint.unwrap();
         assert_eq!(hint.contains("--takeover"), standby, "{hint}");
     }

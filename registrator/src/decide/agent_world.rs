@@ -276,7 +276,7 @@ impl World {
                         | Effect::Registry(RegistryRequest::Reload)
                 )
             });
-            self.tell(Input::StoreAway {
+            self.tell(Input::StoreDown {
                 why: "gone".into(),
                 standby: false,
             });
@@ -485,7 +485,7 @@ fn any_input() -> impl Strategy<Value = Input> {
             }
         }),
         prop::collection::vec("/s/web/n:[ab]:80", 0..3).prop_map(Input::OnLease),
-        why.clone().prop_map(|why| Input::StoreAway {
+        why.clone().prop_map(|why| Input::StoreDown {
             why,
             standby: false
         }),

@@ -3,8 +3,8 @@
 //! No change is missed: the stream is opened with `since` shortly before the last event seen, and containers are listed
 //! only afterwards. The listing covers events that fell out of the engine's ring of 256.
 
+mod errors;
 mod inspect;
-mod refusal;
 mod transport;
 
 use std::path::Path;
@@ -39,7 +39,7 @@ const IDLE: Duration = Duration::from_secs(10);
 /// 5 s: an engine that does not answer a ping by then is stuck.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// 20 ms: the engine rejects a stream immediately, but sends nothing when it accepts one.
-const SETTLED: Duration = Duration::from_millis(20);
+const STREAM_ACCEPT_WAIT: Duration = Duration::from_millis(20);
 /// 30 s: an inspection waits for the container's lock, which a slow start holds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// 100 ms, 2 s: an engine that restarts is back within seconds, and a try costs it nothing.
@@ -80,12 +80,12 @@ pub(crate) struct Engine {
     /// The Go template for the tags of every container.
     go_tags: Option<Arc<GoTags>>,
     /// The static services from the last successful read. Locked only to copy or replace them.
-    known: Arc<Mutex<Known>>,
-    facts: UnboundedSender<Input>,
+    known: Arc<Mutex<StaticServices>>,
+    inputs: UnboundedSender<Input>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct StaticServices {
     services: Vec<Container>,
     /// Errors that have been logged already.
     faults: Vec<String>,
@@ -95,9 +95,9 @@ struct Known {
 const NO_ENGINE: &str = "none";
 
 impl Engine {
-    /// Creates a client for the first configured engine. Events and responses are sent to `facts`.
+    /// Creates a client for the first configured engine. Events and responses are sent to `inputs`.
     #[must_use]
-    pub(crate) fn new(config: &Config, facts: UnboundedSender<Input>) -> Self {
+    pub(crate) fn new(config: &Config, inputs: UnboundedSender<Input>) -> Self {
         Self {
             host: config.docker_host.as_str().into(),
             tls: config.docker_tls.clone().map(Arc::new),
@@ -106,7 +106,7 @@ impl Engine {
             services: config.services.as_deref().map(Into::into),
             go_tags: config.go_tags.clone().map(Arc::new),
             known: Arc::default(),
-            facts,
+            inputs,
         }
     }
 
@@ -144,7 +144,7 @@ impl Engine {
     /// Follows the event stream forever. Safe to cancel at any time.
     pub(crate) async fn follow(&self) {
         if &*self.host == NO_ENGINE {
-            self.tell(Input::EngineUp);
+            self.send(Input::EngineUp);
             return std::future::pending().await;
         }
         let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, rand_seed());
@@ -162,7 +162,7 @@ impl Engine {
                 Err(why) => why,
             };
             *self.client.lock().unwrap_or_else(PoisonError::into_inner) = None;
-            self.tell(Input::EngineDown { why });
+            self.send(Input::EngineDown { why });
             sleep(backoff.delay()).await;
         }
     }
@@ -212,7 +212,7 @@ impl Engine {
     /// Returns the engine's version. A version older than the oldest tested one is an error.
     pub(crate) async fn version(&self) -> Result<String, String> {
         let (version, api) = version(&self.connect().await?).await?;
-        match refusal::of_age(&api) {
+        match errors::version_warning(&api) {
             None => Ok(format!("version {version}, API {api}")),
             Some(why) => Err(format!("version {version} {why}")),
         }
@@ -229,14 +229,14 @@ impl Engine {
 
     /// Runs a shell command in a container. Fails unless it exits with 0.
     pub(crate) async fn exec(&self, id: &str, command: &str) -> Result<(), String> {
-        let answer = self.ask(async |client| {
-            let wish = ExecConfig {
+        let answer = self.call(async |client| {
+            let request = ExecConfig {
                 cmd: Some(["/bin/sh", "-c", command].map(str::to_owned).into()),
                 attach_stdout: Some(true),
                 attach_stderr: Some(true),
                 ..ExecConfig::default()
             };
-            let made = client.create_exec(id, wish).await?;
+            let made = client.create_exec(id, request).await?;
             // Discard the output; it ends when the command exits.
             if let StartExecResults::Attached { mut output, .. } =
                 client.start_exec(&made.id, None).await?
@@ -264,7 +264,7 @@ impl Engine {
         if &*self.host == NO_ENGINE {
             return Ok(services.collect());
         }
-        let answer = self.ask(async |client| {
+        let answer = self.call(async |client| {
             let options = ListContainersOptionsBuilder::new().all(false).build();
             client.list_containers(Some(options)).await
         });
@@ -285,14 +285,14 @@ impl Engine {
         if &*self.host == NO_ENGINE {
             return Ok(None);
         }
-        let answer = self.ask(async |client| client.inspect_container(name, None).await);
+        let answer = self.call(async |client| client.inspect_container(name, None).await);
         let mut found = match answer.await {
             Ok(found) => found,
             Err(failure) if failure.not_found => return Ok(None),
             Err(failure) => return Err(failure.why),
         };
         if let Some(image) = inspect::image_of_pod_member(&found) {
-            let answer = self.ask(async |client| client.inspect_image(&image).await);
+            let answer = self.call(async |client| client.inspect_image(&image).await);
             let declared = match answer.await {
                 Ok(image) => image.config.and_then(|config| config.exposed_ports),
                 Err(failure) if failure.not_found => None,
@@ -331,7 +331,7 @@ impl Engine {
     pub(crate) fn list(&self, token: Token) {
         let engine = self.clone();
         tokio::spawn(async move {
-            engine.tell(match engine.list_now().await {
+            engine.send(match engine.list_now().await {
                 Ok(containers) => Input::Listed { token, containers },
                 Err(why) => Input::ListFailed { token, why },
             });
@@ -347,38 +347,40 @@ impl Engine {
                 Ok(None) => Inspected::Gone,
                 Err(why) => Inspected::Failed(why),
             };
-            engine.tell(Input::Inspected { token, id, answer });
+            engine.send(Input::Inspected { token, id, answer });
         });
     }
 
-    async fn ask<T>(
+    async fn call<T>(
         &self,
         call: impl AsyncFnOnce(&Docker) -> Result<T, bollard::errors::Error>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, EngineError> {
         let client = self
             .client
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
         let Some(client) = client else {
-            return Err(Failure::new("not connected".to_owned()));
+            return Err(EngineError::new("not connected".to_owned()));
         };
         match timeout(CALL_TIMEOUT, call(&client)).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(Failure {
-                not_found: refusal::is_not_there(&error),
+            Ok(Err(error)) => Err(EngineError {
+                not_found: errors::is_not_found(&error),
                 why: one_line(&error),
             }),
-            Err(_) => Err(Failure::new(format!("no answer within {CALL_TIMEOUT:?}"))),
+            Err(_) => Err(EngineError::new(format!(
+                "no answer within {CALL_TIMEOUT:?}"
+            ))),
         }
     }
 
     async fn connect(&self) -> Result<Docker, String> {
         let client = transport::client(&self.host, self.tls.as_deref(), self.ssh_config.as_deref())
-            .map_err(|why| refusal::explained(&self.host, why))?;
+            .map_err(|why| errors::explained(&self.host, why))?;
         ping(&client)
             .await
-            .map_err(|why| refusal::explained(&self.host, why))?;
+            .map_err(|why| errors::explained(&self.host, why))?;
         Ok(client)
     }
 
@@ -398,25 +400,25 @@ impl Engine {
             .build();
         let mut stream = std::pin::pin!(client.events(Some(options)));
         // The request goes out with the first poll, and a refusal comes back at once.
-        let first = match timeout(SETTLED, stream.next()).await {
+        let first = match timeout(STREAM_ACCEPT_WAIT, stream.next()).await {
             Ok(Some(Ok(message))) => Some(message),
             Ok(Some(Err(error))) => return format!("event stream: {}", one_line(&error)),
             Ok(None) => return "event stream: the engine closed it".to_owned(),
             Err(_) => None,
         };
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.clone());
-        self.tell(Input::EngineUp);
+        self.send(Input::EngineUp);
         let asked = client.clone();
         // In a separate task, because a socket proxy may delay or forbid this request.
         tokio::spawn(async move {
             if let Ok(Ok((version, api))) = timeout(PING_TIMEOUT, version(&asked)).await
-                && let Some(why) = refusal::of_age(&api)
+                && let Some(why) = errors::version_warning(&api)
             {
                 tracing::warn!("the engine's version {version} {why}");
             }
         });
         if let Some(message) = first {
-            self.tell_event(message, last_nanos);
+            self.send_event(message, last_nanos);
         }
         let mut pong = std::pin::pin!(None);
         loop {
@@ -424,7 +426,7 @@ impl Engine {
                 biased;
                 // Safe to cancel: `next` loses no item.
                 message = stream.next() => match message {
-                    Some(Ok(message)) => self.tell_event(message, last_nanos),
+                    Some(Ok(message)) => self.send_event(message, last_nanos),
                     Some(Err(error)) => return format!("event stream: {}", one_line(&error)),
                     None => return "event stream: the engine closed it".to_owned(),
                 },
@@ -441,16 +443,16 @@ impl Engine {
         }
     }
 
-    fn tell_event(&self, message: EventMessage, last_nanos: &mut i64) {
+    fn send_event(&self, message: EventMessage, last_nanos: &mut i64) {
         if let Some(event) = inspect::event(message) {
             *last_nanos = (*last_nanos).max(event.time_nanos);
-            self.tell(Input::Happened(event));
+            self.send(Input::Happened(event));
         }
     }
 
-    fn tell(&self, fact: Input) {
+    fn send(&self, input: Input) {
         // Fails only during shutdown.
-        let _ = self.facts.send(fact);
+        let _ = self.inputs.send(input);
     }
 }
 
@@ -460,12 +462,12 @@ fn kernel_name() -> Option<String> {
     Some(text.trim().to_owned()).filter(|name| !name.is_empty())
 }
 
-struct Failure {
+struct EngineError {
     not_found: bool,
     why: String,
 }
 
-impl Failure {
+impl EngineError {
     fn new(why: String) -> Self {
         Self {
             not_found: false,

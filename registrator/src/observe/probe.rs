@@ -14,23 +14,21 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::observe::docker::Engine;
-use crate::rules::check::{Check, Question};
+use crate::rules::check::{Check, Probe};
 
 /// Runs the probe with its timeout. The error is one line.
-pub(crate) async fn ask(engine: &Engine, check: &Check) -> Result<(), String> {
-    let limit = Duration::from_millis(check.terms.timeout_ms);
+pub(crate) async fn run(engine: &Engine, check: &Check) -> Result<(), String> {
+    let limit = Duration::from_millis(check.spec.timeout_ms);
     let answer = async {
-        match &check.terms.question {
-            Question::Tcp => connect(check.at).await.map(drop),
-            Question::Http { tls: false, path } => {
-                get(connect(check.at).await?, check.at, path).await
-            }
-            Question::Http { tls: true, path } => {
+        match &check.spec.probe {
+            Probe::Tcp => connect(check.at).await.map(drop),
+            Probe::Http { tls: false, path } => get(connect(check.at).await?, check.at, path).await,
+            Probe::Http { tls: true, path } => {
                 get(over_tls(check.at, None).await?, check.at, path).await
             }
-            Question::Grpc(service) => health(check.at, service).await,
-            Question::Exec(command) => engine.exec(&check.container, command).await,
-            Question::Script(command) => script(check.at, command).await,
+            Probe::Grpc(service) => health(check.at, service).await,
+            Probe::Exec(command) => engine.exec(&check.container, command).await,
+            Probe::Script(command) => script(check.at, command).await,
         }
     };
     match timeout(limit, answer).await {
@@ -64,23 +62,23 @@ pub(crate) async fn head_of_get(
     host: &str,
     path: &str,
 ) -> Result<hyper::http::response::Parts, String> {
-    let said = |error: &dyn std::fmt::Display| format!("GET {path}: {error}");
+    let failed = |error: &dyn std::fmt::Display| format!("GET {path}: {error}");
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
-        .map_err(|error| said(&error))?;
+        .map_err(|error| failed(&error))?;
     let request = Request::get(path)
         .header(hyper::header::HOST, host)
         .header(hyper::header::USER_AGENT, "muster-registrator")
         .header(hyper::header::CONNECTION, "close")
         .body(Empty::<Bytes>::new())
-        .map_err(|error| said(&error))?;
+        .map_err(|error| failed(&error))?;
     // Drive the connection in a task, because it may close together with the response. The task is aborted on return.
     let mut beside = tokio::task::JoinSet::new();
     beside.spawn(connection);
     let answer = sender
         .send_request(request)
         .await
-        .map_err(|error| said(&error))?;
+        .map_err(|error| failed(&error))?;
     Ok(answer.into_parts().0)
 }
 
@@ -164,7 +162,7 @@ struct HealthRequest {
 
 /// `grpc.health.v1.HealthCheckResponse`; status 1 is SERVING.
 #[derive(Clone, PartialEq, prost::Message)]
-struct HealthAnswer {
+struct HealthResponse {
     #[prost(int32, tag = "1")]
     status: i32,
 }
@@ -185,7 +183,7 @@ async fn health(at: SocketAddr, service: &str) -> Result<(), String> {
         service: service.to_owned(),
     });
     let path = hyper::http::uri::PathAndQuery::from_static("/grpc.health.v1.Health/Check");
-    let codec = tonic_prost::ProstCodec::<HealthRequest, HealthAnswer>::default();
+    let codec = tonic_prost::ProstCodec::<HealthRequest, HealthResponse>::default();
     let answer = client.unary(request, path, codec).await;
     match answer.map(|answer| answer.into_inner().status) {
         Ok(1) => Ok(()),

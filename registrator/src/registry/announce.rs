@@ -53,8 +53,8 @@ impl Announce {
     }
 
     /// Records the revision from a registry response.
-    pub(crate) fn heard(&mut self, fact: &Input) {
-        let revision = match fact {
+    pub(crate) fn heard(&mut self, input: &Input) {
+        let revision = match input {
             Input::Committed { revision, .. } => *revision,
             Input::Leased { held, .. } => {
                 let revisions = held.iter().map(|(_, held)| held.mod_revision);

@@ -16,14 +16,14 @@ use crate::decide::plan::Txn;
 ///
 /// A registry may filter responses by permission. That is harmless for this node's keys, because the agent deletes only
 /// keys that it has read. Overrides count as absent only if the registry proves that the user may read them all;
-/// otherwise the backend reports [`Input::Hidden`]. Each backend documents its proof.
+/// otherwise the backend reports [`Input::ReadDenied`]. Each backend documents its proof.
 pub(crate) trait Backend: Send + Sync {
     /// Opens a session: claims this node and reads its keys. Does not retry.
     fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>>;
 
     /// Reads this node's keys under the prefixes `roots`, without opening a session. A registry that cannot return full
     /// values returns the value from `wanted` if it matches.
-    fn look<'a>(
+    fn read_node<'a>(
         &'a mut self,
         roots: &'a [String],
         wanted: &'a BTreeMap<String, String>,
@@ -35,7 +35,7 @@ pub(crate) trait Backend: Send + Sync {
 /// A new session and the initial inputs for the agent.
 pub(crate) struct Opened {
     pub(crate) session: Arc<dyn Session>,
-    /// [`Input::Overrides`], or [`Input::Hidden`] when this user may not read them.
+    /// [`Input::Overrides`], or [`Input::ReadDenied`] when this user may not read them.
     pub(crate) overrides: Input,
     /// [`Input::Leased`].
     pub(crate) held: Input,
@@ -46,23 +46,23 @@ pub(crate) trait Session: Send + Sync {
     /// Commits one transaction, atomically if the registry supports that.
     fn commit(self: Arc<Self>, token: Token, txn: Txn) -> BoxFuture<'static, Outcome>;
 
-    /// Lists the session's keys. Returns [`Input::OnLease`] or [`Input::Hidden`].
+    /// Lists the session's keys. Returns [`Input::OnLease`] or [`Input::ReadDenied`].
     fn list_keys(self: Arc<Self>) -> BoxFuture<'static, Outcome>;
 
     /// Publishes the agent's status, if the registry supports that. [`RegistryError::Rejected`] ends only the publishing.
-    fn say(self: Arc<Self>, value: String) -> BoxFuture<'static, Result<(), RegistryError>> {
+    fn announce(self: Arc<Self>, value: String) -> BoxFuture<'static, Result<(), RegistryError>> {
         drop(value);
         std::future::ready(Ok(())).boxed()
     }
 
-    /// Reads the session's keys with their values. Returns [`Input::Leased`] or [`Input::Hidden`].
+    /// Reads the session's keys with their values. Returns [`Input::Leased`] or [`Input::ReadDenied`].
     fn reload(&self) -> BoxFuture<'_, Outcome>;
 
     /// Keeps the session alive, updates `expiry`, and sends changed overrides. Returns why the session ended.
     fn hold<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
-        facts: &'a UnboundedSender<Input>,
+        inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError>;
 
     /// Releases the node. With `revoke`, also deletes the session's keys.

@@ -45,36 +45,36 @@ impl std::fmt::Debug for Options {
 }
 
 /// Three renewals per TTL: one may be lost and one late.
-const SIGNS_OF_LIFE: u32 = 3;
+const RENEWALS_PER_TTL: u32 = 3;
 /// 1 s between retries of a failed renewal.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Renews until Consul reports an expiry or no renewal has succeeded for `ttl`. Returns the last error.
 async fn stay_alive<'a>(
     ttl: Duration,
-    mut heard: impl FnMut(Duration) + Send,
-    mut sign: impl FnMut() -> BoxFuture<'a, Result<(), Refusal>> + Send,
+    mut renewed: impl FnMut(Duration) + Send,
+    mut renew: impl FnMut() -> BoxFuture<'a, Result<(), RenewError>> + Send,
 ) -> RegistryError {
     let mut last = tokio::time::Instant::now();
     loop {
         let begun = tokio::time::Instant::now();
-        match sign().await {
+        match renew().await {
             Ok(()) => {
                 last = begun;
-                heard(ttl);
-                tokio::time::sleep(ttl / SIGNS_OF_LIFE).await;
+                renewed(ttl);
+                tokio::time::sleep(ttl / RENEWALS_PER_TTL).await;
             }
-            Err(Refusal::Over(why)) => return why,
-            Err(Refusal::Unheard(why)) if last.elapsed() >= ttl => return why,
-            Err(Refusal::Unheard(_)) => tokio::time::sleep(RETRY).await,
+            Err(RenewError::Expired(why)) => return why,
+            Err(RenewError::Retry(why)) if last.elapsed() >= ttl => return why,
+            Err(RenewError::Retry(_)) => tokio::time::sleep(RETRY).await,
         }
     }
 }
 
 /// Why a renewal failed.
-enum Refusal {
+enum RenewError {
     /// The session or check no longer exists.
-    Over(RegistryError),
+    Expired(RegistryError),
     /// The request failed and can be retried.
-    Unheard(RegistryError),
+    Retry(RegistryError),
 }

@@ -2,7 +2,7 @@
 //! `etcd/presence.rs` ensures that a node has one active agent at a time.
 
 mod call;
-mod left;
+mod leftovers;
 mod locks;
 mod override_store;
 mod presence;
@@ -25,12 +25,12 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
 
 use super::backend::{Backend, Opened, Outcome, Session};
-use super::override_store::{hidden, hidden_keys};
-use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry, Upstreams};
+use super::override_store::{keys_denied, overrides_denied};
+use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry, UpstreamIds};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, OPS_MAX, Txn};
 use call::call;
-use left::Left;
+use leftovers::Leftovers;
 pub(crate) use locks::{LockKeeper, LockTable};
 use override_store::{EtcdOverrides, lacks_right};
 pub(crate) use presence::Presence;
@@ -41,7 +41,7 @@ pub(crate) struct Etcd {
     ttl_seconds: i64,
     presence: Presence,
     /// Keys of gliderlabs registrator to adopt, in addition to those on the lease.
-    left: Option<Arc<Left>>,
+    left: Option<Arc<Leftovers>>,
     locks: Option<LockKeeper>,
     /// Whether a session has used the connector's current connection, which must then have failed.
     used: bool,
@@ -70,10 +70,10 @@ impl Etcd {
     #[must_use]
     pub(crate) fn with_upstreams(
         mut self,
-        upstreams: Option<Upstreams>,
+        upstreams: Option<UpstreamIds>,
         roots: Vec<String>,
     ) -> Self {
-        self.left = upstreams.map(|by| Arc::new(Left::new(by, roots)));
+        self.left = upstreams.map(|by| Arc::new(Leftovers::new(by, roots)));
         self
     }
 
@@ -88,16 +88,16 @@ impl Etcd {
             .map_err(|error| RegistryError::Failed(error.whole()))?;
         self.used = true;
         let client = connection.client;
-        let terms = Terms {
+        let spec = LeaseSpec {
             lease: self.lease,
             ttl_seconds: self.ttl_seconds,
             left: self.left.clone(),
         };
         // Take the lease first, because the presence key is attached to it. Renewals start only once that key is ours.
-        let lease = terms.take(&client).await?.lease;
+        let lease = spec.take(&client).await?.lease;
         let present = self.presence.claim(&client, &lease).await?;
         // Read again: during the wait, the lease may have expired or the other agent may have written.
-        let (taken, held) = terms.read(&client, &self.presence).await?;
+        let (taken, held) = spec.read(&client, &self.presence).await?;
         let held = match held {
             // Continue as if there were no keys: wanted keys are rewritten, nothing is deleted, and the lease stays
             // alive.
@@ -117,7 +117,7 @@ impl Etcd {
             locks: self.locks.clone(),
             client,
             lease: taken.lease,
-            terms,
+            spec,
             presence: self.presence.clone(),
             present,
             overrides: seen,
@@ -135,7 +135,7 @@ impl Backend for Etcd {
         self.begin().boxed()
     }
 
-    fn look<'a>(
+    fn read_node<'a>(
         &'a mut self,
         roots: &'a [String],
         wanted: &'a BTreeMap<String, String>,
@@ -170,25 +170,25 @@ impl Backend for Etcd {
             let client = connection
                 .map_err(|error| RegistryError::Failed(error.to_string()))?
                 .client;
-            let words: Box<dyn OverrideStore> = Box::new(EtcdOverrides(client));
-            Ok(words)
+            let override_store: Box<dyn OverrideStore> = Box::new(EtcdOverrides(client));
+            Ok(override_store)
         }
         .boxed()
     }
 }
 
 /// The keys attached to a lease, with their values.
-type Hanging = Result<Vec<(String, Held)>, RegistryError>;
+type LeaseKeys = Result<Vec<(String, Held)>, RegistryError>;
 
 /// The lease to take, and further keys to adopt.
 #[derive(Clone, Debug)]
-struct Terms {
+struct LeaseSpec {
     lease: LeaseId,
     ttl_seconds: i64,
-    left: Option<Arc<Left>>,
+    left: Option<Arc<Leftovers>>,
 }
 
-impl Terms {
+impl LeaseSpec {
     async fn take(&self, client: &Client) -> Result<Taken, RegistryError> {
         Ok(Lease::take(client, self.lease, self.ttl_seconds).await?)
     }
@@ -198,7 +198,7 @@ impl Terms {
         &self,
         client: &Client,
         presence: &Presence,
-    ) -> Result<(Taken, Hanging), RegistryError> {
+    ) -> Result<(Taken, LeaseKeys), RegistryError> {
         let taken = self.take(client).await?;
         let held = match &taken.hidden {
             Some(why) => Err(RegistryError::Denied(why.clone())),
@@ -222,7 +222,7 @@ struct EtcdSession {
     locks: Option<LockKeeper>,
     client: Client,
     lease: Lease,
-    terms: Terms,
+    spec: LeaseSpec,
     presence: Presence,
     /// Revision of the presence key; `None` if this user may not access it.
     present: Option<i64>,
@@ -239,15 +239,15 @@ impl Session for EtcdSession {
         list_keys(self).boxed()
     }
 
-    fn say(self: Arc<Self>, value: String) -> BoxFuture<'static, Result<(), RegistryError>> {
-        say(self, value).boxed()
+    fn announce(self: Arc<Self>, value: String) -> BoxFuture<'static, Result<(), RegistryError>> {
+        announce(self, value).boxed()
     }
 
     fn reload(&self) -> BoxFuture<'_, Outcome> {
         async {
-            let (taken, held) = self.terms.read(&self.client, &self.presence).await?;
+            let (taken, held) = self.spec.read(&self.client, &self.presence).await?;
             match held {
-                Err(RegistryError::Denied(why)) => Ok(hidden_keys(why)),
+                Err(RegistryError::Denied(why)) => Ok(keys_denied(why)),
                 held => Ok(leased(&taken, held?)),
             }
         }
@@ -257,7 +257,7 @@ impl Session for EtcdSession {
     fn hold<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
-        facts: &'a UnboundedSender<Input>,
+        inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
         async {
             let mut watching = match self.overrides {
@@ -272,24 +272,24 @@ impl Session for EtcdSession {
             if let Some(locks) = self.locks.clone() {
                 beside.spawn(locks.keep(self.client.clone()));
             }
-            let mut hold = std::pin::pin!(self.lease.hold(&self.client, |left| expiry.hear(left)));
+            let mut hold = std::pin::pin!(self.lease.hold(&self.client, |left| expiry.renewed(left)));
             loop {
                 tokio::select! {
                     // Safe to cancel: `message` loses no item.
-                    Some(said) = next(&mut watching) => {
-                        if said.is_err() {
+                    Some(change) = next(&mut watching) => {
+                        if change.is_err() {
                             return RegistryError::Failed("the watch on overrides failed".to_owned());
                         }
                         match overrides_of(&self.client).await {
                             // Fails only during shutdown.
-                            Ok((fact, _)) => drop(facts.send(fact)),
+                            Ok((input, _)) => drop(inputs.send(input)),
                             Err(why) => return why,
                         }
                     }
                     // Safe to cancel: it only waits.
-                    () = sleep(HIDDEN_AGAIN), if watching.is_none() => {
-                        if let Ok((fact, Some(revision))) = overrides_of(&self.client).await {
-                            drop(facts.send(fact));
+                    () = sleep(DENIED_RETRY), if watching.is_none() => {
+                        if let Ok((input, Some(revision))) = overrides_of(&self.client).await {
+                            drop(inputs.send(input));
                             match watch(&self.client, revision).await {
                                 Ok(stream) => watching = Some(stream),
                                 Err(why) => return why,
@@ -322,7 +322,7 @@ impl Session for EtcdSession {
 }
 
 /// 60 s between retries of a denied read: permissions are granted by hand.
-const HIDDEN_AGAIN: Duration = Duration::from_secs(60);
+const DENIED_RETRY: Duration = Duration::from_secs(60);
 
 fn leased(taken: &Taken, held: Vec<(String, Held)>) -> Input {
     Input::Leased {
@@ -332,24 +332,24 @@ fn leased(taken: &Taken, held: Vec<(String, Held)>) -> Input {
     }
 }
 
-/// Reads the overrides and their revision; [`Input::Hidden`] if access is denied. A successful response is complete:
+/// Reads the overrides and their revision; [`Input::ReadDenied`] if access is denied. A successful response is complete:
 /// the store rejects a range unless the user may read all of it (etcd documentation, "Role-based access control").
 async fn overrides_of(client: &Client) -> Result<(Input, Option<i64>), RegistryError> {
     let options = GetOptions::new().with_prefix();
     let mut kv = client.kv_client();
     let found = match call(kv.get(overrides::PREFIX, Some(options))).await {
-        Err(RegistryError::Denied(why)) => return Ok((hidden(why), None)),
+        Err(RegistryError::Denied(why)) => return Ok((overrides_denied(why), None)),
         found => found?,
     };
     let entries = found
         .kvs()
         .iter()
         .filter_map(|kv| Some((kv.key_str().ok()?, kv.value())));
-    let fact = Input::Overrides(Overrides::read(entries));
+    let input = Input::Overrides(Overrides::read(entries));
     let revision = found
         .header()
         .map_or(0, etcd_client::ResponseHeader::revision);
-    Ok((fact, Some(revision)))
+    Ok((input, Some(revision)))
 }
 
 /// Changes of the overrides after `revision`.
@@ -363,11 +363,11 @@ async fn watch(client: &Client, revision: i64) -> Result<WatchStream, RegistryEr
 
 impl EtcdSession {
     /// Whether the last response of a failed transaction shows that the presence key is no longer ours.
-    fn is_replaced(&self, answers: &[TxnOpResponse]) -> bool {
+    fn is_replaced(&self, responses: &[TxnOpResponse]) -> bool {
         let Some(revision) = self.present else {
             return false;
         };
-        let Some(TxnOpResponse::Get(found)) = answers.last() else {
+        let Some(TxnOpResponse::Get(found)) = responses.last() else {
             return false;
         };
         found
@@ -382,7 +382,7 @@ async fn next(watching: &mut Option<WatchStream>) -> Option<Result<(), ()>> {
     match watching {
         None => None,
         Some(stream) => Some(match stream.message().await {
-            Ok(Some(answer)) if !answer.canceled() => Ok(()),
+            Ok(Some(response)) if !response.canceled() => Ok(()),
             _ => Err(()),
         }),
     }
@@ -415,19 +415,19 @@ async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
         .or_else(reads);
     let mut kv = session.client.kv_client();
     match timeout(CALL_TIMEOUT, kv.txn(request)).await {
-        Ok(Ok(answer)) if answer.succeeded() => Ok(Input::Committed {
+        Ok(Ok(response)) if response.succeeded() => Ok(Input::Committed {
             token,
-            revision: answer
+            revision: response
                 .header()
                 .map_or(0, etcd_client::ResponseHeader::revision),
         }),
-        Ok(Ok(answer)) if session.is_replaced(&answer.op_responses()) => {
+        Ok(Ok(response)) if session.is_replaced(&response.op_responses()) => {
             Err(RegistryError::TakenOver)
         }
-        Ok(Ok(answer)) => {
+        Ok(Ok(response)) => {
             let keys = txn.writes.into_iter().map(|write| write.key);
             let actual = keys
-                .zip(answer.op_responses())
+                .zip(response.op_responses())
                 .map(|(key, response)| (key, held(&response, lease)))
                 .collect();
             Ok(Input::Conflicted { token, actual })
@@ -446,14 +446,18 @@ async fn commit(session: Arc<EtcdSession>, token: Token, txn: Txn) -> Outcome {
 }
 
 /// Publishes the agent's status, guarded by the presence key.
-async fn say(session: Arc<EtcdSession>, value: String) -> Result<(), RegistryError> {
+async fn announce(session: Arc<EtcdSession>, value: String) -> Result<(), RegistryError> {
     let guard = session
         .present
         .map(|revision| session.presence.guard(revision));
     let options = PutOptions::new().with_lease(session.lease.id);
     let request = StoreTxn::new()
         .when(guard.into_iter().collect::<Vec<_>>())
-        .and_then([TxnOp::put(session.presence.said(), value, Some(options))]);
+        .and_then([TxnOp::put(
+            session.presence.status_key(),
+            value,
+            Some(options),
+        )]);
     let mut kv = session.client.kv_client();
     match timeout(CALL_TIMEOUT, kv.txn(request)).await {
         // A failed guard is detected and reported by the next commit.
@@ -474,7 +478,7 @@ async fn say(session: Arc<EtcdSession>, value: String) -> Result<(), RegistryErr
 async fn list_keys(session: Arc<EtcdSession>) -> Outcome {
     let own = |key: &String| session.presence.is_own(key.as_bytes());
     let text = |key: Vec<u8>| String::from_utf8(key).ok().filter(|key| !own(key));
-    let left = match &session.terms.left {
+    let left = match &session.spec.left {
         Some(left) => left.keys(&session.client).await?,
         None => Vec::new(),
     };
@@ -487,7 +491,7 @@ async fn list_keys(session: Arc<EtcdSession>) -> Outcome {
         // Since 3.4.26 and 3.5.9, etcd lists a lease's keys only for a user who may read them all. The lease and its
         // registrations are still alive.
         Err(LeaseError::Failed { source, reason, .. }) if lacks_right(&source) => {
-            Ok(hidden_keys(reason))
+            Ok(keys_denied(reason))
         }
         Err(error) => Err(error.into()),
     }
@@ -507,8 +511,8 @@ async fn read_keys(
     let mut kv = client.kv_client();
     for chunk in names.chunks(OPS_MAX) {
         let reads: Vec<TxnOp> = chunk.iter().map(|key| TxnOp::get(*key, None)).collect();
-        let answer = call(kv.txn(StoreTxn::new().and_then(reads))).await?;
-        for (key, response) in chunk.iter().zip(answer.op_responses()) {
+        let response = call(kv.txn(StoreTxn::new().and_then(reads))).await?;
+        for (key, response) in chunk.iter().zip(response.op_responses()) {
             if let Some(held) = held(&response, lease) {
                 found.push(((*key).to_owned(), held));
             }

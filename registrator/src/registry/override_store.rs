@@ -10,12 +10,12 @@ use registrator_catalog::timestamp;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::sleep;
 
-use crate::decide::agent::{Input, Secret};
+use crate::decide::agent::{Input, Restricted};
 use crate::registry::RegistryError;
 use crate::system::clock::wall_nanos;
 
 /// 10 s: the retry interval after a failure, and the polling interval without a watch.
-pub(super) const AGAIN: Duration = Duration::from_secs(10);
+pub(super) const RETRY: Duration = Duration::from_secs(10);
 
 /// Access to the overrides in one registry.
 pub(crate) trait OverrideStore: Send + Sync {
@@ -44,49 +44,49 @@ pub(crate) trait OverrideStore: Send + Sync {
 }
 
 /// Returns the overrides in force, and the milliseconds until the next one expires.
-pub(crate) fn now(said: &BTreeMap<String, Vec<u8>>) -> (Overrides, Option<u64>) {
-    let entries = said.iter();
+pub(crate) fn now(stored: &BTreeMap<String, Vec<u8>>) -> (Overrides, Option<u64>) {
+    let entries = stored.iter();
     let all = Overrides::read(entries.map(|(key, value)| (key.as_str(), value.as_slice())));
     all.at(wall_ms())
 }
 
 /// Reads the overrides at the start of a session.
-pub(super) async fn begin(words: &dyn OverrideStore) -> Result<Input, RegistryError> {
-    match words.read().await {
-        Ok(said) => Ok(Input::Overrides(now(&said).0)),
-        Err(RegistryError::Denied(why)) => Ok(hidden(why)),
+pub(super) async fn begin(override_store: &dyn OverrideStore) -> Result<Input, RegistryError> {
+    match override_store.read().await {
+        Ok(stored) => Ok(Input::Overrides(now(&stored).0)),
+        Err(RegistryError::Denied(why)) => Ok(overrides_denied(why)),
         Err(error) => Err(error),
     }
 }
 
-pub(super) fn hidden_keys(why: String) -> Input {
-    let what = Secret::Keys;
-    Input::Hidden { what, why }
+pub(super) fn keys_denied(why: String) -> Input {
+    let what = Restricted::Keys;
+    Input::ReadDenied { what, why }
 }
 
-pub(super) fn hidden(why: String) -> Input {
-    let what = Secret::Overrides;
-    Input::Hidden { what, why }
+pub(super) fn overrides_denied(why: String) -> Input {
+    let what = Restricted::Overrides;
+    Input::ReadDenied { what, why }
 }
 
 /// Sends the overrides whenever they change or expire. Returns when the agent stops.
-pub(super) async fn follow(words: &dyn OverrideStore, facts: &UnboundedSender<Input>) {
+pub(super) async fn follow(override_store: &dyn OverrideStore, inputs: &UnboundedSender<Input>) {
     loop {
-        let said = match words.read().await {
-            Ok(said) => said,
+        let stored = match override_store.read().await {
+            Ok(stored) => stored,
             // The last known overrides stay in force.
             Err(error) => {
                 if let RegistryError::Denied(why) = error
-                    && facts.send(hidden(why)).is_err()
+                    && inputs.send(overrides_denied(why)).is_err()
                 {
                     return;
                 }
-                sleep(AGAIN).await;
+                sleep(RETRY).await;
                 continue;
             }
         };
-        let (overrides, left_ms) = now(&said);
-        if facts.send(Input::Overrides(overrides)).is_err() {
+        let (overrides, left_ms) = now(&stored);
+        if inputs.send(Input::Overrides(overrides)).is_err() {
             return;
         }
         let ends = async {
@@ -97,8 +97,8 @@ pub(super) async fn follow(words: &dyn OverrideStore, facts: &UnboundedSender<In
         };
         tokio::select! {
             // Both are safe to cancel: everything is read again.
-            changed = words.change() => if changed.is_err() {
-                sleep(AGAIN).await;
+            changed = override_store.change() => if changed.is_err() {
+                sleep(RETRY).await;
             },
             () = ends => {}
         }
@@ -122,13 +122,13 @@ fn wall_ms() -> u64 {
 }
 
 /// Runs the keep-alive future `alive` while following the overrides. Returns why the session ended.
-pub(super) async fn listening(
+pub(super) async fn hold_with_overrides(
     alive: impl Future<Output = RegistryError>,
-    words: &dyn OverrideStore,
-    facts: &UnboundedSender<Input>,
+    override_store: &dyn OverrideStore,
+    inputs: &UnboundedSender<Input>,
 ) -> RegistryError {
     let follow = async {
-        follow(words, facts).await;
+        follow(override_store, inputs).await;
         std::future::pending().await
     };
     tokio::select! {

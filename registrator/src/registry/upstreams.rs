@@ -5,12 +5,12 @@ use crate::decide::plan::Held;
 
 /// Matches the entries that gliderlabs registrator wrote for this node.
 #[derive(Clone, Debug)]
-pub(crate) struct Upstreams {
+pub(crate) struct UpstreamIds {
     /// The host name followed by a colon.
     host: String,
 }
 
-impl Upstreams {
+impl UpstreamIds {
     #[must_use]
     pub(crate) fn of(node: &str) -> Self {
         Self {
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn ids_it_gave() {
-        let upstreams = Upstreams::of("h1");
+        let upstreams = UpstreamIds::of("h1");
         for (id, wrote) in [
             ("h1:web:80", true),
             ("h1:web_1.a-b:53:udp", true),

@@ -21,7 +21,7 @@ use super::identity::{Identity, PREFIX};
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, Txn, Write};
-use crate::registry::override_store::{begin, listening};
+use crate::registry::override_store::{begin, hold_with_overrides};
 use override_store::ZooKeeperOverrides;
 
 /// 3 retries, each after recreating the parent node, which another client may delete at any time.
@@ -94,17 +94,17 @@ impl ZooKeeper {
         // The nodes are to stay when the last client is dropped.
         let client = self.connect(true).await?;
         let presence = format!("{PREFIX}{}", self.node_id);
-        let words = ZooKeeperOverrides::new(client.clone(), self.access());
+        let override_store = ZooKeeperOverrides::new(client.clone(), self.access());
         let mut session = ZooKeeperSession {
             client,
-            words,
+            override_store,
             access: self.access(),
             presence,
             present: 0,
             nodes: Mutex::default(),
         };
-        session.present = self.speak(&session).await?;
-        let overrides = begin(&session.words).await?;
+        session.present = self.claim_node(&session).await?;
+        let overrides = begin(&session.override_store).await?;
         let held = session.leased(false, Vec::new());
         Ok(Opened {
             session: Arc::new(session),
@@ -122,7 +122,7 @@ impl ZooKeeper {
     }
 
     /// Creates the presence node and returns its version.
-    async fn speak(&mut self, session: &ZooKeeperSession) -> Result<i32, RegistryError> {
+    async fn claim_node(&mut self, session: &ZooKeeperSession) -> Result<i32, RegistryError> {
         let key = session.presence.clone();
         let found = match session.client.get_data(&key).await {
             Ok((value, stat)) => {
@@ -147,7 +147,7 @@ impl ZooKeeper {
             value: Some(serde_json::to_string(&self.own).unwrap_or_default()),
             guard: found.map_or(0, |stat| stat.mzxid),
         };
-        if let Ended::Guard = session.transact(std::slice::from_ref(&write), None).await? {
+        if let TxnOutcome::Conflict = session.transact(std::slice::from_ref(&write), None).await? {
             return Err(RegistryError::ConcurrentClaim);
         }
         match session.client.check_stat(&write.key).await? {
@@ -162,7 +162,7 @@ impl Backend for ZooKeeper {
         self.begin().boxed()
     }
 
-    fn look<'a>(
+    fn read_node<'a>(
         &'a mut self,
         roots: &'a [String],
         _: &'a BTreeMap<String, String>,
@@ -178,9 +178,9 @@ impl Backend for ZooKeeper {
     fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, RegistryError>> {
         async {
             let client = self.connect(false).await?;
-            let words: Box<dyn OverrideStore> =
+            let override_store: Box<dyn OverrideStore> =
                 Box::new(ZooKeeperOverrides::new(client, self.access()));
-            Ok(words)
+            Ok(override_store)
         }
         .boxed()
     }
@@ -236,7 +236,7 @@ async fn children(client: &Client, path: &str) -> Result<Vec<String>, Error> {
 
 struct ZooKeeperSession {
     client: Client,
-    words: ZooKeeperOverrides,
+    override_store: ZooKeeperOverrides,
     /// The ACL of new nodes.
     access: Access,
     /// Path of the presence node.
@@ -248,11 +248,11 @@ struct ZooKeeperSession {
 }
 
 /// The outcome of a transaction that got a response.
-enum Ended {
+enum TxnOutcome {
     /// The zxid of the transaction.
     Done(i64),
     /// A guard failed.
-    Guard,
+    Conflict,
 }
 
 fn parent(key: &str) -> Option<&str> {
@@ -278,21 +278,21 @@ impl ZooKeeperSession {
     }
 
     /// Applies the writes atomically. With `present`, only if the presence node has that version.
-    async fn transact(&self, writes: &[Write], present: Option<i32>) -> Result<Ended, Error> {
+    async fn transact(&self, writes: &[Write], present: Option<i32>) -> Result<TxnOutcome, Error> {
         let mut tries = 0;
         loop {
             tries += 1;
             match self.attempt(writes, present).await {
                 Err(Error::NoNode) if tries <= PARENT_TRIES => self.make_parents(writes).await?,
                 Err(Error::NoNode | Error::NodeExists | Error::BadVersion) => {
-                    return Ok(Ended::Guard);
+                    return Ok(TxnOutcome::Conflict);
                 }
                 other => return other,
             }
         }
     }
 
-    async fn attempt(&self, writes: &[Write], present: Option<i32>) -> Result<Ended, Error> {
+    async fn attempt(&self, writes: &[Write], present: Option<i32>) -> Result<TxnOutcome, Error> {
         let mut transaction = self.client.transaction();
         if let Some(version) = present {
             transaction.check(&self.presence, version);
@@ -300,7 +300,7 @@ impl ZooKeeperSession {
         for write in writes {
             let stat = self.client.check_stat(&write.key).await?;
             if stat.map_or(0, |stat| stat.mzxid) != write.guard {
-                return Ok(Ended::Guard);
+                return Ok(TxnOutcome::Conflict);
             }
             match (&write.value, stat) {
                 (Some(value), Some(stat)) if self.owns(&stat) => {
@@ -327,7 +327,7 @@ impl ZooKeeperSession {
             }
             (number, _) => number,
         };
-        Ok(Ended::Done(number.unwrap_or(0)))
+        Ok(TxnOutcome::Done(number.unwrap_or(0)))
     }
 
     async fn make_parents(&self, writes: &[Write]) -> Result<(), Error> {
@@ -351,7 +351,7 @@ impl ZooKeeperSession {
 
     async fn commit(&self, token: Token, txn: Txn) -> Outcome {
         match self.transact(&txn.writes, Some(self.present)).await {
-            Ok(Ended::Done(revision)) => {
+            Ok(TxnOutcome::Done(revision)) => {
                 for write in &txn.writes {
                     match write.value {
                         Some(_) => self.nodes().insert(write.key.clone()),
@@ -361,7 +361,7 @@ impl ZooKeeperSession {
                 self.remove_parents(&txn.writes).await;
                 Ok(Input::Committed { token, revision })
             }
-            Ok(Ended::Guard) => self.conflict(token, &txn).await,
+            Ok(TxnOutcome::Conflict) => self.conflict(token, &txn).await,
             Err(error) => self.failed(token, error),
         }
     }
@@ -423,7 +423,7 @@ impl ZooKeeperSession {
             let state = states.borrow_and_update().clone();
             match state {
                 // The client talks to its server more often than this.
-                State::Connected => expiry.hear(ttl),
+                State::Connected => expiry.renewed(ttl),
                 State::Disconnected => {}
                 State::Over(why) => return why.into(),
             }
@@ -475,9 +475,9 @@ impl Session for ZooKeeperSession {
     fn hold<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
-        facts: &'a UnboundedSender<Input>,
+        inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
-        listening(self.keep(expiry), &self.words, facts).boxed()
+        hold_with_overrides(self.keep(expiry), &self.override_store, inputs).boxed()
     }
 
     fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {

@@ -14,7 +14,7 @@ use crate::rules::scheme::Source;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostAddresses {
     /// Addresses set with `--ip`. They override a port's bind address.
-    pub told: Vec<IpAddr>,
+    pub configured: Vec<IpAddr>,
     /// Addresses of the interface with the default route, or of the preferred one. Never loopback or unspecified.
     pub detected: Vec<IpAddr>,
 }
@@ -108,7 +108,7 @@ fn addresses(network: &Network) -> impl Iterator<Item = IpAddr> {
 
 /// Addresses and a port at which a container port is reachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Endpoint {
     /// Preferred first; never empty.
     pub addresses: Vec<IpAddr>,
     pub port: u16,
@@ -118,7 +118,7 @@ pub struct Place {
     pub how: String,
 }
 
-impl Place {
+impl Endpoint {
     fn new(addresses: Vec<IpAddr>, port: u16, how: String) -> Self {
         Self {
             addresses,
@@ -130,27 +130,27 @@ impl Place {
 }
 
 /// Returns the endpoints of a container port, or a one-line reason why it is unreachable.
-pub fn places(
+pub fn endpoints(
     container: &Container,
     port: Port,
     source: &Source,
     host: &HostAddresses,
     preference: &Preference,
-) -> Result<Vec<Place>, String> {
+) -> Result<Vec<Endpoint>, String> {
     if let Source::Literal(address, own) = source {
         let published = container.published.get(&port).and_then(|all| all.first());
         let at = own
             .or(published.map(|binding| binding.port))
             .unwrap_or(port.number);
         let how = "the address from its label".to_owned();
-        return Ok(vec![Place::new(vec![*address], at, how)]);
+        return Ok(vec![Endpoint::new(vec![*address], at, how)]);
     }
     if let Source::HostAt(address) = source {
         let host = HostAddresses {
-            told: vec![*address],
+            configured: vec![*address],
             detected: Vec::new(),
         };
-        return places(container, port, &Source::Host, &host, preference);
+        return endpoints(container, port, &Source::Host, &host, preference);
     }
     if container.network_mode == NetworkMode::Host {
         let addresses = preference.ranked(host.of_host().iter().copied());
@@ -158,7 +158,7 @@ pub fn places(
             return Err(NO_HOST_ADDRESS.to_owned());
         }
         let how = "the host's address: it shares the host's network".to_owned();
-        return Ok(vec![Place::new(addresses, port.number, how)]);
+        return Ok(vec![Endpoint::new(addresses, port.number, how)]);
     }
     let network = match source {
         Source::Host | Source::HostAt(_) | Source::Literal(..) => {
@@ -179,7 +179,7 @@ pub fn places(
         Some(name) => format!("the container has no address on network {name}"),
     })?;
     let how = format!("its own address on network {}", network.name);
-    Ok(vec![Place::new(addresses, port.number, how)])
+    Ok(vec![Endpoint::new(addresses, port.number, how)])
 }
 
 /// Also matches the short name: Compose names network `back` of project `shop` `shop_back`.
@@ -197,7 +197,7 @@ fn published(
     port: Port,
     host: &HostAddresses,
     preference: &Preference,
-) -> Result<Vec<Place>, String> {
+) -> Result<Vec<Endpoint>, String> {
     let bindings = container
         .published
         .get(&port)
@@ -206,13 +206,13 @@ fn published(
     for binding in bindings {
         by_port.entry(binding.port).or_default().push(*binding);
     }
-    let mut found: Vec<Place> = Vec::new();
+    let mut found: Vec<Endpoint> = Vec::new();
     let mut refused = String::new();
     for (host_port, bindings) in by_port {
         match host.of_bindings(&bindings, preference) {
-            Ok(addresses) => found.push(Place {
+            Ok(addresses) => found.push(Endpoint {
                 further: !found.is_empty(),
-                ..Place::new(
+                ..Endpoint::new(
                     addresses,
                     host_port,
                     format!("published at port {host_port} of this host"),
@@ -233,10 +233,10 @@ const NO_HOST_ADDRESS: &str = "no address of this host is known (set one with --
 impl HostAddresses {
     /// Addresses of a service that listens in the host's network.
     pub(crate) fn of_host(&self) -> &[IpAddr] {
-        if self.told.is_empty() {
+        if self.configured.is_empty() {
             &self.detected
         } else {
-            &self.told
+            &self.configured
         }
     }
 
@@ -247,15 +247,15 @@ impl HostAddresses {
         preference: &Preference,
     ) -> Result<Vec<IpAddr>, String> {
         let local_only = bindings.iter().all(|binding| binding.address.is_loopback());
-        if !self.told.is_empty() {
+        if !self.configured.is_empty() {
             // `--ip` may be a NAT address, so it need not be the bind address. But the port must be bound in its
             // family, and not only on loopback.
-            if local_only && !self.told.iter().any(IpAddr::is_loopback) {
+            if local_only && !self.configured.iter().any(IpAddr::is_loopback) {
                 return Err(only_local(bindings));
             }
-            let served = self.told.iter().copied().filter(|told| {
+            let served = self.configured.iter().copied().filter(|configured| {
                 let mut bound = bindings.iter().map(|binding| binding.address);
-                bound.any(|bound| bound.is_ipv4() == told.is_ipv4())
+                bound.any(|bound| bound.is_ipv4() == configured.is_ipv4())
             });
             let served = preference.ranked(served);
             return if served.is_empty() {

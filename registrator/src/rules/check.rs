@@ -29,7 +29,7 @@ pub struct Check {
     pub started_nanos: Option<i64>,
     /// Where the instance is reached.
     pub at: SocketAddr,
-    pub terms: Terms,
+    pub spec: CheckSpec,
 }
 
 impl Check {
@@ -46,8 +46,8 @@ impl Check {
 
 /// The probe of a check, with its timing and thresholds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Terms {
-    pub question: Question,
+pub struct CheckSpec {
+    pub probe: Probe,
     pub interval_ms: u64,
     pub timeout_ms: u64,
     /// Consecutive successes that mark the instance up.
@@ -59,7 +59,7 @@ pub struct Terms {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum Probe {
     /// An HTTP GET; a status from 200 to 399 passes.
     Http {
         /// Whether to use TLS. The certificate is not verified, because it does not name the IP address.
@@ -77,7 +77,7 @@ pub enum Question {
     Script(String),
 }
 
-impl Question {
+impl Probe {
     /// The name used in labels and records.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -92,7 +92,7 @@ impl Question {
     }
 }
 
-impl Terms {
+impl CheckSpec {
     /// Parses the `check.*` labels; `None` if they define no check. Invalid labels are reported in `faults`.
     #[must_use]
     pub fn read(
@@ -100,7 +100,7 @@ impl Terms {
         scripts: bool,
         faults: &mut Vec<String>,
     ) -> Option<Self> {
-        let mut questions = Vec::new();
+        let mut probes = Vec::new();
         for (name, value) in labels {
             let value = value.trim();
             let path = || {
@@ -110,20 +110,20 @@ impl Terms {
                     format!("/{value}")
                 }
             };
-            questions.push(match name.as_str() {
-                "http" => Question::Http {
+            probes.push(match name.as_str() {
+                "http" => Probe::Http {
                     tls: false,
                     path: path(),
                 },
-                "https" => Question::Http {
+                "https" => Probe::Http {
                     tls: true,
                     path: path(),
                 },
                 "tcp" if crate::rules::labels::boolean(value) == Some(false) => continue,
-                "tcp" => Question::Tcp,
-                "grpc" => Question::Grpc(value.trim_matches('/').to_owned()),
-                "exec" => Question::Exec(value.to_owned()),
-                "script" if scripts => Question::Script(value.to_owned()),
+                "tcp" => Probe::Tcp,
+                "grpc" => Probe::Grpc(value.trim_matches('/').to_owned()),
+                "exec" => Probe::Exec(value.to_owned()),
+                "script" if scripts => Probe::Script(value.to_owned()),
                 "script" => {
                     faults.push(
                         "label check.script: scripts on the host need --allow-scripts".to_owned(),
@@ -133,14 +133,14 @@ impl Terms {
                 _ => continue,
             });
         }
-        if questions.len() > 1 {
-            let names: Vec<&str> = questions.iter().map(Question::name).collect();
+        if probes.len() > 1 {
+            let names: Vec<&str> = probes.iter().map(Probe::name).collect();
             faults.push(format!(
                 "labels check.{}: only one check per port is allowed; using the first",
                 names.join(", check.")
             ));
         }
-        let question = questions.into_iter().next()?;
+        let probe = probes.into_iter().next()?;
         let mut time = |name: &str, default: u64, least: u64| {
             match labels.get(name) {
             None => default,
@@ -168,7 +168,7 @@ impl Terms {
                 }),
         };
         Some(Self {
-            question,
+            probe,
             interval_ms,
             timeout_ms,
             rise: count("rise", RISE_DEFAULT),
@@ -180,7 +180,7 @@ impl Terms {
 
 /// The current result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct CheckResult {
     /// [`State::Starting`] before there is a result, then up or down.
     pub state: State,
     /// Time of the last state change, RFC 3339.
@@ -190,7 +190,7 @@ pub struct Finding {
 }
 
 /// Check results by instance.
-pub type Findings = BTreeMap<String, Finding>;
+pub type CheckResults = BTreeMap<String, CheckResult>;
 
 /// Counts consecutive probe results and derives the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -227,12 +227,12 @@ impl Streak {
 
     /// Records a probe result and returns whether the state changed. While `in_grace`, failures count only if the
     /// instance is already up.
-    pub fn take(&mut self, good: bool, terms: &Terms, in_grace: bool) -> bool {
+    pub fn take(&mut self, good: bool, spec: &CheckSpec, in_grace: bool) -> bool {
         let before = self.state;
         if good {
             self.good = self.good.saturating_add(1);
             self.bad = 0;
-            if self.good >= terms.rise {
+            if self.good >= spec.rise {
                 self.state = State::Up;
             }
         } else {
@@ -240,7 +240,7 @@ impl Streak {
             if !in_grace || self.state == State::Up {
                 self.bad = self.bad.saturating_add(1);
             }
-            if self.bad >= terms.fall {
+            if self.bad >= spec.fall {
                 self.state = State::Down;
             }
         }
@@ -252,19 +252,19 @@ impl Streak {
 mod tests {
     use super::*;
 
-    fn read(pairs: &[(&str, &str)], scripts: bool) -> (Option<Terms>, String) {
+    fn read(pairs: &[(&str, &str)], scripts: bool) -> (Option<CheckSpec>, String) {
         let labels = pairs
             .iter()
             .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
             .collect();
         let mut faults = Vec::new();
-        let terms = Terms::read(&labels, scripts, &mut faults);
-        (terms, faults.join("; "))
+        let spec = CheckSpec::read(&labels, scripts, &mut faults);
+        (spec, faults.join("; "))
     }
 
     #[test]
     fn labels_ask_for_checks() {
-        let path = |tls, path: &str| Question::Http {
+        let path = |tls, path: &str| Probe::Http {
             tls,
             path: path.to_owned(),
         };
@@ -272,24 +272,20 @@ mod tests {
             ("http", "/up?x=1", Some(path(false, "/up?x=1"))),
             ("http", "up", Some(path(false, "/up"))),
             ("https", "/", Some(path(true, "/"))),
-            ("tcp", "true", Some(Question::Tcp)),
+            ("tcp", "true", Some(Probe::Tcp)),
             ("tcp", "false", None),
-            (
-                "grpc",
-                "shop.Cart",
-                Some(Question::Grpc("shop.Cart".into())),
-            ),
+            ("grpc", "shop.Cart", Some(Probe::Grpc("shop.Cart".into()))),
             (
                 "exec",
                 "test -e /ok",
-                Some(Question::Exec("test -e /ok".into())),
+                Some(Probe::Exec("test -e /ok".into())),
             ),
-            ("script", "true", Some(Question::Script("true".into()))),
+            ("script", "true", Some(Probe::Script("true".into()))),
             ("interval", "3s", None),
         ] {
-            let (terms, faults) = read(&[(name, value)], true);
+            let (spec, faults) = read(&[(name, value)], true);
             assert_eq!(
-                (terms.map(|terms| terms.question), faults.as_str()),
+                (spec.map(|spec| spec.probe), faults.as_str()),
                 (want, ""),
                 "{name}={value}"
             );
@@ -299,7 +295,7 @@ mod tests {
                 .1
                 .contains("--allow-scripts")
         );
-        let (terms, faults) = read(
+        let (spec, faults) = read(
             &[
                 ("tcp", ""),
                 ("interval", "1ms"),
@@ -310,13 +306,13 @@ mod tests {
             ],
             false,
         );
-        let terms = terms.unwrap();
+        let spec = spec.unwrap();
         let numbers = (
-            terms.interval_ms,
-            terms.rise,
-            terms.fall,
-            terms.timeout_ms,
-            terms.grace_ms,
+            spec.interval_ms,
+            spec.rise,
+            spec.fall,
+            spec.timeout_ms,
+            spec.grace_ms,
         );
         assert_eq!(numbers, (INTERVAL_MS_DEFAULT, 1, 2, 1_000, 0));
         assert_eq!(faults.matches("is not").count(), 3, "{faults}");
@@ -329,7 +325,7 @@ mod tests {
 
     #[test]
     fn answers_in_a_row_decide() {
-        let mut terms = read(&[("tcp", ""), ("rise", "2"), ("fall", "3")], false)
+        let mut spec = read(&[("tcp", ""), ("rise", "2"), ("fall", "3")], false)
             .0
             .unwrap();
         for (answers, grace, want) in [
@@ -347,11 +343,11 @@ mod tests {
         ] {
             let mut streak = Streak::default();
             for answer in answers.chars() {
-                streak.take(answer == 'g', &terms, grace);
+                streak.take(answer == 'g', &spec, grace);
             }
             assert_eq!(streak.state(), want, "{answers}");
         }
-        terms.fall = 1;
-        assert!(Streak::up().take(false, &terms, true));
+        spec.fall = 1;
+        assert!(Streak::up().take(false, &spec, true));
     }
 }

@@ -3,7 +3,7 @@
 //! store and no clock.
 
 mod draft;
-mod left_out;
+mod skip_reason;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,18 +15,18 @@ use registrator_catalog::overrides::Overrides;
 use registrator_catalog::record::{Record, State};
 use registrator_catalog::route::lock::Owners;
 
+use crate::rules::address::{Endpoint, endpoints};
 pub use crate::rules::address::{HostAddresses, Preference};
-use crate::rules::address::{Place, places};
-use crate::rules::check::{Check, Findings};
+use crate::rules::check::{Check, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Port, Run};
 use crate::rules::gate::Gate;
 use crate::rules::labels::{Labels, PortLabels};
 use crate::rules::own_layout::{self, OwnLayout};
 use crate::rules::routes::{Allowed, Claims, Offered};
 use crate::rules::scheme::{Scheme, Source};
-use crate::rules::template::{Filter, Subject};
+use crate::rules::template::{Filter, TemplateContext};
 use draft::Draft;
-pub use left_out::LeftOut;
+pub use skip_reason::SkipReason;
 
 /// Settings that apply to all containers of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ pub struct Evaluation {
     /// One verdict per port, in order.
     pub verdicts: Vec<Verdict>,
     /// Why the whole container is skipped.
-    pub skipped: Option<LeftOut>,
+    pub skipped: Option<SkipReason>,
     pub warnings: Vec<String>,
     /// Unsupported labels of other proxies.
     pub unsupported: Vec<String>,
@@ -122,7 +122,7 @@ impl Evaluation {
     /// Whether a port is only left out because nothing listens on it yet.
     #[must_use]
     pub fn waits_for_listener(&self) -> bool {
-        let waits = Outcome::Skipped(LeftOut::NotListening);
+        let waits = Outcome::Skipped(SkipReason::NotListening);
         self.verdicts.iter().any(|verdict| verdict.outcome == waits)
     }
 }
@@ -143,7 +143,7 @@ pub struct Verdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Registered(Arc<Record>),
-    Skipped(LeftOut),
+    Skipped(SkipReason),
 }
 
 impl fmt::Display for Verdict {
@@ -162,16 +162,16 @@ impl fmt::Display for Verdict {
 struct Candidate {
     port: Port,
     settings: PortLabels,
-    places: Vec<Place>,
+    endpoints: Vec<Endpoint>,
 }
 
 /// Inputs of an evaluation that change while the container's settings stay the same.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment<'a> {
+pub struct Conditions<'a> {
     /// The state derived from the engine's health check.
     pub state: State,
     /// Results of the agent's own checks.
-    pub findings: &'a Findings,
+    pub check_results: &'a CheckResults,
     /// The time, RFC 3339 with milliseconds.
     pub updated_at: &'a str,
 }
@@ -184,18 +184,18 @@ pub fn evaluate(
     state: State,
     updated_at: &str,
 ) -> Evaluation {
-    let findings = Findings::new();
-    let moment = Moment {
+    let check_results = CheckResults::new();
+    let conditions = Conditions {
         state,
-        findings: &findings,
+        check_results: &check_results,
         updated_at,
     };
-    evaluate_at(container, rules, moment)
+    evaluate_at(container, rules, conditions)
 }
 
 /// Evaluates every port of `container`.
 #[must_use]
-pub fn evaluate_at(container: &Container, rules: &Rules, moment: Moment<'_>) -> Evaluation {
+pub fn evaluate_at(container: &Container, rules: &Rules, conditions: Conditions<'_>) -> Evaluation {
     let mut evaluation = Evaluation::default();
     if let Some(why) = not_serving(container) {
         evaluation.skipped = Some(why.into());
@@ -208,7 +208,7 @@ pub fn evaluate_at(container: &Container, rules: &Rules, moment: Moment<'_>) -> 
         evaluation.skipped = Some(why.to_owned().into());
         return evaluation;
     }
-    let subject = Subject::new(container, &rules.node);
+    let subject = TemplateContext::new(container, &rules.node);
     if let Some(why) = not_admitted(&rules.admission, &scheme, &subject) {
         evaluation.skipped = Some(why);
         return evaluation;
@@ -236,15 +236,15 @@ pub fn evaluate_at(container: &Container, rules: &Rules, moment: Moment<'_>) -> 
         };
         ignored += usize::from(settings.ignore.is_some() && rules.upstream_names);
         let decided = match (fault, left_out(&settings, &rules.admission)) {
-            (Some(why), _) => Err(LeftOut::Unclear(why)),
+            (Some(why), _) => Err(SkipReason::Invalid(why)),
             (None, Some(why)) => Err(why.into()),
-            (None, None) => places_of(container, port, &settings, rules, &labels),
+            (None, None) => endpoints_of(container, port, &settings, rules, &labels),
         };
         match decided {
-            Ok(places) => eligible.push(Candidate {
+            Ok(endpoints) => eligible.push(Candidate {
                 port,
                 settings,
-                places,
+                endpoints,
             }),
             Err(why) => evaluation.verdicts.push(Verdict {
                 port,
@@ -271,7 +271,7 @@ pub fn evaluate_at(container: &Container, rules: &Rules, moment: Moment<'_>) -> 
         rules,
         subject: &subject,
         several,
-        moment,
+        conditions,
         policy: rules.gate.policy_of(container),
         routes: Vec::new(),
     };
@@ -281,9 +281,14 @@ pub fn evaluate_at(container: &Container, rules: &Rules, moment: Moment<'_>) -> 
             routes: routes.remove(&candidate.port).unwrap_or_default(),
             ..draft
         };
-        for place in &candidate.places {
-            let (verdict, check) =
-                decide(&draft, &candidate, place, &layouts, &mut evaluation.wanted);
+        for endpoint in &candidate.endpoints {
+            let (verdict, check) = decide(
+                &draft,
+                &candidate,
+                endpoint,
+                &layouts,
+                &mut evaluation.wanted,
+            );
             evaluation.verdicts.push(verdict);
             evaluation.checks.extend(check);
         }
@@ -295,13 +300,13 @@ pub fn evaluate_at(container: &Container, rules: &Rules, moment: Moment<'_>) -> 
 fn decide(
     draft: &Draft<'_>,
     candidate: &Candidate,
-    place: &Place,
-    layouts: &Chosen<'_>,
+    endpoint: &Endpoint,
+    layouts: &SelectedLayouts<'_>,
     wanted: &mut BTreeMap<String, String>,
 ) -> (Verdict, Option<Check>) {
     let mut verdict = Verdict {
         port: candidate.port,
-        outcome: Outcome::Skipped(LeftOut::NotListening),
+        outcome: Outcome::Skipped(SkipReason::NotListening),
         warnings: candidate.settings.warnings.clone(),
         keys: Vec::new(),
         because: vec![match &candidate.settings.name_origin {
@@ -309,13 +314,13 @@ fn decide(
             None => "name from the image, or from Compose where the image has none".to_owned(),
         }],
     };
-    verdict.because.push(format!("address: {}", place.how));
+    verdict.because.push(format!("address: {}", endpoint.how));
     let routes = draft.routes.iter().map(|route| format!("route: {route}"));
     verdict.because.extend(routes);
     let (mut record, out) = draft.record(
         candidate.port,
         &candidate.settings,
-        place,
+        endpoint,
         &mut verdict.warnings,
     );
     verdict.because.extend(out);
@@ -338,7 +343,11 @@ fn decide(
 }
 
 /// Returns the reason if the container is excluded.
-fn not_admitted(admission: &Admission, scheme: &Scheme, subject: &Subject) -> Option<LeftOut> {
+fn not_admitted(
+    admission: &Admission,
+    scheme: &Scheme,
+    subject: &TemplateContext,
+) -> Option<SkipReason> {
     match scheme.enable {
         Some(false) => return Some("its label muster.enable is false".to_owned().into()),
         None if admission.opt_in => {
@@ -350,11 +359,11 @@ fn not_admitted(admission: &Admission, scheme: &Scheme, subject: &Subject) -> Op
     let filter = admission.filter.as_ref()?;
     match filter.passes(subject) {
         Ok(true) => None,
-        Ok(false) => Some(LeftOut::Ruled(format!(
+        Ok(false) => Some(SkipReason::Excluded(format!(
             "it does not match the filter {}",
             filter.text()
         ))),
-        Err(why) => Some(LeftOut::Unclear(format!(
+        Err(why) => Some(SkipReason::Invalid(format!(
             "the filter {} cannot be applied: {why}",
             filter.text()
         ))),
@@ -371,15 +380,19 @@ fn left_out(settings: &PortLabels, admission: &Admission) -> Option<String> {
 }
 
 /// The layouts a container is written in.
-struct Chosen<'a> {
+struct SelectedLayouts<'a> {
     layouts: Vec<&'a Layout>,
     own: &'a [OwnLayout],
 }
 
 /// The agent's layouts, or those among them that a label chose.
-fn layouts<'a>(rules: &'a Rules, scheme: &Scheme, warnings: &mut Vec<String>) -> Chosen<'a> {
+fn layouts<'a>(
+    rules: &'a Rules,
+    scheme: &Scheme,
+    warnings: &mut Vec<String>,
+) -> SelectedLayouts<'a> {
     let Some(names) = &scheme.layouts else {
-        return Chosen {
+        return SelectedLayouts {
             layouts: rules.layouts.iter().collect(),
             own: &rules.own_layouts,
         };
@@ -394,7 +407,7 @@ fn layouts<'a>(rules: &'a Rules, scheme: &Scheme, warnings: &mut Vec<String>) ->
     }
     let named = |wanted: &str| names.iter().any(|name| name == wanted);
     let chosen = rules.layouts.iter().filter(|layout| named(layout.name()));
-    Chosen {
+    SelectedLayouts {
         layouts: chosen.collect(),
         own: if named(own_layout::NAME) {
             &rules.own_layouts
@@ -478,13 +491,13 @@ pub fn labelled_ports(container: &Container) -> BTreeSet<Port> {
 }
 
 /// Returns the endpoints of a port, or the reason to skip it.
-fn places_of(
+fn endpoints_of(
     container: &Container,
     port: Port,
     settings: &PortLabels,
     rules: &Rules,
     labels: &Labels,
-) -> Result<Vec<Place>, LeftOut> {
+) -> Result<Vec<Endpoint>, SkipReason> {
     let default = if rules.internal {
         Source::Container
     } else {
@@ -499,30 +512,30 @@ fn places_of(
             .map(|found| found.contains(&port));
         match (labelled, listens) {
             (true, _) | (false, Some(true)) => {}
-            (false, Some(false)) => return Err(LeftOut::NotListening),
+            (false, Some(false)) => return Err(SkipReason::NotListening),
             (false, None) => {
-                return Err(LeftOut::Ruled(format!(
+                return Err(SkipReason::Excluded(format!(
                     "it shares the host's network, and the agent cannot see whether it listens (label SERVICE_{}_NAME registers it)",
                     port.number
                 )));
             }
         }
     }
-    let said = settings.source.as_ref();
-    let source = said
-        .filter(|said| !matches!(said, Source::HostAt(_)) || default == Source::Host)
+    let configured = settings.source.as_ref();
+    let source = configured
+        .filter(|configured| !matches!(configured, Source::HostAt(_)) || default == Source::Host)
         .unwrap_or(&default);
-    let mut found = places(container, port, source, &rules.host, &rules.preference)?;
+    let mut found = endpoints(container, port, source, &rules.host, &rules.preference)?;
     let label = rules.admission.address_label.as_ref();
     if let Some(text) = label.and_then(|label| container.labels.get(label)) {
         // Some tools append a prefix length or a path to the address.
         let address = text.split('/').next().unwrap_or_default().trim();
         let address: IpAddr = address.parse().map_err(|_| {
-            LeftOut::Unclear(format!("its address label {text:?} is not an IP address"))
+            SkipReason::Invalid(format!("its address label {text:?} is not an IP address"))
         })?;
-        for place in &mut found {
-            place.addresses = vec![address];
-            "the address from its label".clone_into(&mut place.how);
+        for endpoint in &mut found {
+            endpoint.addresses = vec![address];
+            "the address from its label".clone_into(&mut endpoint.how);
         }
     }
     Ok(found)
@@ -532,9 +545,9 @@ fn places_of(
 /// record. Fails if no layout can store it or another port has the same key.
 fn write(
     record: &Record,
-    chosen: &Chosen<'_>,
+    chosen: &SelectedLayouts<'_>,
     wanted: &mut BTreeMap<String, String>,
-) -> Result<(Vec<String>, Vec<String>), LeftOut> {
+) -> Result<(Vec<String>, Vec<String>), SkipReason> {
     let count = chosen.layouts.len() + chosen.own.len();
     let mut entries = Vec::with_capacity(count);
     let mut faults = Vec::new();
@@ -546,7 +559,7 @@ fn write(
                 entries.extend(found);
                 left_out.extend(layout.left_out(record));
             }
-            Err(why) if count == 1 => return Err(LeftOut::Unclear(why)),
+            Err(why) if count == 1 => return Err(SkipReason::Invalid(why)),
             Err(why) => faults.push(format!("not written under {}: {why}", layout.root())),
         }
     }
@@ -561,14 +574,14 @@ fn write(
             (count == 0)
                 .then(|| "its label muster.layout selects none of the agent's layouts".to_owned()),
         );
-        return Err(LeftOut::Unclear(faults.join("; ")));
+        return Err(SkipReason::Invalid(faults.join("; ")));
     }
     if entries.is_empty() && record.state == State::Up && record.weight > 0 {
         faults.push(format!("no layout supports {}", record.proto));
-        return Err(LeftOut::Ruled(faults.join("; ")));
+        return Err(SkipReason::Excluded(faults.join("; ")));
     }
     if let Some(taken) = entries.iter().find(|entry| wanted.contains_key(&entry.key)) {
-        return Err(LeftOut::Ruled(format!(
+        return Err(SkipReason::Excluded(format!(
             "another port of this container has the key {}",
             taken.key
         )));

@@ -56,7 +56,7 @@ fn rules(told: &[&str], detected: &[&str]) -> Rules {
     let parse = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect();
     Rules {
         host: HostAddresses {
-            told: parse(told),
+            configured: parse(told),
             detected: parse(detected),
         },
         ..Rules::new("h1", vec![Layout::new(Kind::Registrator, "s")])
@@ -422,7 +422,7 @@ fn other_ways_to_be_attached() {
     container.listening = Some(BTreeSet::new());
     assert_eq!(
         decide(&container, &told),
-        format!("80/tcp: {}", LeftOut::NotListening)
+        format!("80/tcp: {}", SkipReason::NotListening)
     );
     assert!(evaluate(&container, &told, State::Up, "now").waits_for_listener());
     container.listening = Some([port("80")].into());

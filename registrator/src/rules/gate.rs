@@ -39,7 +39,7 @@ const TIMEOUT_LABEL: &str = "muster.gate.timeout";
 
 /// The gate's decision about a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Passage {
+pub struct GateDecision {
     /// State of the container's records.
     pub state: State,
     /// The reason, if the container must not be registered.
@@ -62,7 +62,7 @@ impl Gate {
 
     /// Evaluates the gate at Unix time `now_nanos`. The container's labels override this gate's settings.
     #[must_use]
-    pub fn ask(mut self, container: &Container, now_nanos: i64) -> Passage {
+    pub fn evaluate(mut self, container: &Container, now_nanos: i64) -> GateDecision {
         let mut warnings = Vec::new();
         if let Some(text) = container.labels.get(POLICY_LABEL) {
             match text.parse() {
@@ -81,20 +81,20 @@ impl Gate {
                 )),
             }
         }
-        let mut passage = Passage {
+        let mut gate = GateDecision {
             state: State::Up,
             closed: None,
             again_ms: None,
             warnings,
         };
         let Some(health) = container.health.filter(|_| self.policy != Policy::Off) else {
-            return passage;
+            return gate;
         };
         match health {
             Health::Healthy => {}
             Health::Unhealthy => {
-                passage.state = State::Down;
-                passage.closed = Some("its health check fails");
+                gate.state = State::Down;
+                gate.closed = Some("its health check fails");
             }
             Health::Starting => {
                 let left_ms = self.timeout_ms.map(|timeout_ms| {
@@ -103,16 +103,16 @@ impl Gate {
                     timeout_ms.saturating_sub(u64::try_from(ran / 1_000_000).unwrap_or(0))
                 });
                 if left_ms != Some(0) {
-                    passage.state = State::Starting;
-                    passage.closed = Some("its health check has not passed yet");
-                    passage.again_ms = left_ms;
+                    gate.state = State::Starting;
+                    gate.closed = Some("its health check has not passed yet");
+                    gate.again_ms = left_ms;
                 }
             }
         }
         if self.policy == Policy::Mark {
-            passage.closed = None;
+            gate.closed = None;
         }
-        passage
+        gate
     }
 }
 

@@ -33,8 +33,8 @@ fn every_policy_with_every_result() {
             policy,
             timeout_ms: None,
         };
-        let got = gate.ask(&container, SECOND);
-        let want = Passage {
+        let got = gate.evaluate(&container, SECOND);
+        let want = GateDecision {
             state,
             closed,
             again_ms: None,
@@ -63,7 +63,7 @@ fn the_wait_for_a_first_result_ends() {
         (Health::Healthy, SECOND, false, None),
     ] {
         container.health = Some(health);
-        let got = gate.ask(&container, at);
+        let got = gate.evaluate(&container, at);
         assert_eq!(
             (got.closed.is_some(), got.again_ms),
             (closed, again_ms),
@@ -85,7 +85,7 @@ fn labels_beat_the_agent_and_a_wrong_one_is_told() {
         let mut container = web("a", 0);
         container.health = Some(Health::Starting);
         container.labels.insert(label.to_owned(), text.to_owned());
-        let got = Gate::default().ask(&container, 0);
+        let got = Gate::default().evaluate(&container, 0);
         assert_eq!(
             (got.closed.is_some(), got.again_ms, got.warnings.len()),
             (closed, again_ms, warnings),

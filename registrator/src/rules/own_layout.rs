@@ -34,7 +34,9 @@ impl OwnLayout {
         }
         for (name, template) in [("key", key), ("value", value)] {
             let read = Tera::new().add_raw_template(name, template);
-            read.map_err(|error| format!("{name}: {}", crate::rules::template::said(&error)))?;
+            read.map_err(|error| {
+                format!("{name}: {}", crate::rules::template::error_line(&error))
+            })?;
         }
         Ok(Self {
             key: key.to_owned(),
@@ -58,7 +60,8 @@ impl OwnLayout {
         let context = Context::from_serialize(record).unwrap_or_default();
         let fill = |what: &str, template: &str| {
             let filled = Tera::one_off(template, &context, false);
-            filled.map_err(|error| format!("{what}: {}", crate::rules::template::said(&error)))
+            filled
+                .map_err(|error| format!("{what}: {}", crate::rules::template::error_line(&error)))
         };
         let key = fill("key", &self.key)?;
         let names = key.strip_prefix(&self.root).unwrap_or_default();

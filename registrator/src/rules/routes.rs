@@ -34,14 +34,14 @@ pub struct Claims {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Claim {
     route: Route,
-    port: Pick,
+    port: PortSelector,
     /// The label or variable that claims it.
     label: String,
 }
 
 /// Which port of the container a route is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Pick {
+enum PortSelector {
     /// The container's only TCP port.
     Only,
     /// The port with this name in `muster.ports.<name>`.
@@ -107,7 +107,7 @@ impl Claims {
     /// Ports that labels for other front ends name. Those front ends reach them whether the image declares them or not.
     pub fn ports(&self) -> impl Iterator<Item = Port> + '_ {
         self.claims.iter().filter_map(|claim| match claim.port {
-            Pick::Number(number) => Some(tcp(number)),
+            PortSelector::Number(number) => Some(tcp(number)),
             _ => None,
         })
     }
@@ -156,7 +156,7 @@ impl Claims {
         routes
     }
 
-    fn claim(&mut self, route: Route, port: Pick, label: &str) {
+    fn claim(&mut self, route: Route, port: PortSelector, label: &str) {
         self.claims.push(Claim {
             route,
             port,
@@ -180,7 +180,7 @@ impl Claims {
     }
 }
 
-impl Pick {
+impl PortSelector {
     fn among(&self, offered: &[Offered<'_>]) -> Result<Port, String> {
         let mut ports: Vec<Port> = offered.iter().map(|one| one.port).collect();
         ports.retain(|port| port.proto == Proto::Tcp);

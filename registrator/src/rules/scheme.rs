@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use crate::rules::container::Port;
 use crate::rules::labels::{PortLabels, boolean, split_tags};
 use crate::rules::routes::{OF_HEADERS, OF_ROUTE};
-use crate::rules::template::Subject;
+use crate::rules::template::TemplateContext;
 
 pub const PREFIX: &str = "muster.";
 
@@ -22,14 +22,14 @@ pub struct Scheme {
     pub drain_delay_ms: Option<u64>,
     /// One message per invalid label. Invalid labels are ignored.
     pub faults: Vec<String>,
-    all: Wishes,
+    all: PortOptions,
     /// By name of the port.
-    ports: BTreeMap<String, Wishes>,
+    ports: BTreeMap<String, PortOptions>,
 }
 
 /// The settings of one port, or of all ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Wishes {
+struct PortOptions {
     port: Option<Port>,
     name: Option<String>,
     id: Option<String>,
@@ -95,13 +95,13 @@ impl Scheme {
             }
         }
         let nameless =
-            |(name, wishes): (&String, &Wishes)| wishes.port.is_none().then(|| name.clone());
+            |(name, options): (&String, &PortOptions)| options.port.is_none().then(|| name.clone());
         for name in scheme.ports.iter().filter_map(nameless).collect::<Vec<_>>() {
             if let Ok(number) = name.parse::<u16>()
                 && let Some(port) = Port::parse(&number.to_string())
-                && let Some(wishes) = scheme.ports.get_mut(&name)
+                && let Some(options) = scheme.ports.get_mut(&name)
             {
-                wishes.port = Some(port);
+                options.port = Some(port);
                 continue;
             }
             let label = format!("{PREFIX}ports.{name}.port");
@@ -133,9 +133,9 @@ impl Scheme {
                     if name.is_empty() {
                         return Err("the port has no name".to_owned());
                     }
-                    let mut wishes = self.ports.remove(name).unwrap_or_default();
-                    let taken = wishes.take(key, value);
-                    self.ports.insert(name.to_owned(), wishes);
+                    let mut options = self.ports.remove(name).unwrap_or_default();
+                    let taken = options.take(key, value);
+                    self.ports.insert(name.to_owned(), options);
                     return taken;
                 }
                 None => return self.all.take(key, value),
@@ -147,8 +147,8 @@ impl Scheme {
     /// Returns the ports that the labels name. If there are any, all other ports are ignored.
     pub fn ports(&self) -> impl Iterator<Item = (Option<&str>, Port)> + '_ {
         let of_all = self.all.port.map(|port| (None, port));
-        let named = self.ports.iter().filter_map(|(name, wishes)| {
-            let port = wishes.port?;
+        let named = self.ports.iter().filter_map(|(name, options)| {
+            let port = options.port?;
             Some((Some(name.as_str()), port))
         });
         of_all.into_iter().chain(named)
@@ -160,13 +160,13 @@ impl Scheme {
     pub fn apply(
         &self,
         name: Option<&str>,
-        subject: &Subject,
+        subject: &TemplateContext,
         mut labels: PortLabels,
     ) -> Result<PortLabels, String> {
         let before = labels.clone();
         let own = name.and_then(|name| Some((name, self.ports.get(name)?)));
         let all = ("", &self.all);
-        for (port, wishes) in [Some(all), own].into_iter().flatten() {
+        for (port, options) in [Some(all), own].into_iter().flatten() {
             let label = |key: &str| match port {
                 "" => format!("{PREFIX}{key}"),
                 port => format!("{PREFIX}ports.{port}.{key}"),
@@ -175,16 +175,16 @@ impl Scheme {
                 let filled = subject.render(text);
                 filled.map_err(|why| format!("label {}: {why}", label(key)))
             };
-            if let Some(text) = &wishes.name {
+            if let Some(text) = &options.name {
                 labels.name = Some(render("name", text)?);
                 // An explicit name gets no port suffix; the port is named separately.
                 labels.name_is_of_port = true;
                 labels.name_origin = Some(label("name"));
             }
-            if let Some(text) = &wishes.id {
+            if let Some(text) = &options.id {
                 labels.id = Some(render("id", text)?);
             }
-            if let Some(texts) = &wishes.tags {
+            if let Some(texts) = &options.tags {
                 for text in texts {
                     match render("tags", text) {
                         Ok(tag) if labels.tags.contains(&tag) => {}
@@ -193,17 +193,17 @@ impl Scheme {
                     }
                 }
             }
-            for (key, text) in &wishes.meta {
+            for (key, text) in &options.meta {
                 match render(&format!("meta.{key}"), text) {
                     Ok(value) => drop(labels.attributes.insert(key.clone(), value)),
                     Err(why) => labels.warnings.push(why),
                 }
             }
-            labels.source = wishes.source.clone().or(labels.source);
-            labels.weight = wishes.weight.or(labels.weight);
-            labels.priority = wishes.priority.or(labels.priority);
-            labels.maintenance = wishes.maintenance.unwrap_or(labels.maintenance);
-            for (key, text) in &wishes.check {
+            labels.source = options.source.clone().or(labels.source);
+            labels.weight = options.weight.or(labels.weight);
+            labels.priority = options.priority.or(labels.priority);
+            labels.maintenance = options.maintenance.unwrap_or(labels.maintenance);
+            for (key, text) in &options.check {
                 labels.check.insert(key.clone(), text.clone());
             }
         }
@@ -215,12 +215,12 @@ impl Scheme {
 
 /// Returns a warning for each `SERVICE_*` value that a `muster.*` label overrides.
 fn overruled(before: &PortLabels, after: &PortLabels) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut warnings = Vec::new();
     let mut compare = |key: &str, origin: &str, old: Option<&String>, new: Option<&String>| {
         if let (Some(old), Some(new)) = (old, new)
             && old != new
         {
-            told.push(format!(
+            warnings.push(format!(
                 "{origin}={old} is overridden by {PREFIX}{key}={new}"
             ));
         }
@@ -233,10 +233,10 @@ fn overruled(before: &PortLabels, after: &PortLabels) -> Vec<String> {
         let key_here = format!("meta.{key}");
         compare(&key_here, &origin, Some(old), after.attributes.get(key));
     }
-    told
+    warnings
 }
 
-impl Wishes {
+impl PortOptions {
     fn take(&mut self, key: &str, value: &str) -> Result<(), String> {
         let text = || match value.trim() {
             "" => Err("is empty".to_owned()),

@@ -9,7 +9,7 @@ fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 fn applied(pairs: &[(&str, &str)], port: Option<&str>) -> PortLabels {
     let scheme = Scheme::new(&labels(pairs));
     assert_eq!(scheme.faults, [""; 0]);
-    let subject = Subject::new(&web("a", 0), "n");
+    let subject = TemplateContext::new(&web("a", 0), "n");
     scheme.apply(port, &subject, PortLabels::default()).unwrap()
 }
 

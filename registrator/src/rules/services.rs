@@ -51,7 +51,7 @@ pub fn read(text: &str) -> Result<(Vec<Container>, Vec<String>), String> {
     let mut faults = Vec::new();
     for (number, value) in file.services.into_iter().enumerate() {
         let number = number + 1;
-        match serde_yaml::from_value::<Service>(as_meant(value)) {
+        match serde_yaml::from_value::<Service>(normalize(value)) {
             Ok(service) if service.port == 0 => {
                 faults.push(format!("service {number}: port 0 is invalid"));
             }
@@ -71,7 +71,7 @@ pub fn read(text: &str) -> Result<(Vec<Container>, Vec<String>), String> {
 }
 
 /// Normalizes quoted numbers, numeric names and tags, and an upper-case protocol.
-fn as_meant(mut service: Value) -> Value {
+fn normalize(mut service: Value) -> Value {
     let Value::Mapping(fields) = &mut service else {
         return service;
     };
@@ -103,18 +103,18 @@ fn container(service: Service) -> Container {
     };
     let place = format!("{}\n{}\n{port}", service.name, service.address);
     let mut labels = BTreeMap::new();
-    let mut say = |key: &str, value: String| labels.insert(format!("muster.{key}"), value);
-    say("port", port.to_string());
-    say(
+    let mut set = |key: &str, value: String| labels.insert(format!("muster.{key}"), value);
+    set("port", port.to_string());
+    set(
         "address",
         match service.address {
             IpAddr::V4(v4) => format!("{v4}:{}", port.number),
             IpAddr::V6(v6) => format!("[{v6}]:{}", port.number),
         },
     );
-    say("name", service.name.clone());
+    set("name", service.name.clone());
     if let Some(id) = service.id {
-        say("id", id);
+        set("id", id);
     }
     if !service.tags.is_empty() {
         let tags: Vec<String> = service
@@ -122,27 +122,27 @@ fn container(service: Service) -> Container {
             .iter()
             .map(|tag| tag.replace(',', "\\,"))
             .collect();
-        say("tags", tags.join(","));
+        set("tags", tags.join(","));
     }
     for (key, value) in service.meta {
-        say(&format!("meta.{key}"), plain(&value));
+        set(&format!("meta.{key}"), plain(&value));
     }
     for (key, value) in service.check {
-        say(&format!("check.{key}"), plain(&value));
+        set(&format!("check.{key}"), plain(&value));
     }
     if let Some(weight) = service.weight {
-        say("weight", weight.to_string());
+        set("weight", weight.to_string());
     }
     if let Some(priority) = service.priority {
-        say("priority", priority.to_string());
+        set("priority", priority.to_string());
     }
     if let Some(route) = service.route {
-        say("route", route);
+        set("route", route);
     }
     if service.maintenance {
-        say("maintenance", "true".to_owned());
+        set("maintenance", "true".to_owned());
     }
-    say("enable", "true".to_owned());
+    set("enable", "true".to_owned());
     Container {
         agent_tags: Vec::new(),
         agent_tags_fault: None,

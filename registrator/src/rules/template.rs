@@ -11,8 +11,8 @@ use crate::rules::container::Container;
 
 /// The variables available to a template.
 #[derive(Debug, Serialize)]
-struct Facts<'a> {
-    container: Named<'a>,
+struct Variables<'a> {
+    container: ContainerVariables<'a>,
     name: &'a str,
     image: &'a str,
     labels: &'a BTreeMap<String, String>,
@@ -25,7 +25,7 @@ struct Facts<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct Named<'a> {
+struct ContainerVariables<'a> {
     id: &'a str,
     short_id: &'a str,
     name: &'a str,
@@ -48,9 +48,9 @@ pub(crate) const SWARM: [(&str, &str); 4] = [
 
 /// A container as templates see it.
 #[derive(Clone, Debug)]
-pub struct Subject(Context);
+pub struct TemplateContext(Context);
 
-impl Subject {
+impl TemplateContext {
     #[must_use]
     pub fn new(container: &Container, node: &str) -> Self {
         let known = |table: &[(&'static str, &str)]| {
@@ -61,8 +61,8 @@ impl Subject {
             found.collect()
         };
         let env = container.env.iter().filter_map(|pair| pair.split_once('='));
-        let facts = Facts {
-            container: Named {
+        let variables = Variables {
+            container: ContainerVariables {
                 id: &container.id,
                 short_id: container.short_id(),
                 name: &container.name,
@@ -78,7 +78,7 @@ impl Subject {
             node,
         };
         // Serializing string maps and string lists cannot fail.
-        Self(Context::from_serialize(&facts).unwrap_or_default())
+        Self(Context::from_serialize(&variables).unwrap_or_default())
     }
 
     /// Renders `text` as a template. Errors are one line.
@@ -86,7 +86,7 @@ impl Subject {
         if !text.contains("{{") && !text.contains("{%") {
             return Ok(text.to_owned());
         }
-        Tera::one_off(text, &self.0, false).map_err(|error| said(&error))
+        Tera::one_off(text, &self.0, false).map_err(|error| error_line(&error))
     }
 }
 
@@ -94,7 +94,7 @@ impl Subject {
 pub fn parse(text: &str) -> Result<(), String> {
     Tera::new()
         .add_raw_template("text", text)
-        .map_err(|error| said(&error))
+        .map_err(|error| error_line(&error))
 }
 
 /// An expression that selects the containers to register.
@@ -110,7 +110,7 @@ impl Filter {
         let template = format!("{{% if {text} %}}yes{{% endif %}}");
         Tera::new()
             .add_raw_template("filter", &template)
-            .map_err(|error| said(&error))?;
+            .map_err(|error| error_line(&error))?;
         Ok(Self {
             text: text.to_owned(),
             template,
@@ -118,11 +118,11 @@ impl Filter {
     }
 
     /// Whether `subject` matches. Fails if the expression needs a value that the container lacks.
-    pub fn passes(&self, subject: &Subject) -> Result<bool, String> {
+    pub fn passes(&self, subject: &TemplateContext) -> Result<bool, String> {
         let answer = Tera::one_off(&self.template, &subject.0, false);
         answer
             .map(|text| text == "yes")
-            .map_err(|error| said(&error))
+            .map_err(|error| error_line(&error))
     }
 
     /// The source text of the expression.
@@ -133,7 +133,7 @@ impl Filter {
 }
 
 /// Formats a Tera error and its causes on one line, without the source excerpt.
-pub(crate) fn said(error: &tera::Error) -> String {
+pub(crate) fn error_line(error: &tera::Error) -> String {
     let text = error.to_string();
     let mut line = text.lines().next().unwrap_or_default().trim().to_owned();
     let mut source = std::error::Error::source(error);
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
     use crate::decide::agent::tests::web;
 
-    fn subject() -> Subject {
+    fn subject() -> TemplateContext {
         let mut container = web("abcdefabcdef0123", 0);
         container.name = "shop-web-1".into();
         for (name, value) in [
@@ -164,7 +164,7 @@ mod tests {
             container.labels.insert(name.into(), value.into());
         }
         container.env.push("COLOUR=blue".into());
-        Subject::new(&container, "n1")
+        TemplateContext::new(&container, "n1")
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub use engine::{DOCKER_HOST_DEFAULT, EngineAt, EngineTls};
 pub use error::ConfigError;
 pub(crate) use file::NAMES as FILE_KEYS;
 use file::read_file;
-use uri::At;
+use uri::Location;
 
 use crate::registry::{consul, zookeeper};
 use crate::rules::address::{Families, Preference};
@@ -180,7 +180,7 @@ impl Config {
             (
                 None,
                 Some(uri::Registry {
-                    at: At::Etcd(endpoints),
+                    at: Location::Etcd(endpoints),
                     ..
                 }),
             ) => fork::members(endpoints, flags)?,
@@ -213,7 +213,7 @@ impl Config {
         config.docker_ssh_config = args.docker_ssh_config;
         config.store.user = credentials(args.user, args.password)?;
         let of_etcd = match &registry {
-            Some(registry) if matches!(registry.at, At::Etcd(_)) => {
+            Some(registry) if matches!(registry.at, Location::Etcd(_)) => {
                 Some(fork::Certificates::of(flags))
             }
             _ => None,
@@ -240,7 +240,7 @@ impl Config {
                 .filter(|seconds| *seconds <= TTL_SECONDS_MAX);
             config.ttl_seconds = seconds
                 .and_then(|seconds| i64::try_from(seconds).ok())
-                .ok_or_else(|| wrong("ttl", &text, "a duration from 1s to 24h, such as 30s"))?;
+                .ok_or_else(|| invalid("ttl", &text, "a duration from 1s to 24h, such as 30s"))?;
         }
         if let Some(text) = args.ttl_refresh.as_ref().filter(|text| is_set(text)) {
             let refresh = store_duration::setting(text).filter(|refresh| refresh.as_secs() > 0);
@@ -249,7 +249,7 @@ impl Config {
                     i64::try_from(r.as_secs()).is_ok_and(|r| r < config.ttl_seconds)
                 });
             if !fits {
-                return Err(wrong(
+                return Err(invalid(
                     "ttl-refresh",
                     text,
                     "less than --ttl, which must be given too",
@@ -260,7 +260,9 @@ impl Config {
         if let Some(text) = args.resync.filter(is_set) {
             config.resync = store_duration::setting(&text)
                 .filter(|resync| *resync >= Duration::from_secs(1))
-                .ok_or_else(|| wrong("resync", &text, "a duration of at least 1s, such as 60s"))?;
+                .ok_or_else(|| {
+                    invalid("resync", &text, "a duration of at least 1s, such as 60s")
+                })?;
         }
         let prefix = args.prefix.unwrap_or_else(|| PREFIX_DEFAULT.to_owned());
         let asked = (!args.layout.is_empty()).then(|| args.layout.join(","));
@@ -270,7 +272,7 @@ impl Config {
         );
         if alone && (asked.is_some() || !flags.layout_template.is_empty()) {
             let want = "supported by this registry, which has a fixed layout";
-            return Err(wrong("layout", &asked.unwrap_or_default(), want));
+            return Err(invalid("layout", &asked.unwrap_or_default(), want));
         }
         config.rules.layouts = match (asked, registry) {
             (None, Some(registry)) => vec![registry.layout],
@@ -291,26 +293,26 @@ impl Config {
             );
             if roots.any(|root| root.starts_with(own.root()) || own.root().starts_with(&root)) {
                 let want = "separate from the other layouts: choose another key prefix";
-                return Err(wrong("layout-template", text, want));
+                return Err(invalid("layout-template", text, want));
             }
             config.rules.own_layouts.push(own);
         }
         if let Some(text) = args.gate {
             let policy = text.parse();
             config.rules.gate.policy =
-                policy.map_err(|_| wrong("gate", &text, "off, wait or mark"))?;
+                policy.map_err(|_| invalid("gate", &text, "off, wait or mark"))?;
         }
         if let Some(text) = args.gate_timeout {
             let timeout = store_duration::setting_ms(&text);
             let want = "a duration such as 10s";
             config.rules.gate.timeout_ms =
-                Some(timeout.ok_or_else(|| wrong("gate-timeout", &text, want))?);
+                Some(timeout.ok_or_else(|| invalid("gate-timeout", &text, want))?);
         }
         config.node = args.node.filter(|name| !name.is_empty());
         config.node_id = args.node_id.filter(|id| !id.is_empty());
         let one = config.node.as_ref().or(config.node_id.as_ref());
         if let Some(name) = one.filter(|_| !config.further.is_empty()) {
-            return Err(wrong(
+            return Err(invalid(
                 "node",
                 name,
                 "allowed with several engines: write NODE=URL for each in --docker-host",
@@ -325,8 +327,8 @@ impl Config {
             {
                 let ip: Option<IpAddr> =
                     part.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified());
-                config.rules.host.told.push(ip.ok_or_else(|| {
-                    wrong("ip", part, "an address others can reach, such as 10.0.0.5")
+                config.rules.host.configured.push(ip.ok_or_else(|| {
+                    invalid("ip", part, "an address others can reach, such as 10.0.0.5")
                 })?);
             }
         }
@@ -360,28 +362,28 @@ impl Config {
         config.rules.scripts = args.allow_scripts;
         let want = "host names such as shop.example.com,*.internal, or none";
         let allowed =
-            |text: String| Allowed::parse(&text).map_err(|_| wrong("routes", &text, want));
+            |text: String| Allowed::parse(&text).map_err(|_| invalid("routes", &text, want));
         config.rules.routes = args.routes.map(allowed).transpose()?;
         if let Some(text) = args.route_hold {
             config.route_hold = store_duration::setting(&text)
                 .filter(|hold| (5..=86_400).contains(&hold.as_secs()))
-                .ok_or_else(|| wrong("route-hold", &text, "a duration from 5s to 24h"))?;
+                .ok_or_else(|| invalid("route-hold", &text, "a duration from 5s to 24h"))?;
         }
         config.services = args.services;
         config.file_sd = args.file_sd;
         config.rules.keep_failed_ms = match args.deregister.as_deref() {
             None | Some("always") => None,
             Some("on-success") => Some(config.ttl_seconds.unsigned_abs() * 1_000),
-            Some(other) => return Err(wrong("deregister", other, "always or on-success")),
+            Some(other) => return Err(invalid("deregister", other, "always or on-success")),
         };
         config.on_stop = match args.on_stop.as_deref() {
             None | Some("keep") => StopPolicy::Keep,
             Some("revoke") => StopPolicy::Revoke,
-            Some(other) => return Err(wrong("on-stop", other, "keep or revoke")),
+            Some(other) => return Err(invalid("on-stop", other, "keep or revoke")),
         };
         if let Some(text) = args.listen {
             config.listen = Some(text.parse().map_err(|_| {
-                wrong(
+                invalid(
                     "listen",
                     &text,
                     "an address and a port, such as 127.0.0.1:9180",
@@ -412,7 +414,7 @@ const TTL_SECONDS_MAX: u64 = 86_400;
 
 /// Builds the connection options for the registry at `at`.
 fn other_registry(
-    at: &At,
+    at: &Location,
     args: &Args,
     user: Option<&(String, String)>,
 ) -> Result<Registry, ConfigError> {
@@ -427,14 +429,14 @@ fn other_registry(
         rate_limit: consul::RateLimit::default(),
     };
     Ok(match at {
-        At::Etcd(_) => Registry::Etcd,
-        At::Consul(target) => Registry::Consul(options(target)),
-        At::ConsulKv(target) => Registry::ConsulKv(options(target)),
-        At::ZooKeeper(servers) => {
+        Location::Etcd(_) => Registry::Etcd,
+        Location::Consul(target) => Registry::Consul(options(target)),
+        Location::ConsulKv(target) => Registry::ConsulKv(options(target)),
+        Location::ZooKeeper(servers) => {
             if let Some(file) = args.cacert.as_ref().or(args.cert.as_ref()) {
                 let want =
                     "supported: the ZooKeeper client has no TLS, so put a tunnel in front of it";
-                return Err(wrong("cacert", &file.display().to_string(), want));
+                return Err(invalid("cacert", &file.display().to_string(), want));
             }
             Registry::ZooKeeper(zookeeper::Options {
                 servers: servers.clone(),
@@ -451,7 +453,7 @@ fn layouts(text: Option<String>, prefix: &str) -> Result<Vec<Layout>, ConfigErro
         let layout = Layout::parse(part, prefix)?;
         if layouts.iter().any(|other| other.overlaps(&layout)) {
             let want = "free of overlaps: give each layout a separate prefix with layout=/prefix";
-            return Err(wrong("layout", &text, want));
+            return Err(invalid("layout", &text, want));
         }
         layouts.push(layout);
     }
@@ -474,7 +476,7 @@ fn preference(
     for part in ranges.map(parts).unwrap_or_default() {
         let range = part.parse();
         preference.ranges.push(
-            range.map_err(|_| wrong("prefer", &part, "an address range such as 10.0.0.0/8"))?,
+            range.map_err(|_| invalid("prefer", &part, "an address range such as 10.0.0.0/8"))?,
         );
     }
     if let Some(text) = families {
@@ -483,13 +485,19 @@ fn preference(
             "ipv6,ipv4" => Families::V6First,
             "ipv4" => Families::V4,
             "ipv6" => Families::V6,
-            _ => return Err(wrong("family", text, "ipv4, ipv6, ipv4,ipv6 or ipv6,ipv4")),
+            _ => {
+                return Err(invalid(
+                    "family",
+                    text,
+                    "ipv4, ipv6, ipv4,ipv6 or ipv6,ipv4",
+                ));
+            }
         };
     }
     Ok(preference)
 }
 
-fn wrong(name: &'static str, text: &str, want: &'static str) -> ConfigError {
+fn invalid(name: &'static str, text: &str, want: &'static str) -> ConfigError {
     ConfigError::Value {
         name,
         text: text.to_owned(),

@@ -151,7 +151,7 @@ fn upstream_s_command_line() {
     assert_eq!(config.store.endpoints[0].to_string(), "http://h1:1");
     assert_eq!((config.ttl_seconds, config.resync), (40, RESYNC_DEFAULT));
     assert_eq!(
-        config.rules.host.told,
+        config.rules.host.configured,
         ["10.0.0.7".parse::<IpAddr>().unwrap()]
     );
     assert!(config.internal && config.rules.upstream_names);

@@ -28,14 +28,14 @@ pub(crate) const SWITCHES: [(&str, &str); 4] = [
 
 /// Translates the arguments after the program name.
 #[must_use]
-pub fn spelled_out(words: Vec<OsString>) -> Vec<OsString> {
-    let mut out = Vec::with_capacity(words.len());
-    let mut words = words.into_iter();
+pub fn spelled_out(args: Vec<OsString>) -> Vec<OsString> {
+    let mut out = Vec::with_capacity(args.len());
+    let mut args = args.into_iter();
     let mut registry_seen = false;
     let mut consul = metabrainz::Consul::default();
-    while let Some(word) = words.next() {
-        let Some(text) = word.to_str() else {
-            out.push(word);
+    while let Some(arg) = args.next() {
+        let Some(text) = arg.to_str() else {
+            out.push(arg);
             continue;
         };
         if !text.starts_with('-') {
@@ -45,7 +45,7 @@ pub fn spelled_out(words: Vec<OsString>) -> Vec<OsString> {
                 registry_seen = true;
                 out.push(OsString::from(format!("--registry={text}")));
             } else {
-                out.push(word);
+                out.push(arg);
             }
             continue;
         }
@@ -67,7 +67,7 @@ pub fn spelled_out(words: Vec<OsString>) -> Vec<OsString> {
                 Some((value, None)) => out.push(OsString::from(format!("--{ours}={value}"))),
             }
         } else if let Some(ours) = known(&VALUES) {
-            match given.map(OsString::from).or_else(|| words.next()) {
+            match given.map(OsString::from).or_else(|| args.next()) {
                 Some(value) => {
                     let mut joined = OsString::from(format!("--{ours}="));
                     joined.push(value);
@@ -79,11 +79,11 @@ pub fn spelled_out(words: Vec<OsString>) -> Vec<OsString> {
             let value = match given {
                 _ if !flag.takes_value() => None,
                 Some(value) => Some(value.to_owned()),
-                None => words.next().and_then(|word| word.into_string().ok()),
+                None => args.next().and_then(|arg| arg.into_string().ok()),
             };
-            out.extend(flag.in_our_words(value, &mut consul));
+            out.extend(flag.translate(value, &mut consul));
         } else {
-            out.push(word);
+            out.push(arg);
         }
     }
     if !registry_seen {
@@ -113,7 +113,7 @@ fn is_url(text: &str) -> bool {
 /// Whether the previous argument is one of our flags that may take a URL as its value.
 fn takes_a_value(before: Option<&OsString>) -> bool {
     const URLS: [&str; 4] = ["--docker-host", "--docker", "--endpoints", "--config"];
-    before.is_some_and(|word| URLS.iter().any(|flag| word == flag))
+    before.is_some_and(|arg| URLS.iter().any(|flag| arg == flag))
 }
 
 /// Parses a boolean as Go's flag package does.
@@ -188,10 +188,10 @@ mod tests {
             ("etcd://a etcd://b", "--registry=etcd://a etcd://b"),
             ("", ""),
         ] {
-            let words = given.split_whitespace().map(OsString::from).collect();
-            let got: Vec<String> = spelled_out(words)
+            let args = given.split_whitespace().map(OsString::from).collect();
+            let got: Vec<String> = spelled_out(args)
                 .into_iter()
-                .map(|word| word.into_string().unwrap())
+                .map(|arg| arg.into_string().unwrap())
                 .collect();
             assert_eq!(got.join(" "), want, "{given}");
         }

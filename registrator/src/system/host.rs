@@ -17,7 +17,7 @@ pub(crate) fn addresses(interface: Option<&str>, preference: &Preference) -> Vec
         .iter()
         .filter(|one| interface.is_none_or(|name| one.name == name))
         .map(if_addrs::Interface::ip)
-        .filter(|address| is_for_others(*address))
+        .filter(|address| is_routable(*address))
         .filter(|address| {
             interface.is_some() || preference.ranges.iter().any(|r| r.contains(address))
         })
@@ -54,11 +54,11 @@ fn source_towards(beyond: SocketAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(any).ok()?;
     socket.connect(beyond).ok()?;
     let address = socket.local_addr().ok()?.ip();
-    is_for_others(address).then_some(address)
+    is_routable(address).then_some(address)
 }
 
 /// Whether the address is neither loopback, unspecified nor link-local.
-fn is_for_others(address: IpAddr) -> bool {
+fn is_routable(address: IpAddr) -> bool {
     let of_link = match address {
         IpAddr::V4(v4) => v4.is_link_local(),
         IpAddr::V6(v6) => v6.is_unicast_link_local(),

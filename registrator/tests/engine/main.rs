@@ -249,7 +249,7 @@ fn published_ports_in_the_layout_of_registrator() {
     let scene = Scene::new();
     let mut config = scene.config();
     config.internal = false;
-    config.rules.host.told = vec!["127.0.0.1".parse().unwrap()];
+    config.rules.host.configured = vec!["127.0.0.1".parse().unwrap()];
     config.rules.layouts = vec![Layout::new(Kind::Registrator, "/compat")];
     let agent = Running::start(config);
     let name = format!("{}-name", scene.service);

@@ -96,7 +96,7 @@ fn a_container_on_another_one_s_network() {
 fn in_the_host_s_network_what_listens_is_registered() {
     let scene = Scene::new();
     let mut config = scene.config();
-    config.rules.host.told = vec!["127.0.0.1".parse().unwrap()];
+    config.rules.host.configured = vec!["127.0.0.1".parse().unwrap()];
     let _agent = Running::start(config).ready();
     let number = port::free().to_string();
     let script = format!("until test -e /go; do sleep 0.1; done; exec httpd -f -p {number} -h /");
@@ -207,7 +207,7 @@ fn a_port_that_is_published_for_ipv6_alone() {
     let scene = Scene::new();
     let mut config = scene.config();
     config.internal = false;
-    config.rules.host.told = vec!["10.9.9.9".parse().unwrap(), "fd00:9::9".parse().unwrap()];
+    config.rules.host.configured = vec!["10.9.9.9".parse().unwrap(), "fd00:9::9".parse().unwrap()];
     let agent = Running::start(config).ready();
     let container = scene.container(&["--publish=[::]:0:80"], GENTLE);
     address_becomes(&scene, Some("fd00:9::9"));
@@ -223,7 +223,7 @@ fn a_port_that_is_published_for_ipv6_alone() {
     // A host that has no such address offers nothing, rather than an address that leads elsewhere.
     let mut config = scene.config();
     config.internal = false;
-    config.rules.host.told = vec!["10.9.9.9".parse().unwrap()];
+    config.rules.host.configured = vec!["10.9.9.9".parse().unwrap()];
     let agent = Running::start(config).ready();
     let _container = scene.container(&["--publish=[::]:0:80"], GENTLE);
     wait::until("the port to be left out", wait::LONG, || {

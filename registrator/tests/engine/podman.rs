@@ -125,7 +125,7 @@ fn rootless_containers_are_registered_where_they_are_published() {
     let scene = scene(&podman);
     let mut config = scene.config();
     config.internal = false;
-    config.rules.host.told = vec!["10.9.9.9".parse().unwrap()];
+    config.rules.host.configured = vec!["10.9.9.9".parse().unwrap()];
     config.resync = Duration::from_secs(3600);
     let _agent = Running::start(config).ready();
     let web = scene.container(&["--publish", "80"], GENTLE);

@@ -26,7 +26,7 @@ fn tasks_are_registered_from_their_labels() {
     let mut config = scene.config();
     config.docker_host = engine.address();
     config.internal = false;
-    config.rules.host.told = vec!["10.9.9.9".parse().unwrap()];
+    config.rules.host.configured = vec!["10.9.9.9".parse().unwrap()];
     let agent = Running::start(config).ready();
     let name = format!("SERVICE_NAME={}", scene.service);
     let create = [

@@ -15,8 +15,8 @@ use store_client::failure::describe;
 use store_transport::tls::certificate::Certificate;
 use tokio::time::timeout;
 
-use super::look::{Look, override_store, store};
-use super::{DONE, Done, FAILED, answer, beside, fail, front_ends, show};
+use super::inspector::{Inspector, override_store, store};
+use super::{DONE, FAILED, VerbResult, answer, fail, front_ends, running_agent, show};
 use crate::observe::probe;
 use crate::rules::container::Container;
 use crate::rules::desired::{Evaluation, Outcome};
@@ -31,16 +31,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Explains an address, or a container of this host. `None` for a single word that is neither.
 pub async fn explain(args: &Args, name: &str) -> Option<ExitCode> {
     let config = match Config::resolve(args) {
-        Ok(config) => beside::settled(args, config).await,
+        Ok(config) => running_agent::with_agent_settings(args, config).await,
         Err(error) => return Some(fail(2, &error.to_string(), error.hint())),
     };
     if !name.contains(['/', ':'])
-        && let Ok((look, container)) = Look::of(&config, name).await
+        && let Ok((inspector, container)) = Inspector::of(&config, name).await
         // The engine would also match a short name such as `db` as an id prefix.
         && (container.name == name || name.len() >= 12)
     {
         return Some(answer(
-            Box::pin(of_container(&config, &look, &container)).await,
+            Box::pin(of_container(&config, &inspector, &container)).await,
         ));
     }
     if !name.contains(['.', '/', ':']) && name != "localhost" {
@@ -62,9 +62,9 @@ fn records(evaluation: &Evaluation) -> impl Iterator<Item = &Record> {
         })
 }
 
-async fn of_container(config: &Config, look: &Look, container: &Container) -> Done {
+async fn of_container(config: &Config, inspector: &Inspector, container: &Container) -> VerbResult {
     show::explain(config, &container.id, false).await?;
-    let evaluation = look.at_best(container);
+    let evaluation = inspector.evaluate_healthy(container);
     let has_route = records(&evaluation).any(|record| !record.routes.is_empty());
     let lacks_route = !has_route && Claims::of(container) != Claims::default();
     let mut status = if evaluation.wanted.is_empty() || lacks_route {
@@ -80,7 +80,7 @@ async fn of_container(config: &Config, look: &Look, container: &Container) -> Do
     Ok(status)
 }
 
-async fn of_address(config: &Config, asked: &Route, service: Option<&str>) -> Done {
+async fn of_address(config: &Config, asked: &Route, service: Option<&str>) -> VerbResult {
     let registry =
         front_ends::registry(config).ok_or("routes need the native layout in a store")?;
     let mut kv = store(config)
@@ -167,16 +167,16 @@ async fn follow(
 /// Looks at the containers of this host. Returns why those that mention the host name have no route for it.
 async fn labels(trace: &mut Trace, config: &Config, asked: &Route) -> Vec<String> {
     let looked = async {
-        let look = Look::new(config).await?;
-        Ok::<_, String>((look.containers().await?, look))
+        let inspector = Inspector::new(config).await?;
+        Ok::<_, String>((inspector.containers().await?, inspector))
     };
-    let Ok((containers, look)) = looked.await else {
+    let Ok((containers, inspector)) = looked.await else {
         trace.note("label", "not checked: this host's engine is unreachable");
         return Vec::new();
     };
     let mut faults = Vec::new();
     for container in containers {
-        let evaluation = look.at_best(&container);
+        let evaluation = inspector.evaluate_healthy(&container);
         let routes: Vec<&Route> = records(&evaluation)
             .flat_map(|record| &record.routes)
             .collect();

@@ -9,9 +9,9 @@ use registrator_catalog::record::{Record, State};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::look::{Look, held, override_store};
+use super::inspector::{Inspector, held, override_store};
 use super::show::print;
-use super::{DONE, Done, front_ends};
+use super::{DONE, VerbResult, front_ends};
 use crate::registry::OverrideStore;
 use crate::registry::override_store::now;
 use crate::rules::container::Container;
@@ -30,7 +30,12 @@ const REQUESTS_DEFAULT: Duration = Duration::from_secs(90);
 /// (`worker_shutdown_timeout`). Docker's own default of 10 s cuts slow downloads.
 const FINISH_SECONDS: u64 = 60;
 
-pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[String]) -> Done {
+pub(super) async fn run(
+    config: &Config,
+    args: &Args,
+    verb: &str,
+    operands: &[String],
+) -> VerbResult {
     let store = override_store(config).await?;
     let store = &*store;
     if verb == "overrides" {
@@ -42,7 +47,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
             .await?
             .ok_or_else(|| why.clone());
     }
-    let (target, look) = found?;
+    let (target, inspector) = found?;
     if args
         .then
         .as_deref()
@@ -59,10 +64,12 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
         );
         return Ok(DONE);
     }
-    let (said, _) = now(&store.read().await?);
-    let said = said.iter().find(|(said, _)| **said == target);
-    let mut over = said.map_or_else(Override::default, |(_, over)| over.clone());
-    let id = look.as_ref().map(|(_, container)| container.id.clone());
+    let (stored, _) = now(&store.read().await?);
+    let stored = stored.iter().find(|(stored, _)| **stored == target);
+    let mut over = stored.map_or_else(Override::default, |(_, over)| over.clone());
+    let id = inspector
+        .as_ref()
+        .map(|(_, container)| container.id.clone());
     if over.container.is_some() && over.container != id {
         // The override belonged to an earlier container with this name.
         (over.state, over.reason, over.container) = (None, None, None);
@@ -98,9 +105,9 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
     let mut text = format!("{target}: {}\n", over.to_json());
     if args.wait || args.then.is_some() {
         let limit = limit.unwrap_or(WAIT_DEFAULT);
-        let keys = look
+        let keys = inspector
             .as_ref()
-            .map(|(look, container)| look.at_best(container).wanted);
+            .map(|(inspector, container)| inspector.evaluate_healthy(container).wanted);
         let keys = keys.unwrap_or_default().into_keys().collect();
         await_gone(config, store, (&target, keys), limit).await?;
         text.push_str(&format!(
@@ -109,7 +116,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
         ));
     }
     let mut unfinished = Vec::new();
-    if let (Some(_), Some((look, container))) = (&args.then, look) {
+    if let (Some(_), Some((inspector, container))) = (&args.then, inspector) {
         unfinished =
             await_requests(config, store, &target, limit.unwrap_or(REQUESTS_DEFAULT)).await?;
         text.extend(unfinished.iter().map(|line| format!("{line}\n")));
@@ -127,7 +134,7 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
                 container.name
             );
         }
-        look.engine.stop_now(&container.name, grace).await?;
+        inspector.engine.stop_now(&container.name, grace).await?;
         // Remove the drain, so that the container gets traffic if it is started again.
         store.erase(&target.key()).await?;
         text.push_str(&format!(
@@ -146,10 +153,10 @@ pub(super) async fn run(config: &Config, args: &Args, verb: &str, operands: &[St
 /// Deletes the overrides of a container that no longer exists; `None` if there are none.
 async fn forget(store: &dyn OverrideStore, name: &str, json: bool) -> Result<Option<u8>, String> {
     let name = name.strip_prefix("container/").unwrap_or(name);
-    let (said, _) = now(&store.read().await?);
+    let (stored, _) = now(&store.read().await?);
     let is_it =
         |target: &&Target| matches!(target, Target::Container { name: of, .. } if of == name);
-    let targets: Vec<&Target> = said
+    let targets: Vec<&Target> = stored
         .iter()
         .map(|(target, _)| target)
         .filter(is_it)
@@ -166,7 +173,7 @@ async fn forget(store: &dyn OverrideStore, name: &str, json: bool) -> Result<Opt
 async fn target(
     config: &Config,
     text: &str,
-) -> Result<(Target, Option<(Look, Container)>), String> {
+) -> Result<(Target, Option<(Inspector, Container)>), String> {
     match text.split_once('/') {
         Some(("service", name)) if !name.is_empty() => {
             return Ok((Target::Service(name.to_owned()), None));
@@ -182,12 +189,12 @@ async fn target(
         }
     }
     let name = text.strip_prefix("container/").unwrap_or(text);
-    let (look, container) = Look::of(config, name).await?;
+    let (inspector, container) = Inspector::of(config, name).await?;
     let target = Target::Container {
-        node: look.rules.node.clone(),
+        node: inspector.rules.node.clone(),
         name: container.name.clone(),
     };
-    Ok((target, Some((look, container))))
+    Ok((target, Some((inspector, container))))
 }
 
 /// Parses the value of `--for`.
@@ -318,7 +325,7 @@ fn is_of(record: &Record, target: &Target) -> bool {
     }
 }
 
-async fn list(store: &dyn OverrideStore, json: bool) -> Done {
+async fn list(store: &dyn OverrideStore, json: bool) -> VerbResult {
     let (all, _) = now(&store.read().await?);
     let rows: Vec<_> = all
         .iter()

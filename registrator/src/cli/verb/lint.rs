@@ -7,9 +7,9 @@ use registrator_catalog::instance::is_label;
 use serde_json::json;
 use serde_yaml::Value;
 
-use super::look::Look;
+use super::inspector::Inspector;
 use super::show::print;
-use super::{DONE, Done, FAILED};
+use super::{DONE, FAILED, VerbResult};
 use crate::rules::container::Port;
 use crate::rules::labels::Labels;
 use crate::rules::routes::Claims;
@@ -66,9 +66,9 @@ fn report(found: &BTreeMap<String, Vec<String>>, json: bool) -> u8 {
 }
 
 /// Lints a container's labels.
-pub(super) async fn container(config: &Config, name: &str, json: bool) -> Done {
-    let (mut look, container) = Look::of(config, name).await?;
-    look.read_owners(config).await;
+pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbResult {
+    let (mut inspector, container) = Inspector::of(config, name).await?;
+    inspector.read_owners(config).await;
     let ports: Vec<Port> = container
         .exposed
         .iter()
@@ -76,7 +76,7 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> Done {
         .copied()
         .collect();
     let mut faults = faults(&container.labels, &container.env, &ports);
-    let decided = look.at_best(&container);
+    let decided = inspector.evaluate_healthy(&container);
     for fault in decided.warnings.iter().chain(&decided.unsupported) {
         if !faults.contains(fault) {
             faults.push(fault.clone());
@@ -97,7 +97,7 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> Done {
 }
 
 /// Lints a Compose file.
-pub(super) fn file(path: &str, json: bool) -> Done {
+pub(super) fn file(path: &str, json: bool) -> VerbResult {
     let text = std::fs::read(path).and_then(|bytes| Ok(textfile::decode(bytes)?));
     let text = text.map_err(|error| format!("read {path}: {error}"))?;
     compose(&text)

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use registrator_catalog::record::same_apart_from_time;
 use serde_json::json;
 
-use super::look::{Look, override_store};
+use super::inspector::{Inspector, override_store};
 use super::show::print;
-use super::{DONE, Done, WOULD_CHANGE};
+use super::{DONE, VerbResult, WOULD_CHANGE};
 use crate::settings::config::{Config, Registry};
 
 /// Longest piece of a value that is shown.
@@ -24,22 +24,24 @@ struct Row {
     why: String,
 }
 
-pub(super) async fn run(config: &Config, json: bool) -> Done {
+pub(super) async fn run(config: &Config, json: bool) -> VerbResult {
     let (mut wanted, mut held, mut left) = (BTreeMap::new(), Held::new(), Held::new());
     for config in config.per_engine() {
-        let mut look = Look::new(&config).await?;
-        look.read_overrides(&config).await?;
-        let (decided, of_node) = look.decisions(&config, &look.containers().await?).await;
+        let mut inspector = Inspector::new(&config).await?;
+        inspector.read_overrides(&config).await?;
+        let (decided, of_node) = inspector
+            .decisions(&config, &inspector.containers().await?)
+            .await;
         held.extend(of_node?);
-        left.extend(of_others(&config, &look.rules.node).await?);
+        left.extend(of_others(&config, &inspector.rules.node).await?);
         wanted.extend(decided.into_iter().flat_map(|evaluation| evaluation.wanted));
     }
     let rows = rows(&wanted, &held, &left);
-    let told: Vec<_> = rows
+    let output: Vec<_> = rows
         .iter()
         .map(|row| json!({"result": row.result, "key": row.key, "why": row.why}))
         .collect();
-    print(json, &told, &table(&rows));
+    print(json, &output, &table(&rows));
     let changes = rows
         .iter()
         .any(|row| !matches!(row.result, "same" | "stays"));

@@ -8,18 +8,18 @@ use serde_json::json;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
-use super::look::{Look, held, override_store, store, values};
-use super::{DONE, Done, FAILED, WOULD_CHANGE};
+use super::inspector::{Inspector, held, override_store, store, values};
+use super::{DONE, FAILED, VerbResult, WOULD_CHANGE};
 use crate::decide::agent::Input;
 use crate::observe::docker::Engine;
 use crate::rules::explain::Explanation;
 use crate::settings::config::{Config, Registry};
 
 /// Prints every decision about one container.
-pub(super) async fn explain(config: &Config, name: &str, json: bool) -> Done {
-    let (mut look, container) = Look::of(config, name).await?;
-    let ready = look.read_overrides(config).await;
-    let (evaluations, stored) = look
+pub(super) async fn explain(config: &Config, name: &str, json: bool) -> VerbResult {
+    let (mut inspector, container) = Inspector::of(config, name).await?;
+    let ready = inspector.read_overrides(config).await;
+    let (evaluations, stored) = inspector
         .decisions(config, std::slice::from_ref(&container))
         .await;
     let evaluation = evaluations.into_iter().next().unwrap_or_default();
@@ -32,14 +32,14 @@ pub(super) async fn explain(config: &Config, name: &str, json: bool) -> Done {
 }
 
 /// The difference between what the store holds on the nodes' leases and what an agent would write.
-pub(super) async fn plan(config: &Config, json: bool) -> Done {
+pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
     let mut wanted = BTreeMap::new();
     let mut held = BTreeMap::new();
     for config in config.per_engine() {
-        let mut look = Look::new(&config).await?;
-        look.read_overrides(&config).await?;
-        let containers = look.containers().await?;
-        let (decided, of_node) = look.decisions(&config, &containers).await;
+        let mut inspector = Inspector::new(&config).await?;
+        inspector.read_overrides(&config).await?;
+        let containers = inspector.containers().await?;
+        let (decided, of_node) = inspector.decisions(&config, &containers).await;
         held.extend(of_node?);
         for (container, evaluation) in containers.iter().zip(decided) {
             // Warnings go to stderr, because programs parse stdout.
@@ -83,7 +83,7 @@ pub(super) async fn plan(config: &Config, json: bool) -> Done {
 }
 
 /// Lists the registrations in all layouts.
-pub(super) async fn list(config: &Config, json: bool) -> Done {
+pub(super) async fn list(config: &Config, json: bool) -> VerbResult {
     let engines = config.per_engine();
     // Filter by node if every engine's node name is configured.
     let nodes: Option<Vec<String>> = engines.iter().map(|part| part.node.clone()).collect();
@@ -96,7 +96,7 @@ pub(super) async fn list(config: &Config, json: bool) -> Done {
         } else {
             // Consul and ZooKeeper are read per node.
             for config in &engines {
-                let node = Look::new(config).await?.rules.node;
+                let node = Inspector::new(config).await?.rules.node;
                 all.extend(held(config, &node, &BTreeMap::new()).await?);
             }
         }
@@ -126,12 +126,12 @@ pub(super) async fn list(config: &Config, json: bool) -> Done {
 }
 
 /// Every event of every engine, until interrupted.
-pub(super) async fn events(config: &Config, json: bool) -> Done {
+pub(super) async fn events(config: &Config, json: bool) -> VerbResult {
     let engines = config.per_engine();
     let several = engines.len() > 1;
     let follow = engines.iter().map(|config| {
-        let (facts, inbox) = tokio::sync::mpsc::unbounded_channel();
-        let engine = Engine::new(config, facts);
+        let (inputs, inbox) = tokio::sync::mpsc::unbounded_channel();
+        let engine = Engine::new(config, inputs);
         let host = config.docker_host.as_str();
         let show = show_events(inbox, several.then_some(host), json);
         async move {
@@ -153,8 +153,8 @@ pub(super) async fn events(config: &Config, json: bool) -> Done {
 /// Prints an engine's events, followed by `host` if given.
 async fn show_events(mut inbox: UnboundedReceiver<Input>, host: Option<&str>, json: bool) {
     let behind = host.map(|host| format!(" {host}")).unwrap_or_default();
-    while let Some(fact) = inbox.recv().await {
-        match fact {
+    while let Some(input) = inbox.recv().await {
+        match input {
             Input::EngineUp => eprintln!("the event stream is open{behind}"),
             Input::EngineDown { why } => {
                 eprintln!("not reachable, trying again{behind}: {why}");
@@ -164,11 +164,11 @@ async fn show_events(mut inbox: UnboundedReceiver<Input>, host: Option<&str>, js
                 let ms = u64::try_from(event.time_nanos / 1_000_000).unwrap_or(0);
                 let at = registrator_catalog::timestamp::format_millis(ms);
                 let id = event.id.get(..12).unwrap_or(&event.id);
-                let mut told = json!({"at": at, "container": event.id, "action": action});
+                let mut output = json!({"at": at, "container": event.id, "action": action});
                 if let Some(host) = host {
-                    told["engine"] = json!(host);
+                    output["engine"] = json!(host);
                 }
-                print(json, &told, &format!("{at} {id} {action}{behind}\n"));
+                print(json, &output, &format!("{at} {id} {action}{behind}\n"));
             }
             _ => {}
         }
@@ -179,7 +179,7 @@ async fn show_events(mut inbox: UnboundedReceiver<Input>, host: Option<&str>, js
 type Line = (&'static str, Result<String, String>);
 
 /// Checks engine, addresses, registry and agent; prints one line for each.
-pub(super) async fn doctor(config: &Config, json: bool) -> Done {
+pub(super) async fn doctor(config: &Config, json: bool) -> VerbResult {
     let mut lines: Vec<Line> = Vec::new();
     let mut nodes = Vec::new();
     for config in config.per_engine() {
@@ -193,7 +193,7 @@ pub(super) async fn doctor(config: &Config, json: bool) -> Done {
             let found = found.map(|all| format!("{} of node {node}, read in {took} ms", all.len()));
             lines.push(("registry", found));
         }
-        return tell(&lines, json);
+        return print_checks(&lines, json);
     }
     match store(config).await {
         Ok(client) => {
@@ -227,11 +227,11 @@ pub(super) async fn doctor(config: &Config, json: bool) -> Done {
         }
         Err(why) => lines.push(("store", Err(why))),
     }
-    tell(&lines, json)
+    print_checks(&lines, json)
 }
 
 /// Prints the results. The exit status is 0 only if all checks passed.
-fn tell(lines: &[Line], json: bool) -> Done {
+fn print_checks(lines: &[Line], json: bool) -> VerbResult {
     let mut text = String::new();
     for (what, found) in lines {
         match found {
@@ -253,26 +253,26 @@ fn tell(lines: &[Line], json: bool) -> Done {
 
 /// Checks one engine and returns its node's name.
 async fn doctor_of_engine(config: &Config, lines: &mut Vec<Line>) -> Option<String> {
-    let looked = Look::new(config).await;
-    let (facts, _) = tokio::sync::mpsc::unbounded_channel();
-    let version = Engine::new(config, facts).version().await;
+    let looked = Inspector::new(config).await;
+    let (inputs, _) = tokio::sync::mpsc::unbounded_channel();
+    let version = Engine::new(config, inputs).version().await;
     lines.push((
         "engine",
         version.map(|version| format!("{} at {}", version, config.docker_host)),
     ));
-    let look = match looked {
-        Ok(look) => look,
+    let inspector = match looked {
+        Ok(inspector) => inspector,
         Err(why) => {
             lines.push(("node", Err(why)));
             return None;
         }
     };
-    lines.push(("node", Ok(look.rules.node.clone())));
-    let host = &look.rules.host;
-    let (all, how) = if host.told.is_empty() {
+    lines.push(("node", Ok(inspector.rules.node.clone())));
+    let host = &inspector.rules.host;
+    let (all, how) = if host.configured.is_empty() {
         (&host.detected, "found")
     } else {
-        (&host.told, "told")
+        (&host.configured, "told")
     };
     let all: Vec<String> = all.iter().map(ToString::to_string).collect();
     lines.push((
@@ -284,13 +284,13 @@ async fn doctor_of_engine(config: &Config, lines: &mut Vec<Line>) -> Option<Stri
         },
     ));
     let begun = Instant::now();
-    let running = look.engine.list_now().await;
+    let running = inspector.engine.list_now().await;
     let took = begun.elapsed().as_micros();
     lines.push((
         "list",
         running.map(|all| format!("{} containers in {took} µs", all.len())),
     ));
-    Some(look.rules.node)
+    Some(inspector.rules.node)
 }
 
 pub(super) fn print(json: bool, value: &impl serde::Serialize, text: &str) {

@@ -24,7 +24,7 @@ pub(super) struct Damping {
 
 /// Whether a container is held back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum DampingState {
     Free,
     /// The container has just run long enough to be released.
     Freed,
@@ -44,19 +44,19 @@ impl Damping {
     }
 
     /// Returns whether the running container is still held back, and releases it when due.
-    pub(super) fn standing(&mut self, container: &Container, now_nanos: i64) -> Standing {
+    pub(super) fn standing(&mut self, container: &Container, now_nanos: i64) -> DampingState {
         if !self.held {
-            return Standing::Free;
+            return DampingState::Free;
         }
         let ran = now_nanos.saturating_sub(container.started_nanos.unwrap_or(now_nanos));
         // An engine whose clock is ahead of ours must not prolong the wait.
         let left_nanos = STABLE_NANOS.saturating_sub(ran.max(0));
         if left_nanos > 0 {
             let left = u64::try_from(left_nanos).unwrap_or(0);
-            return Standing::Held(left.div_ceil(1_000_000));
+            return DampingState::Held(left.div_ceil(1_000_000));
         }
         *self = Self::default();
-        Standing::Freed
+        DampingState::Freed
     }
 
     /// Whether the container is held back; also true between restarts.
@@ -83,15 +83,15 @@ mod tests {
     #[test]
     fn held_after_many_deaths_and_freed_after_a_long_life() {
         for (deaths, started, now, want) in [
-            (&[1, 2, 3, 4][..], 4, 5, Standing::Free),
-            (&[1, 2, 3, 4, 5], 5, 6, Standing::Held(14_000)),
-            (&[1, 2, 3, 4, 5], 5, 20, Standing::Freed),
-            (&[1, 2, 3, 4, 62], 62, 63, Standing::Free),
-            (&[1, 2, 3, 4, 61], 61, 62, Standing::Held(14_000)),
-            (&[1, 2, 3, 4, 61, 62], 62, 62, Standing::Held(15_000)),
+            (&[1, 2, 3, 4][..], 4, 5, DampingState::Free),
+            (&[1, 2, 3, 4, 5], 5, 6, DampingState::Held(14_000)),
+            (&[1, 2, 3, 4, 5], 5, 20, DampingState::Freed),
+            (&[1, 2, 3, 4, 62], 62, 63, DampingState::Free),
+            (&[1, 2, 3, 4, 61], 61, 62, DampingState::Held(14_000)),
+            (&[1, 2, 3, 4, 61, 62], 62, 62, DampingState::Held(15_000)),
             // Once held, only a long life helps.
-            (&[1, 2, 3, 4, 5, 900], 900, 901, Standing::Held(14_000)),
-            (&[1, 2, 3, 4, 5], 99, 6, Standing::Held(15_000)),
+            (&[1, 2, 3, 4, 5, 900], 900, 901, DampingState::Held(14_000)),
+            (&[1, 2, 3, 4, 5], 99, 6, DampingState::Held(15_000)),
         ] {
             let mut damping = Damping::default();
             for death in deaths {
@@ -100,9 +100,9 @@ mod tests {
             let container = web("a", started * 1_000);
             let got = damping.standing(&container, now * SECOND);
             assert_eq!(got, want, "{deaths:?}");
-            if want == Standing::Freed {
+            if want == DampingState::Freed {
                 let after = damping.standing(&container, now * SECOND);
-                assert_eq!(after, Standing::Free);
+                assert_eq!(after, DampingState::Free);
             }
         }
     }
@@ -117,11 +117,11 @@ mod tests {
                 let container = web("a", start * 1_000);
                 held |= matches!(
                     damping.standing(&container, start * SECOND),
-                    Standing::Held(_)
+                    DampingState::Held(_)
                 );
                 let at_the_end = damping.standing(&container, end * SECOND - 1);
                 assert_eq!(
-                    matches!(at_the_end, Standing::Held(_)),
+                    matches!(at_the_end, DampingState::Held(_)),
                     held,
                     "life {life}, round {round}"
                 );

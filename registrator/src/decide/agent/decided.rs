@@ -11,17 +11,17 @@ use registrator_catalog::route::lock;
 
 use crate::rules::check::Check;
 use crate::rules::container::Port;
-use crate::rules::desired::{Evaluation, LeftOut, Outcome, Verdict};
+use crate::rules::desired::{Evaluation, Outcome, SkipReason, Verdict};
 
 /// Compact form of [`Evaluation`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Decided {
+pub(super) struct CompactEvaluation {
     /// Keys and values that should be in the store.
     pub(super) wanted: LiteMap<Arc<str>, Arc<[u8]>>,
     /// One entry per port and endpoint.
-    pub(super) rulings: Box<[Ruling]>,
+    pub(super) verdicts: Box<[CompactVerdict]>,
     /// Why the whole container is skipped.
-    pub(super) skipped: Option<LeftOut>,
+    pub(super) skipped: Option<SkipReason>,
     pub(super) warnings: Box<[String]>,
     /// Unsupported labels of other proxies.
     unsupported: Box<[String]>,
@@ -30,9 +30,9 @@ pub(super) struct Decided {
 
 /// Compact form of [`Verdict`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Ruling {
+pub(super) struct CompactVerdict {
     pub(super) port: Port,
-    pub(super) outcome: Ruled,
+    pub(super) outcome: CompactOutcome,
     pub(super) warnings: Box<[String]>,
     keys: Box<[Arc<str>]>,
     because: Box<[String]>,
@@ -40,14 +40,14 @@ pub(super) struct Ruling {
 
 /// Compact form of [`Outcome`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ruled {
-    Offered(Box<Offer>),
-    Skipped(LeftOut),
+pub(super) enum CompactOutcome {
+    Offered(Box<CompactRecord>),
+    Skipped(SkipReason),
 }
 
 /// A record as JSON, with its frequently read fields unpacked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Offer {
+pub(super) struct CompactRecord {
     pub(super) name: Box<str>,
     pub(super) instance: Box<str>,
     pub(super) address: IpAddr,
@@ -59,15 +59,15 @@ pub(super) struct Offer {
     pub(super) record: Arc<[u8]>,
 }
 
-impl From<Evaluation> for Decided {
+impl From<Evaluation> for CompactEvaluation {
     fn from(evaluation: Evaluation) -> Self {
         let wanted = evaluation.wanted.into_iter();
         let wanted = wanted.map(|(key, value)| (Arc::from(key), Arc::from(value.into_bytes())));
         let wanted = LiteMap::from_iter(wanted);
-        let rulings = evaluation.verdicts.into_iter();
-        let rulings = rulings.map(|verdict| Ruling::new(verdict, &wanted));
+        let verdicts = evaluation.verdicts.into_iter();
+        let verdicts = verdicts.map(|verdict| CompactVerdict::new(verdict, &wanted));
         Self {
-            rulings: rulings.collect(),
+            verdicts: verdicts.collect(),
             skipped: evaluation.skipped,
             warnings: evaluation.warnings.into(),
             unsupported: evaluation.unsupported.into(),
@@ -77,7 +77,7 @@ impl From<Evaluation> for Decided {
     }
 }
 
-impl Ruling {
+impl CompactVerdict {
     fn new(verdict: Verdict, wanted: &LiteMap<Arc<str>, Arc<[u8]>>) -> Self {
         let shared = |key: &String| {
             let at = wanted.find_index(key.as_str()).ok()?;
@@ -87,9 +87,9 @@ impl Ruling {
         Self {
             port: verdict.port,
             outcome: match verdict.outcome {
-                Outcome::Skipped(why) => Ruled::Skipped(why),
+                Outcome::Skipped(why) => CompactOutcome::Skipped(why),
                 Outcome::Registered(record) => {
-                    Ruled::Offered(Box::new(Offer::new(&record, wanted)))
+                    CompactOutcome::Offered(Box::new(CompactRecord::new(&record, wanted)))
                 }
             },
             warnings: verdict.warnings.into(),
@@ -102,8 +102,8 @@ impl Ruling {
         Verdict {
             port: self.port,
             outcome: match &self.outcome {
-                Ruled::Skipped(why) => Outcome::Skipped(why.clone()),
-                Ruled::Offered(offer) => match Record::from_json(&offer.record) {
+                CompactOutcome::Skipped(why) => Outcome::Skipped(why.clone()),
+                CompactOutcome::Offered(offer) => match Record::from_json(&offer.record) {
                     Ok(record) => Outcome::Registered(Arc::new(record)),
                     // Unreachable: the JSON was serialized from a record.
                     Err(error) => Outcome::Skipped(error.to_string().into()),
@@ -116,7 +116,7 @@ impl Ruling {
     }
 }
 
-impl Offer {
+impl CompactRecord {
     fn new(record: &Record, wanted: &LiteMap<Arc<str>, Arc<[u8]>>) -> Self {
         let json = record.to_json();
         let same = |value: &&Arc<[u8]>| ***value == *json.as_bytes();
@@ -133,12 +133,12 @@ impl Offer {
     }
 }
 
-impl Decided {
+impl CompactEvaluation {
     pub(super) fn skipped(why: &str) -> Self {
         Self::left_out(why.to_owned().into())
     }
 
-    pub(super) fn left_out(why: LeftOut) -> Self {
+    pub(super) fn left_out(why: SkipReason) -> Self {
         Self {
             skipped: Some(why),
             ..Self::default()
@@ -146,21 +146,21 @@ impl Decided {
     }
 
     /// Whether a setting cannot be read, so that keys which the registry holds must stay.
-    pub(super) fn is_unclear(&self) -> bool {
-        let mut rulings = self.rulings.iter();
-        self.skipped.as_ref().is_some_and(LeftOut::is_unclear)
-            || rulings
-                .any(|ruling| matches!(&ruling.outcome, Ruled::Skipped(why) if why.is_unclear()))
+    pub(super) fn is_invalid(&self) -> bool {
+        let mut verdicts = self.verdicts.iter();
+        self.skipped.as_ref().is_some_and(SkipReason::is_invalid)
+            || verdicts
+                .any(|ruling| matches!(&ruling.outcome, CompactOutcome::Skipped(why) if why.is_invalid()))
     }
 
     /// The lock of each route, and the service that claims it.
     pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str)> {
         let offers = self
-            .rulings
+            .verdicts
             .iter()
             .filter_map(|ruling| match &ruling.outcome {
-                Ruled::Offered(offer) => Some(offer),
-                Ruled::Skipped(_) => None,
+                CompactOutcome::Offered(offer) => Some(offer),
+                CompactOutcome::Skipped(_) => None,
             });
         offers.flat_map(|offer| offer.locks.iter().map(|lock| (lock.as_str(), &*offer.name)))
     }
@@ -169,7 +169,7 @@ impl Decided {
     pub(super) fn evaluation(&self) -> Evaluation {
         Evaluation {
             wanted: self.texts(|_| true),
-            verdicts: self.rulings.iter().map(Ruling::verdict).collect(),
+            verdicts: self.verdicts.iter().map(CompactVerdict::verdict).collect(),
             skipped: self.skipped.clone(),
             warnings: self.warnings.to_vec(),
             unsupported: self.unsupported.to_vec(),
@@ -198,8 +198,8 @@ impl Decided {
             return;
         };
         let former = std::mem::replace(wanted, Arc::clone(stored));
-        for ruling in &mut self.rulings {
-            if let Ruled::Offered(offer) = &mut ruling.outcome
+        for ruling in &mut self.verdicts {
+            if let CompactOutcome::Offered(offer) = &mut ruling.outcome
                 && Arc::ptr_eq(&offer.record, &former)
             {
                 offer.record = Arc::clone(stored);
@@ -208,12 +208,12 @@ impl Decided {
     }
 
     /// The reason to log when keys are deleted.
-    pub(super) fn why_fewer(&self) -> String {
+    pub(super) fn deletion_reason(&self) -> String {
         let state = self
-            .rulings
+            .verdicts
             .iter()
             .find_map(|ruling| match &ruling.outcome {
-                Ruled::Offered(offer) if offer.state != State::Up => Some(offer.state),
+                CompactOutcome::Offered(offer) if offer.state != State::Up => Some(offer.state),
                 _ => None,
             });
         match (&self.skipped, state) {
@@ -222,10 +222,12 @@ impl Decided {
             (None, None) => {
                 // Use a port that was skipped after its name and address had been resolved.
                 let refused = self
-                    .rulings
+                    .verdicts
                     .iter()
                     .find_map(|ruling| match &ruling.outcome {
-                        Ruled::Skipped(why) if !ruling.because.is_empty() => Some(why.to_string()),
+                        CompactOutcome::Skipped(why) if !ruling.because.is_empty() => {
+                            Some(why.to_string())
+                        }
                         _ => None,
                     });
                 refused.unwrap_or_else(|| "its settings changed".to_owned())
@@ -275,21 +277,21 @@ mod tests {
         ] {
             let evaluation = of(kinds, EARLIER);
             assert_eq!(evaluation.verdicts.len(), 2);
-            let decided = Decided::from(evaluation.clone());
+            let decided = CompactEvaluation::from(evaluation.clone());
             assert_eq!(decided.evaluation(), evaluation, "{kinds:?}");
         }
     }
 
     #[test]
     fn a_value_of_the_store_stands_in_for_the_wanted_one_and_the_record() {
-        let mut decided = Decided::from(of(&[Kind::Native, Kind::Registrator], LATER));
-        let earlier = Decided::from(of(&[Kind::Native, Kind::Registrator], EARLIER));
+        let mut decided = CompactEvaluation::from(of(&[Kind::Native, Kind::Registrator], LATER));
+        let earlier = CompactEvaluation::from(of(&[Kind::Native, Kind::Registrator], EARLIER));
         let (key, stored) = earlier.wanted.iter().nth(1).unwrap();
         assert!(key.starts_with("/native/"));
         assert!(decided.same(key, b"{}").is_none() && decided.same("/other", stored).is_none());
         assert_ne!(decided.same(key, stored).unwrap(), stored);
         decided.agree(key, stored);
-        let Ruled::Offered(offer) = &decided.rulings[0].outcome else {
+        let CompactOutcome::Offered(offer) = &decided.verdicts[0].outcome else {
             panic!("{decided:?}");
         };
         assert!(Arc::ptr_eq(&offer.record, stored));

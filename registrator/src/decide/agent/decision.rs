@@ -7,15 +7,15 @@ use registrator_catalog::record::State;
 use registrator_catalog::route::lock::Owners;
 
 use super::Agent;
-use super::damping::{Damping, Standing};
-use super::decided::Decided;
+use super::damping::{Damping, DampingState};
+use super::decided::CompactEvaluation;
 use super::effect::{Effect, Level};
 use super::input::Now;
-use super::notes::{note, tell_new};
+use super::notes::{log_changes, note};
 use super::timers::Timer;
 use super::tracked::Halted;
 use crate::rules::container::{Container, NetworkMode, Run};
-use crate::rules::desired::{LeftOut, Moment, evaluate_at, labelled_ports};
+use crate::rules::desired::{Conditions, SkipReason, evaluate_at, labelled_ports};
 
 /// 1 s, during the first minute: most servers listen within a second of their start.
 const LISTENER_MS: u64 = 1_000;
@@ -90,11 +90,11 @@ impl Agent {
             }
             _ => drop(self.followers.remove(id)),
         }
-        let findings = self.findings(id);
+        let check_results = self.check_results(id);
         let Some(tracked) = self.containers.get_mut(id) else {
             return;
         };
-        let again = Timer::Reconsider(id.to_owned());
+        let again = Timer::Reevaluate(id.to_owned());
         if let Some(until_ms) = tracked.kept_until_ms {
             if until_ms > now.mono_ms {
                 self.timers.set(again, until_ms);
@@ -106,44 +106,44 @@ impl Agent {
         let mut again_ms = None;
         let mut waits = false;
         let decided = match (&seen, tracked.halted) {
-            (_, Some(why)) => Decided::skipped(&why.to_string()),
+            (_, Some(why)) => CompactEvaluation::skipped(&why.to_string()),
             (None, None) => return,
             (Some(_), None) if tracked.leaves_by_ms().is_some_and(|by| by > now.mono_ms) => {
-                Decided::skipped("it was told to stop")
+                CompactEvaluation::skipped("it was told to stop")
             }
             (Some(seen), None) => {
                 let wall_ms = u64::try_from(now.wall_nanos / 1_000_000).unwrap_or(0);
                 let stamp = registrator_catalog::timestamp::format_millis(wall_ms);
-                let passage = self.rules.gate.ask(seen, now.wall_nanos);
-                again_ms = passage.again_ms;
-                let moment = Moment {
-                    state: passage.state,
-                    findings: &findings,
+                let gate = self.rules.gate.evaluate(seen, now.wall_nanos);
+                again_ms = gate.again_ms;
+                let conditions = Conditions {
+                    state: gate.state,
+                    check_results: &check_results,
                     updated_at: &stamp,
                 };
-                let evaluation = evaluate_at(seen, &self.rules, moment);
+                let evaluation = evaluate_at(seen, &self.rules, conditions);
                 let standing = match seen.run {
                     Run::Running => tracked.damping.standing(seen, now.wall_nanos),
-                    _ => Standing::Free,
+                    _ => DampingState::Free,
                 };
-                if standing == Standing::Freed {
+                if standing == DampingState::Freed {
                     let text = "has run long enough, no longer held back".to_owned();
                     note(effects, Level::Info, &tracked.name, text);
                 }
-                let mut warnings = passage.warnings;
-                let mut decided = match (standing, passage.closed) {
+                let mut warnings = gate.warnings;
+                let mut decided = match (standing, gate.closed) {
                     _ if evaluation.skipped.is_some() => evaluation.into(),
-                    (Standing::Held(left_ms), _) => {
+                    (DampingState::Held(left_ms), _) => {
                         again_ms = Some(left_ms);
-                        Decided::skipped(&Damping::reason())
+                        CompactEvaluation::skipped(&Damping::reason())
                     }
-                    (_, Some(why)) if passage.state == State::Down => {
-                        Decided::left_out(LeftOut::Unhealthy(why.to_owned()))
+                    (_, Some(why)) if gate.state == State::Down => {
+                        CompactEvaluation::left_out(SkipReason::Unhealthy(why.to_owned()))
                     }
-                    (_, Some(why)) => Decided::skipped(why),
+                    (_, Some(why)) => CompactEvaluation::skipped(why),
                     (_, None) => {
                         waits = evaluation.waits_for_listener();
-                        Decided::from(evaluation)
+                        CompactEvaluation::from(evaluation)
                     }
                 };
                 warnings.extend(decided.warnings);
@@ -155,7 +155,7 @@ impl Agent {
             Some(wait_ms) => self.timers.set(again, now.mono_ms.saturating_add(wait_ms)),
             None => self.timers.clear(&again),
         }
-        let relook = Timer::Relook(id.to_owned());
+        let relook = Timer::Reinspect(id.to_owned());
         if waits {
             let young = tracked.seen.as_ref().and_then(|seen| seen.started_nanos);
             let ran_nanos = now.wall_nanos.saturating_sub(young.unwrap_or(0));
@@ -169,14 +169,14 @@ impl Agent {
             self.timers.clear(&relook);
         }
         if tracked.runs() {
-            tell_new(&tracked.name, &tracked.decided, &decided, effects);
+            log_changes(&tracked.name, &tracked.decided, &decided, effects);
         }
-        let was_unclear = tracked.decided.is_unclear();
-        let is_unclear = decided.is_unclear();
+        let was_invalid = tracked.decided.is_invalid();
+        let is_invalid = decided.is_invalid();
         tracked.decided = decided;
         self.claim(id);
         self.queue_write(id);
-        if was_unclear && !is_unclear && self.synced {
+        if was_invalid && !is_invalid && self.synced {
             // Keys that were kept because they might belong to this container can be cleaned up now.
             self.claim_left_over();
         }

@@ -63,7 +63,7 @@ impl fmt::Display for Effect {
             Self::Inspect { token, id } => write!(f, "inspect #{token} {id}"),
             Self::Registry(RegistryRequest::ListKeys) => write!(f, "check"),
             Self::Probe { token, check } => {
-                let name = check.terms.question.name();
+                let name = check.spec.probe.name();
                 write!(
                     f,
                     "probe #{token} {} by {name} at {}",

@@ -51,8 +51,8 @@ pub enum Input {
     /// The owners of all routes, as the store has them.
     Owners(Owners),
     /// The registry denies read access, or may be filtering its response. The last known data stays valid.
-    Hidden {
-        what: Secret,
+    ReadDenied {
+        what: Restricted,
         why: String,
     },
     /// The host's addresses, detected from its routing table.
@@ -68,7 +68,7 @@ pub enum Input {
     /// The keys currently attached to the lease, in any order.
     OnLease(Vec<String>),
     /// The store is unreachable or the lease is lost. [`Input::Leased`] follows after recovery.
-    StoreAway {
+    StoreDown {
         why: String,
         /// Whether the cause is that another agent has this node.
         standby: bool,
@@ -102,14 +102,14 @@ pub enum Input {
 
 /// Data to which the registry may deny read access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Secret {
+pub enum Restricted {
     /// Manual overrides.
     Overrides,
     /// This node's registrations.
     Keys,
 }
 
-impl std::fmt::Display for Secret {
+impl std::fmt::Display for Restricted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Overrides => "overrides (drain, maintenance, weight)",

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use super::decided::Decided;
+use super::decided::CompactEvaluation;
 use super::effect::{Effect, Level};
 use super::input::{Inspected, Now, Token};
-use super::seen::Seen;
+use super::seen::CompactContainer;
 use super::timers::Timer;
-use super::tracked::{Halted, Look, Tracked};
+use super::tracked::{Halted, Inspection, Tracked};
 use super::{Agent, millis, note};
 use crate::rules::container::Run;
 
@@ -17,7 +17,7 @@ use crate::rules::container::Run;
 const INSPECTS_MAX: usize = 16;
 /// 3: an engine whose clock stepped back may contradict its own events. After three contradicting results, the next one
 /// is accepted.
-const DOUBTS_MAX: u8 = 3;
+const CONTRADICTIONS_MAX: u8 = 3;
 
 /// What about a container may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +40,8 @@ impl Agent {
         let Some(tracked) = self.containers.get_mut(id) else {
             return;
         };
-        let (nanos, stale, again) = match tracked.look {
-            Look::Asked {
+        let (nanos, stale, again) = match tracked.inspection {
+            Inspection::InFlight {
                 token: asked,
                 nanos,
                 stale,
@@ -50,10 +50,10 @@ impl Agent {
             _ => return,
         };
         self.asked -= 1;
-        tracked.look = Look::Rested;
+        tracked.inspection = Inspection::Idle;
         match answer {
             Inspected::Failed(why) => {
-                tracked.look = Look::Waiting;
+                tracked.inspection = Inspection::Waiting;
                 let wait = millis(tracked.backoff.delay());
                 if tracked.fault.as_ref() != Some(&why) {
                     note(
@@ -71,37 +71,37 @@ impl Agent {
                 tracked.halted = Some(Halted::Removed);
                 tracked.seen = None;
                 self.evaluate(now, id, effects);
-                self.looked_at(id);
+                self.mark_inspected(id);
             }
-            Inspected::Found(_) if stale => self.look_again(id, Change::Content),
+            Inspected::Found(_) if stale => self.queue_inspection(id, Change::Content),
             Inspected::Found(container) => {
                 let contradicts = container.run == Run::Running
                     && container
                         .started_nanos
                         .zip(tracked.died_nanos)
                         .is_some_and(|(started, died)| started <= died);
-                if contradicts && tracked.doubts < DOUBTS_MAX {
+                if contradicts && tracked.contradictions < CONTRADICTIONS_MAX {
                     // The result predates the `die` event.
-                    tracked.doubts += 1;
-                    tracked.look = Look::Waiting;
+                    tracked.contradictions += 1;
+                    tracked.inspection = Inspection::Waiting;
                     let wait = millis(tracked.backoff.delay());
                     self.retry_in(now, id, wait);
                     return;
                 }
-                tracked.doubts = 0;
+                tracked.contradictions = 0;
                 tracked.backoff.reset();
                 tracked.fault = None;
                 tracked.halted = None;
                 tracked.name.clone_from(&container.name);
-                tracked.seen = Some(Seen::new(&container));
+                tracked.seen = Some(CompactContainer::new(&container));
                 tracked.seen_nanos = nanos;
                 if let Some(by_ms) = tracked.leaves_by_ms() {
                     self.timers.set(Timer::Drained(id.to_owned()), by_ms);
                 }
                 self.evaluate(now, id, effects);
-                self.looked_at(id);
+                self.mark_inspected(id);
                 if again {
-                    self.look_again(id, Change::Content);
+                    self.queue_inspection(id, Change::Content);
                 }
             }
         }
@@ -116,24 +116,24 @@ impl Agent {
     }
 
     /// Marks a container dirty.
-    pub(super) fn look_again(&mut self, id: &str, change: Change) {
+    pub(super) fn queue_inspection(&mut self, id: &str, change: Change) {
         let Some(tracked) = self.containers.get_mut(id) else {
             return;
         };
-        match &mut tracked.look {
-            Look::Queued => {}
-            Look::Asked { stale, again, .. } => {
+        match &mut tracked.inspection {
+            Inspection::Queued => {}
+            Inspection::InFlight { stale, again, .. } => {
                 *again = true;
                 *stale |= change == Change::Process;
             }
-            Look::Rested | Look::Waiting => {
-                tracked.look = Look::Queued;
+            Inspection::Idle | Inspection::Waiting => {
+                tracked.inspection = Inspection::Queued;
                 self.to_inspect.push_back(Arc::clone(&tracked.id));
             }
         }
     }
 
-    pub(super) fn order_inspections(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn start_inspections(&mut self, now: Now, effects: &mut Vec<Effect>) {
         while self.engine_down.is_none() && self.asked < INSPECTS_MAX {
             let Some(id) = self.to_inspect.pop_front() else {
                 return;
@@ -142,7 +142,7 @@ impl Agent {
             let Some(tracked) = self.containers.get_mut(&id) else {
                 continue;
             };
-            tracked.look = Look::Asked {
+            tracked.inspection = Inspection::InFlight {
                 token,
                 nanos: now.wall_nanos,
                 stale: false,
@@ -156,7 +156,7 @@ impl Agent {
     }
 
     /// Marks a container of the first listing as inspected. The agent is in sync after the last one.
-    pub(super) fn looked_at(&mut self, id: &str) {
+    pub(super) fn mark_inspected(&mut self, id: &str) {
         let Some(unseen) = &mut self.unseen else {
             return;
         };
@@ -167,11 +167,11 @@ impl Agent {
             // running.
             let undecided = |id: &&String| {
                 let tracked = self.containers.get(id.as_str());
-                tracked.is_some_and(|tracked| tracked.decided == Decided::default())
+                tracked.is_some_and(|tracked| tracked.decided == CompactEvaluation::default())
             };
             let followers: Vec<String> = self.followers.keys().filter(undecided).cloned().collect();
             for follower in followers {
-                self.look_again(&follower, Change::Content);
+                self.queue_inspection(&follower, Change::Content);
             }
             self.claim_left_over();
         }

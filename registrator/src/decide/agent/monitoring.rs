@@ -11,7 +11,7 @@ use super::effect::{Effect, Level};
 use super::input::{Now, Token};
 use super::notes::note;
 use super::timers::Timer;
-use crate::rules::check::{Check, Finding, Findings, Streak};
+use crate::rules::check::{Check, CheckResult, CheckResults, Streak};
 
 /// An active health check.
 #[derive(Clone, Debug)]
@@ -28,18 +28,18 @@ pub(super) struct Monitor {
 
 impl Agent {
     /// Returns the check results of one container.
-    pub(super) fn findings(&self, container: &str) -> Findings {
+    pub(super) fn check_results(&self, container: &str) -> CheckResults {
         let of = self
             .monitors
             .iter()
             .filter(|(_, monitor)| monitor.check.container == container);
         of.map(|(instance, monitor)| {
-            let finding = Finding {
+            let result = CheckResult {
                 state: monitor.streak.state(),
                 since: monitor.since.clone(),
                 why: monitor.why.clone(),
             };
-            (instance.clone(), finding)
+            (instance.clone(), result)
         })
         .collect()
     }
@@ -113,7 +113,7 @@ impl Agent {
     }
 
     /// Initializes checks that have no result yet from the keys just read from the store.
-    pub(super) fn adopt_findings(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn adopt_check_results(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let unknown: Vec<(String, Check)> = self
             .monitors
             .iter()
@@ -145,11 +145,11 @@ impl Agent {
             check: Box::new(monitor.check.clone()),
         });
         // Fallback for a result that never arrives. A result resets the timer.
-        let terms = &monitor.check.terms;
+        let spec = &monitor.check.spec;
         let at_ms = now
             .mono_ms
-            .saturating_add(terms.interval_ms)
-            .saturating_add(2 * terms.timeout_ms);
+            .saturating_add(spec.interval_ms)
+            .saturating_add(2 * spec.timeout_ms);
         self.timers.set(Timer::Probe(instance.to_owned()), at_ms);
     }
 
@@ -171,19 +171,19 @@ impl Agent {
         };
         monitor.asked = None;
         monitor.answered = true;
-        let terms = &monitor.check.terms;
+        let spec = &monitor.check.spec;
         let ran_nanos = now
             .wall_nanos
             .saturating_sub(monitor.check.started_nanos.unwrap_or(i64::MIN));
-        let in_grace = u64::try_from(ran_nanos / 1_000_000).unwrap_or(0) < terms.grace_ms;
-        let changed = monitor.streak.take(answer.is_ok(), terms, in_grace);
+        let in_grace = u64::try_from(ran_nanos / 1_000_000).unwrap_or(0) < spec.grace_ms;
+        let changed = monitor.streak.take(answer.is_ok(), spec, in_grace);
         monitor.why = answer.err().unwrap_or_default();
         // Jitter of a tenth of the interval, derived from the token, spreads checks that started together.
-        let spread = terms.interval_ms / 10;
+        let spread = spec.interval_ms / 10;
         let jitter = token.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33;
-        let wait_ms = terms.interval_ms - spread / 2 + jitter % (spread + 1);
+        let wait_ms = spec.interval_ms - spread / 2 + jitter % (spread + 1);
         let container = monitor.check.container.clone();
-        let name = terms.question.name();
+        let name = spec.probe.name();
         let (state, why) = (monitor.streak.state(), monitor.why.clone());
         if changed {
             monitor.since =

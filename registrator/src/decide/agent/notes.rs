@@ -1,14 +1,20 @@
 //! Log lines about the agent's decisions.
 //! A warning or skip reason is logged only when it first appears.
 
-use super::decided::{Decided, Ruled};
+use super::decided::{CompactEvaluation, CompactOutcome};
 use super::effect::{Effect, Level, Note};
-use crate::rules::desired::LeftOut;
+use crate::rules::desired::SkipReason;
 
 /// Logs the warnings and skip reasons that are in `after` but not in `before`.
-pub(super) fn tell_new(name: &str, before: &Decided, after: &Decided, effects: &mut Vec<Effect>) {
+pub(super) fn log_changes(
+    name: &str,
+    before: &CompactEvaluation,
+    after: &CompactEvaluation,
+    effects: &mut Vec<Effect>,
+) {
     // For a registered container, the deregistration logs the same reason.
-    let known = |why: &&LeftOut| before.skipped.as_ref() == Some(*why) || !before.wanted.is_empty();
+    let known =
+        |why: &&SkipReason| before.skipped.as_ref() == Some(*why) || !before.wanted.is_empty();
     if let Some(why) = after.skipped.as_ref().filter(|why| !known(why)) {
         note(
             effects,
@@ -23,22 +29,22 @@ pub(super) fn tell_new(name: &str, before: &Decided, after: &Decided, effects: &
         }
     }
     for ruling in after
-        .rulings
+        .verdicts
         .iter()
-        .filter(|ruling| !before.rulings.contains(ruling))
+        .filter(|ruling| !before.verdicts.contains(ruling))
     {
-        if let Ruled::Skipped(why) = &ruling.outcome {
+        if let CompactOutcome::Skipped(why) = &ruling.outcome {
             let text = format!("port {}: skipped, {why}", ruling.port);
             note(effects, level_of(why), name, text);
         }
-        let told = |warning| {
+        let logged = |warning| {
             let mut of_port = before
-                .rulings
+                .verdicts
                 .iter()
                 .filter(|known| known.port == ruling.port);
             of_port.any(|known| known.warnings.contains(warning))
         };
-        for warning in ruling.warnings.iter().filter(|warning| !told(warning)) {
+        for warning in ruling.warnings.iter().filter(|warning| !logged(warning)) {
             note(
                 effects,
                 Level::Warn,
@@ -49,7 +55,7 @@ pub(super) fn tell_new(name: &str, before: &Decided, after: &Decided, effects: &
     }
 }
 
-fn level_of(why: &LeftOut) -> Level {
+fn level_of(why: &SkipReason) -> Level {
     if why.is_fault() {
         Level::Warn
     } else {

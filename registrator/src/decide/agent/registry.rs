@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::decided::Decided;
+use super::decided::CompactEvaluation;
 use super::effect::{Effect, Level, RegistryRequest};
-use super::input::{Now, Secret, Token};
+use super::input::{Now, Restricted, Token};
 use super::stored::Stored;
 use super::timers::Timer;
-use super::tracked::{Halted, Look, Tracked};
+use super::tracked::{Halted, Inspection, Tracked};
 use super::{Agent, COMMITS_MAX, millis, note};
 use crate::decide::plan::{Held, Txn, plan};
 use crate::rules::container::Run;
@@ -24,7 +24,7 @@ const RECHECK_MS: u64 = 20_000;
 
 /// A transaction in flight.
 #[derive(Clone, Debug)]
-pub(super) struct Flight {
+pub(super) struct PendingCommit {
     container: String,
     txn: Txn,
     /// The reason to log for deleted keys.
@@ -55,7 +55,7 @@ impl Agent {
         self.lease = Some(lease);
         let held = held.into_iter();
         self.held = held.map(|(key, held)| (key.into(), held.into())).collect();
-        self.forget_flights();
+        self.abandon_commits();
         let owners = std::mem::take(&mut self.owners);
         for (key, id) in owners {
             let wanted = |id: &Arc<str>| {
@@ -72,7 +72,7 @@ impl Agent {
         if self.synced {
             self.claim_left_over();
         }
-        self.adopt_findings(now, effects);
+        self.adopt_check_results(now, effects);
         let ids: Vec<Arc<str>> = self.containers.keys().cloned().collect();
         for id in ids {
             self.queue_write(&id);
@@ -84,24 +84,24 @@ impl Agent {
     }
 
     /// Handles a denied read. The last known data is kept: a denial does not mean that the data is gone.
-    pub(super) fn is_hidden(&mut self, what: Secret, why: String, effects: &mut Vec<Effect>) {
-        if what == Secret::Keys {
+    pub(super) fn read_denied(&mut self, what: Restricted, why: String, effects: &mut Vec<Effect>) {
+        if what == Restricted::Keys {
             self.checking = None;
             self.reloading = false;
         }
-        if self.hidden.get(&what) != Some(&why) {
+        if self.denied.get(&what) != Some(&why) {
             // If the user never had access, that may be intended.
-            let level = match what == Secret::Keys || self.knows_overrides {
+            let level = match what == Restricted::Keys || self.knows_overrides {
                 true => Level::Warn,
                 false => Level::Info,
             };
             let text = format!("{what} cannot be read, keeping the last known state: {why}");
             note(effects, level, "store", text);
-            self.hidden.insert(what, why);
+            self.denied.insert(what, why);
         }
     }
 
-    pub(super) fn store_away(&mut self, why: String, standby: bool, effects: &mut Vec<Effect>) {
+    pub(super) fn store_is_down(&mut self, why: String, standby: bool, effects: &mut Vec<Effect>) {
         if self.lease.take().is_some() || self.store_down != why {
             note(
                 effects,
@@ -114,12 +114,12 @@ impl Agent {
         self.standby = standby;
         self.checking = None;
         self.reloading = false;
-        self.unsure |= !self.flights.is_empty();
-        self.forget_flights();
+        self.unsure |= !self.in_flight.is_empty();
+        self.abandon_commits();
     }
 
-    fn forget_flights(&mut self) {
-        for flight in std::mem::take(&mut self.flights).into_values() {
+    fn abandon_commits(&mut self) {
+        for flight in std::mem::take(&mut self.in_flight).into_values() {
             if let Some(tracked) = self.containers.get_mut(flight.container.as_str()) {
                 tracked.commit = None;
             }
@@ -201,7 +201,7 @@ impl Agent {
         let unclear: Vec<&Tracked> = self
             .containers
             .values()
-            .filter(|tracked| tracked.decided.is_unclear())
+            .filter(|tracked| tracked.decided.is_invalid())
             .map(|tracked| &**tracked)
             .collect();
         let free: Vec<Arc<str>> = self
@@ -221,7 +221,7 @@ impl Agent {
         let tracked = self.track(LEFT_OVER);
         "left over".clone_into(&mut tracked.name);
         tracked.halted = Some(Halted::LeftOver);
-        tracked.decided = Decided::skipped(&Halted::LeftOver.to_string());
+        tracked.decided = CompactEvaluation::skipped(&Halted::LeftOver.to_string());
         let own = Arc::clone(&tracked.id);
         tracked
             .claims
@@ -235,16 +235,16 @@ impl Agent {
     /// Requests the lease's key list, to detect keys that another client deleted or overwrote. Costs one lease call per
     /// resync and no range read.
     pub(super) fn check_lease(&mut self, effects: &mut Vec<Effect>) {
-        if self.lease.is_some() && self.flights.is_empty() && !self.reloading {
+        if self.lease.is_some() && self.in_flight.is_empty() && !self.reloading {
             self.checking = Some(self.ordered);
             effects.push(Effect::Registry(RegistryRequest::ListKeys));
         }
     }
 
     pub(super) fn on_lease(&mut self, keys: &[String]) {
-        self.hidden.remove(&Secret::Keys);
+        self.denied.remove(&Restricted::Keys);
         let asked = self.checking.take();
-        if asked != Some(self.ordered) || !self.flights.is_empty() {
+        if asked != Some(self.ordered) || !self.in_flight.is_empty() {
             return; // A transaction overlapped the request; wait for the next check.
         }
         let found: BTreeSet<&str> = keys.iter().map(String::as_str).collect();
@@ -253,16 +253,16 @@ impl Agent {
         self.reload_due |= found != known;
     }
 
-    pub(super) fn order_transactions(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn start_transactions(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.lease.is_none() {
             return;
         }
-        if self.reload_due && self.flights.is_empty() && !self.reloading {
+        if self.reload_due && self.in_flight.is_empty() && !self.reloading {
             self.reload_due = false;
             self.reloading = true;
             effects.push(Effect::Registry(RegistryRequest::Reload));
         }
-        while !self.reloading && !self.reload_due && self.flights.len() < COMMITS_MAX {
+        while !self.reloading && !self.reload_due && self.in_flight.len() < COMMITS_MAX {
             let Some(id) = self.to_write.pop_front() else {
                 return;
             };
@@ -287,7 +287,7 @@ impl Agent {
         };
         // Delete nothing while a setting is invalid: the keys may still be wanted.
         let stays =
-            |key: &str| tracked.decided.is_unclear() && !tracked.decided.wanted.contains_key(key);
+            |key: &str| tracked.decided.is_invalid() && !tracked.decided.wanted.contains_key(key);
         let held: BTreeMap<String, Held> = tracked
             .claims
             .keys()
@@ -298,18 +298,18 @@ impl Agent {
             self.settle(now, id);
             return;
         };
-        let why = tracked.decided.why_fewer();
+        let why = tracked.decided.deletion_reason();
         let token = self.token();
         self.ordered += 1;
         if let Some(tracked) = self.containers.get_mut(id) {
             tracked.commit = Some(token);
         }
-        let flight = Flight {
+        let flight = PendingCommit {
             container: id.to_owned(),
             txn: txn.clone(),
             why,
         };
-        self.flights.insert(token, flight);
+        self.in_flight.insert(token, flight);
         effects.push(Effect::Registry(RegistryRequest::Commit { token, txn }));
     }
 
@@ -335,7 +335,7 @@ impl Agent {
             self.owners.remove(key);
             self.held.remove(key);
         }
-        let at_rest = tracked.look == Look::Rested;
+        let at_rest = tracked.inspection == Inspection::Idle;
         if at_rest {
             tracked.started_nanos = None;
             let leaving = tracked
@@ -352,8 +352,8 @@ impl Agent {
                 self.containers.remove(id);
                 self.timers.clear(&Timer::Drained(id.to_owned()));
                 self.timers.clear(&Timer::Retry(id.to_owned()));
-                self.timers.clear(&Timer::Reconsider(id.to_owned()));
-                self.timers.clear(&Timer::Relook(id.to_owned()));
+                self.timers.clear(&Timer::Reevaluate(id.to_owned()));
+                self.timers.clear(&Timer::Reinspect(id.to_owned()));
                 self.followers.remove(id);
             }
         }
@@ -378,7 +378,7 @@ impl Agent {
         revision: i64,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(flight) = self.land(token) else {
+        let Some(flight) = self.finish_commit(token) else {
             return;
         };
         self.counts.commits += 1;
@@ -425,7 +425,7 @@ impl Agent {
         actual: Vec<(String, Option<Held>)>,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(flight) = self.land(token) else {
+        let Some(flight) = self.finish_commit(token) else {
             return;
         };
         self.counts.conflicts += 1;
@@ -463,7 +463,7 @@ impl Agent {
         why: String,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(flight) = self.land(token) else {
+        let Some(flight) = self.finish_commit(token) else {
             return;
         };
         self.counts.failures += 1;
@@ -485,8 +485,8 @@ impl Agent {
         }
     }
 
-    fn land(&mut self, token: Token) -> Option<Flight> {
-        let flight = self.flights.remove(&token)?;
+    fn finish_commit(&mut self, token: Token) -> Option<PendingCommit> {
+        let flight = self.in_flight.remove(&token)?;
         if let Some(tracked) = self.containers.get_mut(flight.container.as_str()) {
             tracked.commit = None;
         }
@@ -509,7 +509,7 @@ fn names(key: &str, value: &[u8], tracked: &Tracked) -> bool {
 }
 
 /// Makes equal wanted and stored values share one allocation. They are equal for most of a container's life.
-fn share(decided: &mut Decided, held: &mut BTreeMap<Arc<str>, Stored>) {
+fn share(decided: &mut CompactEvaluation, held: &mut BTreeMap<Arc<str>, Stored>) {
     let keys: Vec<Arc<str>> = decided.wanted.keys().cloned().collect();
     for key in keys {
         let Some((_, stored)) = held.get_key_value(&key) else {

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use super::damping::Damping;
-use super::decided::Ruled;
+use super::decided::CompactOutcome;
 use super::tracked::Tracked;
-use super::{Agent, Secret};
+use super::{Agent, Restricted};
 use crate::decide::status::{Fault, Instance, Link, Skipped, Status};
 use crate::rules::container::Port;
-use crate::rules::desired::LeftOut;
+use crate::rules::desired::SkipReason;
 use crate::rules::explain::Explanation;
 use crate::rules::routes::ownership::Claimant;
 
@@ -70,8 +70,8 @@ impl Agent {
                 });
             }
         }
-        for (what, why) in &self.hidden {
-            if *what == Secret::Overrides && !self.knows_overrides {
+        for (what, why) in &self.denied {
+            if *what == Restricted::Overrides && !self.knows_overrides {
                 continue;
             }
             status.faults.push(Fault {
@@ -168,15 +168,15 @@ impl Agent {
                 Some("give the containers different SERVICE_ID labels"),
             ));
         }
-        let skipped = |port, why: &LeftOut| Skipped {
+        let skipped = |port, why: &SkipReason| Skipped {
             container: tracked.name.clone(),
             port,
             why: why.to_string(),
         };
-        let fault_of = |why: &LeftOut, port: Option<Port>| {
+        let fault_of = |why: &SkipReason, port: Option<Port>| {
             let port = port.map_or(String::new(), |port| format!("port {port} "));
             let hint = match why {
-                LeftOut::Unhealthy(_) => {
+                SkipReason::Unhealthy(_) => {
                     "run `docker inspect` or `docker logs` to see the output of the check"
                 }
                 _ => "correct the setting; existing keys are kept until then",
@@ -198,15 +198,15 @@ impl Agent {
                 .wanted
                 .keys()
                 .all(|key| self.held.contains_key(key));
-        for ruling in &tracked.decided.rulings {
+        for ruling in &tracked.decided.verdicts {
             match &ruling.outcome {
-                Ruled::Skipped(why) => {
+                CompactOutcome::Skipped(why) => {
                     status.faults.extend(fault_of(why, Some(ruling.port)));
                     status
                         .skipped
                         .push(skipped(Some(ruling.port.to_string()), why));
                 }
-                Ruled::Offered(offer) => {
+                CompactOutcome::Offered(offer) => {
                     status.records.push(Arc::clone(&offer.record));
                     let instance = Instance {
                         container: tracked.name.clone(),

@@ -5,7 +5,7 @@ use crate::rules::container::{Container, Health, Run};
 
 /// Compact form of [`Container`].
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct CompactContainer {
     pub(super) run: Run,
     pub(super) health: Option<Health>,
     pub(super) started_nanos: Option<i64>,
@@ -15,7 +15,7 @@ pub(super) struct Seen {
     packed: Box<[u8]>,
 }
 
-impl Seen {
+impl CompactContainer {
     pub(super) fn new(container: &Container) -> Self {
         Self {
             run: container.run,
@@ -64,9 +64,12 @@ mod tests {
         odd.published.insert(port, bindings.into());
         odd.started_nanos = None;
         for container in [&container, &odd] {
-            assert_eq!(Seen::new(container).container().as_ref(), Some(container));
+            assert_eq!(
+                CompactContainer::new(container).container().as_ref(),
+                Some(container)
+            );
         }
-        let mut seen = Seen::new(&container);
+        let mut seen = CompactContainer::new(&container);
         seen.health = Some(Health::Starting);
         container.health = Some(Health::Starting);
         assert_eq!(seen.container(), Some(container));

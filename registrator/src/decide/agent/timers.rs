@@ -12,11 +12,11 @@ pub(super) enum Timer {
     /// Retry this container's failed inspection or write.
     Retry(String),
     /// Evaluate this container again, because a waiting period has ended.
-    Reconsider(String),
+    Reevaluate(String),
     /// Run this instance's health check.
     Probe(String),
     /// Inspect this container again to see whether it listens by now.
-    Relook(String),
+    Reinspect(String),
     /// This container's stop timeout has expired.
     Drained(String),
 }

@@ -9,9 +9,9 @@ use litemap::LiteMap;
 use store_client::backoff::Backoff;
 
 use super::damping::Damping;
-use super::decided::Decided;
+use super::decided::CompactEvaluation;
 use super::input::Token;
-use super::seen::Seen;
+use super::seen::CompactContainer;
 use crate::rules::container::{self, Run};
 use crate::rules::signal;
 
@@ -25,9 +25,9 @@ pub(super) struct Tracked {
     pub(super) id: Arc<str>,
     /// Last known name; the short id until one is known.
     pub(super) name: String,
-    pub(super) look: Look,
+    pub(super) inspection: Inspection,
     /// The last accepted inspection.
-    pub(super) seen: Option<Seen>,
+    pub(super) seen: Option<CompactContainer>,
     /// Wall time at which that inspection was requested.
     pub(super) seen_nanos: i64,
     /// Hash of its last list entry.
@@ -41,13 +41,13 @@ pub(super) struct Tracked {
     /// Set by an event that stopped or paused the container; cleared by the next accepted inspection.
     pub(super) halted: Option<Halted>,
     /// The signal that may stop the container; cleared when the stop timeout expires.
-    pub(super) told: Option<ToldToStop>,
+    pub(super) last_signal: Option<StopSignal>,
     /// Monotonic time until which a failed container stays registered.
     pub(super) kept_until_ms: Option<u64>,
     /// Consecutive inspections that contradicted an event.
-    pub(super) doubts: u8,
+    pub(super) contradictions: u8,
     /// The keys it should have in the store, with the reasons.
-    pub(super) decided: Decided,
+    pub(super) decided: CompactEvaluation,
     /// Keys that this container owns. Invariant: matches `Agent::owners`.
     pub(super) claims: LiteMap<Arc<str>, ()>,
     /// Wanted keys that another container owns.
@@ -91,11 +91,11 @@ impl std::fmt::Display for Halted {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Look {
+pub(super) enum Inspection {
     /// No inspection is needed.
-    Rested,
+    Idle,
     Queued,
-    Asked {
+    InFlight {
         token: Token,
         /// Wall time of the request.
         nanos: i64,
@@ -110,12 +110,12 @@ pub(super) enum Look {
 
 /// A signal that was sent to a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ToldToStop {
+pub(super) struct StopSignal {
     /// Time of the event on the engine's clock.
     pub(super) time_nanos: i64,
     pub(super) signal: i32,
     /// Monotonic time at which the agent received the event.
-    pub(super) heard_ms: u64,
+    pub(super) received_ms: u64,
 }
 
 impl Tracked {
@@ -123,7 +123,7 @@ impl Tracked {
         Self {
             id: Arc::clone(id),
             name: id.get(..12).unwrap_or(id).to_owned(),
-            look: Look::Rested,
+            inspection: Inspection::Idle,
             seen: None,
             seen_nanos: i64::MIN,
             shape: 0,
@@ -131,10 +131,10 @@ impl Tracked {
             damping: Damping::default(),
             died_nanos: None,
             halted: None,
-            told: None,
+            last_signal: None,
             kept_until_ms: None,
-            doubts: 0,
-            decided: Decided::default(),
+            contradictions: 0,
+            decided: CompactEvaluation::default(),
             claims: LiteMap::new(),
             contested: BTreeSet::new(),
             commit: None,
@@ -171,30 +171,33 @@ impl Tracked {
     }
 
     /// Records a signal. A signal that does not stop the container never replaces an earlier one.
-    pub(super) fn hear(&mut self, told: ToldToStop) {
-        let before = self.told.replace(told);
+    pub(super) fn record_signal(&mut self, last_signal: StopSignal) {
+        let before = self.last_signal.replace(last_signal);
         let stop_signal = self
             .seen
             .as_ref()
             .map_or(signal::TERM, |seen| seen.stop_signal);
-        if !signal::ends(told.signal) && told.signal != stop_signal && before.is_some() {
-            self.told = before;
+        if !signal::ends(last_signal.signal)
+            && last_signal.signal != stop_signal
+            && before.is_some()
+        {
+            self.last_signal = before;
         }
     }
 
     /// Returns the monotonic time by which the container must have exited; `None` if this run got no stop signal.
     pub(super) fn leaves_by_ms(&self) -> Option<u64> {
-        let told = self.told?;
+        let last_signal = self.last_signal?;
         let seen = self.seen.as_ref()?;
         let of_this_run = seen
             .started_nanos
-            .is_none_or(|started| told.time_nanos > started);
-        let ends_it = signal::ends(told.signal) || told.signal == seen.stop_signal;
+            .is_none_or(|started| last_signal.time_nanos > started);
+        let ends_it = signal::ends(last_signal.signal) || last_signal.signal == seen.stop_signal;
         let grace_ms = seen
             .stop_timeout_seconds
             .saturating_mul(1_000)
             .saturating_add(MARGIN_MS);
-        (of_this_run && ends_it).then(|| told.heard_ms.saturating_add(grace_ms))
+        (of_this_run && ends_it).then(|| last_signal.received_ms.saturating_add(grace_ms))
     }
 }
 

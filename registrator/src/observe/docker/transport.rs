@@ -28,14 +28,14 @@ use tokio::time::timeout;
 use crate::settings::config::EngineTls;
 
 /// 120 s: the client library's default timeout for response headers.
-const ANSWER: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// At most 4 concurrent dials and 4 idle connections; see the module comment.
 const DIALS_MAX: usize = 4;
 const IDLE_MAX: usize = 4;
 /// 1 s: a failing ssh has written its error by then.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const STDERR_TIMEOUT: Duration = Duration::from_secs(1);
 /// 300 bytes of its stderr are enough for an error message.
-const LAST_WORDS_BYTES_MAX: usize = 300;
+const STDERR_BYTES_MAX: usize = 300;
 
 /// Creates a client for the engine at `host`, choosing the transport by the URL's scheme.
 pub(super) fn client(
@@ -43,27 +43,27 @@ pub(super) fn client(
     tls: Option<&EngineTls>,
     ssh_config: Option<&Path>,
 ) -> Result<Docker, String> {
-    let way = if let Some(destination) = host.strip_prefix("ssh://") {
-        Way::Shell {
+    let transport = if let Some(destination) = host.strip_prefix("ssh://") {
+        Transport::Shell {
             program: "ssh",
-            words: ssh(destination, ssh_config)?,
+            args: ssh(destination, ssh_config)?,
         }
     } else if host.starts_with("https://") || (tls.is_some() && host.starts_with("tcp://")) {
         let (_, place) = host.split_once("://").unwrap_or(("", host));
         let target = Target::parse(place).map_err(|error| format!("{host}: {error}"))?;
-        Way::Tls {
+        Transport::Tls {
             target,
             config: material(tls)?,
         }
     } else {
         return Docker::connect_with_host(host).map_err(|error| super::one_line(&error));
     };
-    over(way)
+    over(transport)
 }
 
 /// Creates a client that uses a custom transport.
-fn over(way: Way) -> Result<Docker, String> {
-    let pool = Arc::new(Pool::new(way));
+fn over(transport: Transport) -> Result<Docker, String> {
+    let pool = Arc::new(Pool::new(transport));
     // The URL is a placeholder; the transport determines the destination.
     let made = Docker::connect_with_custom_transport(
         move |request: BollardRequest| {
@@ -71,18 +71,18 @@ fn over(way: Way) -> Result<Docker, String> {
             async move { pool.send(request).await }
         },
         Some("http://engine"),
-        ANSWER.as_secs(),
+        RESPONSE_TIMEOUT.as_secs(),
         API_DEFAULT_VERSION,
     );
     made.map_err(|error| super::one_line(&error))
 }
 
 /// How a connection is made.
-enum Way {
+enum Transport {
     /// The stdin and stdout of a child process.
     Shell {
         program: &'static str,
-        words: Vec<String>,
+        args: Vec<String>,
     },
     Tls {
         target: Target,
@@ -90,25 +90,25 @@ enum Way {
     },
 }
 
-trait Carrier: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Carrier for T {}
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// A new connection, and the task that collects the stderr of its child process.
 struct Dialled {
-    stream: Box<dyn Carrier>,
-    complaint: Option<JoinHandle<String>>,
+    stream: Box<dyn Stream>,
+    stderr: Option<JoinHandle<String>>,
 }
 
-impl Way {
+impl Transport {
     async fn dial(&self) -> Result<Dialled, Error> {
         match self {
-            Self::Shell { program, words } => Ok(shell(program, words)?),
+            Self::Shell { program, args } => Ok(shell(program, args)?),
             Self::Tls { target, config } => {
                 let config = Arc::clone(config);
                 let stream = dial::secure(&target.place, None, config, None).await?;
                 Ok(Dialled {
                     stream: Box::new(stream),
-                    complaint: None,
+                    stderr: None,
                 })
             }
         }
@@ -117,7 +117,7 @@ impl Way {
 
 /// Connections to one engine. A request reuses an idle one or dials.
 struct Pool<B> {
-    way: Way,
+    transport: Transport,
     senders: Mutex<Vec<SendRequest<B>>>,
     dials: Semaphore,
 }
@@ -128,9 +128,9 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    fn new(way: Way) -> Self {
+    fn new(transport: Transport) -> Self {
         Self {
-            way,
+            transport,
             senders: Mutex::default(),
             dials: Semaphore::new(DIALS_MAX),
         }
@@ -152,16 +152,14 @@ where
                     if self.lock().iter().any(SendRequest::is_ready) {
                         continue;
                     }
-                    let dialled = self.way.dial().await?;
+                    let dialled = self.transport.dial().await?;
                     let (sender, connection) = handshake(TokioIo::new(dialled.stream)).await?;
                     // The task ends when the sender is dropped or the connection is upgraded.
                     tokio::spawn(connection.with_upgrades());
-                    return match (self.sent(sender, request).await, dialled.complaint) {
+                    return match (self.sent(sender, request).await, dialled.stderr) {
                         (Ok(answer), _) => Ok(answer),
                         (Err((error, _)), None) => Err(error.into()),
-                        (Err((error, _)), Some(complaint)) => {
-                            Err(explained(error, complaint).await)
-                        }
+                        (Err((error, _)), Some(stderr)) => Err(explained(error, stderr).await),
                     };
                 }
             }
@@ -204,9 +202,9 @@ where
 }
 
 /// Replaces the error with the child process's stderr, if it wrote any.
-async fn explained(error: hyper::Error, complaint: JoinHandle<String>) -> Error {
-    match timeout(LAST_WORDS, complaint).await {
-        Ok(Ok(said)) if !said.is_empty() => std::io::Error::other(said).into(),
+async fn explained(error: hyper::Error, stderr: JoinHandle<String>) -> Error {
+    match timeout(STDERR_TIMEOUT, stderr).await {
+        Ok(Ok(output)) if !output.is_empty() => std::io::Error::other(output).into(),
         _ => error.into(),
     }
 }
@@ -250,24 +248,24 @@ fn ssh(destination: &str, config: Option<&Path>) -> Result<Vec<String>, String> 
     if host.is_empty() || host.starts_with('-') || host.contains('/') {
         return Err(format!("ssh://{destination}: not [user@]host[:port]"));
     }
-    let mut words: Vec<String> = ["-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "-T"]
+    let mut args: Vec<String> = ["-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "-T"]
         .map(str::to_owned)
         .into();
     let options = config.map(|config| ("-F", config.display().to_string()));
     let options = options
         .into_iter()
         .chain(port.map(|port| ("-p", port.to_owned())));
-    words.extend(options.flat_map(|(option, value)| [option.to_owned(), value]));
-    words.push("--".to_owned());
-    words.push(host.replace(['[', ']'], ""));
-    words.extend(["docker", "system", "dial-stdio"].map(str::to_owned));
-    Ok(words)
+    args.extend(options.flat_map(|(option, value)| [option.to_owned(), value]));
+    args.push("--".to_owned());
+    args.push(host.replace(['[', ']'], ""));
+    args.extend(["docker", "system", "dial-stdio"].map(str::to_owned));
+    Ok(args)
 }
 
 /// Spawns the child process that carries a connection. It exits when the stream is closed.
-fn shell(program: &str, words: &[String]) -> Result<Dialled, std::io::Error> {
+fn shell(program: &str, args: &[String]) -> Result<Dialled, std::io::Error> {
     let mut child = Command::new(program)
-        .args(words)
+        .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -278,23 +276,23 @@ fn shell(program: &str, words: &[String]) -> Result<Dialled, std::io::Error> {
     let output = child.stdout.take().ok_or_else(missing)?;
     let errors = child.stderr.take().ok_or_else(missing)?;
     // Read stderr to the end, so that the child never blocks on it.
-    let complaint = tokio::spawn(async move {
-        let mut said = String::new();
+    let stderr = tokio::spawn(async move {
+        let mut output = String::new();
         let mut lines = BufReader::new(errors).lines();
         while let Ok(Some(line)) = lines.next_line().await {
-            if said.len() < LAST_WORDS_BYTES_MAX {
-                let line: String = line.trim().chars().take(LAST_WORDS_BYTES_MAX).collect();
-                let gap = if said.is_empty() { "" } else { "; " };
-                said = format!("{said}{gap}{line}");
+            if output.len() < STDERR_BYTES_MAX {
+                let line: String = line.trim().chars().take(STDERR_BYTES_MAX).collect();
+                let gap = if output.is_empty() { "" } else { "; " };
+                output = format!("{output}{gap}{line}");
             }
         }
-        said
+        output
     });
     // Reap the child, so that it does not become a zombie.
     tokio::spawn(async move { child.wait().await });
     Ok(Dialled {
         stream: Box::new(tokio::io::join(output, input)),
-        complaint: Some(complaint),
+        stderr: Some(stderr),
     })
 }
 
@@ -315,14 +313,14 @@ mod tests {
                 "-p 22 -- me@fd00::1 docker system dial-stdio",
             ),
         ] {
-            let words = ssh(destination, None).unwrap().join(" ");
-            let tail = words
+            let args = ssh(destination, None).unwrap().join(" ");
+            let tail = args
                 .strip_prefix("-o BatchMode=yes -o ConnectTimeout=5 -T ")
                 .unwrap();
             assert_eq!(tail, want);
         }
-        let words = ssh("host:1", Some(Path::new("/etc/s"))).unwrap().join(" ");
-        assert!(words.contains(" -T -F /etc/s -p 1 -- host "), "{words}");
+        let args = ssh("host:1", Some(Path::new("/etc/s"))).unwrap().join(" ");
+        assert!(args.contains(" -T -F /etc/s -p 1 -- host "), "{args}");
         for destination in ["", "-oProxyCommand=x", "host/path"] {
             assert!(ssh(destination, None).is_err(), "{destination}");
         }
@@ -330,10 +328,10 @@ mod tests {
 
     /// A client through a shell on this machine.
     fn by(script: &str) -> Docker {
-        let words = ["-c", script].map(str::to_owned).into();
-        over(Way::Shell {
+        let args = ["-c", script].map(str::to_owned).into();
+        over(Transport::Shell {
             program: "sh",
-            words,
+            args,
         })
         .unwrap()
     }

@@ -33,7 +33,7 @@ pub(super) struct Api {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) status: StatusCode,
     pub(super) body: Bytes,
     /// `X-Consul-Index`; 0 if absent.
@@ -42,7 +42,7 @@ pub(super) struct Answer {
     pub(super) is_filtered: bool,
 }
 
-impl Answer {
+impl Response {
     pub(super) fn json<T: serde::de::DeserializeOwned>(
         &self,
         path: &str,
@@ -53,18 +53,18 @@ impl Answer {
     }
 
     /// Describes an error response in one line.
-    pub(super) fn refusal(&self, path: &str) -> String {
+    pub(super) fn error_line(&self, path: &str) -> String {
         let text = String::from_utf8_lossy(&self.body);
         let text: String = text.trim().chars().take(300).collect();
         format!("{path}: {}: {text}", self.status)
     }
 
     /// Turns a status other than 2xx into an error.
-    pub(super) fn good(self, path: &str) -> Result<Self, RegistryError> {
+    pub(super) fn error_for_status(self, path: &str) -> Result<Self, RegistryError> {
         if self.status.is_success() {
             Ok(self)
         } else {
-            Err(RegistryError::Failed(self.refusal(path)))
+            Err(RegistryError::Failed(self.error_line(path)))
         }
     }
 }
@@ -97,16 +97,20 @@ impl Api {
         })
     }
 
-    pub(super) async fn get(&self, path: &str) -> Result<Answer, RegistryError> {
+    pub(super) async fn get(&self, path: &str) -> Result<Response, RegistryError> {
         self.call(Method::GET, path, Bytes::new()).await
     }
 
     /// Sends a blocking query, which may take almost `limit`.
-    pub(super) async fn wait(&self, path: &str, limit: Duration) -> Result<Answer, RegistryError> {
+    pub(super) async fn wait(
+        &self,
+        path: &str,
+        limit: Duration,
+    ) -> Result<Response, RegistryError> {
         self.within(limit, Method::GET, path, Bytes::new()).await
     }
 
-    pub(super) async fn delete(&self, path: &str) -> Result<Answer, RegistryError> {
+    pub(super) async fn delete(&self, path: &str) -> Result<Response, RegistryError> {
         self.call(Method::DELETE, path, Bytes::new()).await
     }
 
@@ -114,12 +118,17 @@ impl Api {
         &self,
         path: &str,
         body: impl Into<Bytes>,
-    ) -> Result<Answer, RegistryError> {
+    ) -> Result<Response, RegistryError> {
         self.call(Method::PUT, path, body.into()).await
     }
 
     /// Sends one request. Only transport failures are errors; any HTTP status is a response.
-    async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Answer, RegistryError> {
+    async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Response, RegistryError> {
         self.within(CALL_TIMEOUT, method, path, body).await
     }
 
@@ -129,13 +138,13 @@ impl Api {
         method: Method,
         path: &str,
         body: Bytes,
-    ) -> Result<Answer, RegistryError> {
-        let said = |why: &dyn std::fmt::Display| {
+    ) -> Result<Response, RegistryError> {
+        let failed = |why: &dyn std::fmt::Display| {
             RegistryError::Failed(format!("Consul: {method} {path}: {why}"))
         };
         match timeout(limit, self.send(&method, path, body)).await {
-            Ok(answer) => answer.map_err(|why| said(&why)),
-            Err(_) => Err(said(&match self.rate_limit.left() {
+            Ok(response) => response.map_err(|why| failed(&why)),
+            Err(_) => Err(failed(&match self.rate_limit.left() {
                 Some(left) => format!("429, too many requests: retrying in {left:.0?}"),
                 None => format!("no answer within {limit:?}"),
             })),
@@ -143,7 +152,12 @@ impl Api {
     }
 
     /// Sends the request, and again after each 429: Consul did not execute it.
-    async fn send(&self, method: &Method, path: &str, body: Bytes) -> Result<Answer, RequestError> {
+    async fn send(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Response, RequestError> {
         let headers = HeaderMap::new();
         loop {
             if let Some(left) = self.rate_limit.left() {
@@ -158,7 +172,7 @@ impl Api {
                 continue;
             }
             let index = response.header(INDEX).and_then(|text| text.parse().ok());
-            return Ok(Answer {
+            return Ok(Response {
                 status: StatusCode::from_u16(response.status).map_err(hyper::http::Error::from)?,
                 index: index.unwrap_or(0),
                 is_filtered: response.header(FILTERED) == Some("true"),

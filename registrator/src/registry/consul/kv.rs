@@ -18,13 +18,13 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::api::{Api, quoted};
 use super::override_store::ConsulOverrides;
-use super::{Options, Refusal, stay_alive};
+use super::{Options, RenewError, stay_alive};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, Txn, Write};
 use crate::registry::backend::{Backend, Opened, Outcome, Session};
 use crate::registry::identity::{Identity, PREFIX};
-use crate::registry::override_store::{self, hidden_keys, listening};
-use crate::registry::{OverrideStore, RegistryError, SessionExpiry, Upstreams};
+use crate::registry::override_store::{self, hold_with_overrides, keys_denied};
+use crate::registry::{OverrideStore, RegistryError, SessionExpiry, UpstreamIds};
 
 /// Consul allows 64 operations per transaction: two for each write, and one for the presence key.
 const WRITES_MAX: usize = 31;
@@ -43,7 +43,7 @@ pub(crate) struct ConsulKv {
     /// Prefixes of our keys.
     roots: Vec<String>,
     /// Set with `-cleanup`: matches the entries of gliderlabs registrator to adopt.
-    upstreams: Option<Upstreams>,
+    upstreams: Option<UpstreamIds>,
 }
 
 impl ConsulKv {
@@ -68,14 +68,14 @@ impl ConsulKv {
 
     /// Also adopts the matching entries of gliderlabs registrator.
     #[must_use]
-    pub(crate) fn with_upstreams(mut self, upstreams: Option<Upstreams>) -> Self {
+    pub(crate) fn with_upstreams(mut self, upstreams: Option<UpstreamIds>) -> Self {
         self.upstreams = upstreams;
         self
     }
 
     async fn begin(&mut self) -> Result<Opened, RegistryError> {
         let api = Api::new(&self.options)?;
-        let words = ConsulOverrides::new(&self.options, false)?;
+        let override_store = ConsulOverrides::new(&self.options, false)?;
         let presence = key_of(&format!("{PREFIX}{}", self.node_id)).to_owned();
         let found = read(&api, &presence).await?;
         let (earlier, guard) = match &found {
@@ -90,10 +90,10 @@ impl ConsulKv {
             }
         };
         let (id, adopted) = self.take(&api, earlier).await?;
-        let session = self.session(api, words, id, presence);
-        let present = session.speak(&self.own, guard).await?;
+        let session = self.session(api, override_store, id, presence);
+        let present = session.claim_node(&self.own, guard).await?;
         let session = KvSession { present, ..session };
-        let overrides = override_store::begin(&session.words).await?;
+        let overrides = override_store::begin(&session.override_store).await?;
         // Continue as if there were no keys: wanted keys are rewritten, nothing is deleted, and the session stays
         // alive.
         let mut held = match session.read().await {
@@ -110,10 +110,16 @@ impl ConsulKv {
         })
     }
 
-    fn session(&self, api: Api, words: ConsulOverrides, id: String, presence: String) -> KvSession {
+    fn session(
+        &self,
+        api: Api,
+        override_store: ConsulOverrides,
+        id: String,
+        presence: String,
+    ) -> KvSession {
         KvSession {
             api,
-            words,
+            override_store,
             id,
             ttl: self.ttl,
             roots: self.roots.clone(),
@@ -130,8 +136,8 @@ impl ConsulKv {
     /// Finds the id of this node's session by its name.
     async fn named(&self, api: &Api) -> Result<Option<String>, RegistryError> {
         const PATH: &str = "/v1/session/list";
-        let answer = api.get(PATH).await?.good(PATH)?;
-        let all: Vec<Listed> = answer.json(PATH)?;
+        let response = api.get(PATH).await?.error_for_status(PATH)?;
+        let all: Vec<SessionInfo> = response.json(PATH)?;
         let name = self.name();
         let found = all.into_iter().find(|session| session.name == name);
         Ok(found.map(|session| session.id))
@@ -149,22 +155,25 @@ impl ConsulKv {
         };
         if let Some(id) = earlier {
             let path = format!("/v1/session/renew/{id}");
-            let answer = api.put(&path, "").await?;
-            if answer.status != StatusCode::NOT_FOUND {
-                answer.good(&path)?;
+            let response = api.put(&path, "").await?;
+            if response.status != StatusCode::NOT_FOUND {
+                response.error_for_status(&path)?;
                 return Ok((id, true));
             }
         }
         const PATH: &str = "/v1/session/create";
-        let wish = json!({
+        let request = json!({
             "Name": self.name(),
             "TTL": format!("{}s", self.ttl.as_secs()),
             "Behavior": "delete",
             // Allows the keys to be rewritten immediately after the session ends.
             "LockDelay": "0s",
         });
-        let answer = api.put(PATH, wish.to_string()).await?.good(PATH)?;
-        let created: Created = answer.json(PATH)?;
+        let response = api
+            .put(PATH, request.to_string())
+            .await?
+            .error_for_status(PATH)?;
+        let created: Created = response.json(PATH)?;
         Ok((created.id, false))
     }
 }
@@ -174,7 +183,7 @@ impl Backend for ConsulKv {
         self.begin().boxed()
     }
 
-    fn look<'a>(
+    fn read_node<'a>(
         &'a mut self,
         _: &'a [String],
         _: &'a BTreeMap<String, String>,
@@ -185,8 +194,11 @@ impl Backend for ConsulKv {
                 return Ok(BTreeMap::new());
             };
             let presence = key_of(&format!("{PREFIX}{}", self.node_id)).to_owned();
-            let words = ConsulOverrides::new(&self.options, false)?;
-            let held = self.session(api, words, id, presence).ours().await?;
+            let override_store = ConsulOverrides::new(&self.options, false)?;
+            let held = self
+                .session(api, override_store, id, presence)
+                .ours()
+                .await?;
             Ok(held
                 .into_iter()
                 .map(|(key, held)| (key, held.value))
@@ -196,9 +208,10 @@ impl Backend for ConsulKv {
     }
 
     fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, RegistryError>> {
-        let words = ConsulOverrides::new(&self.options, false);
-        let words = words.map(|words| Box::new(words) as Box<dyn OverrideStore>);
-        std::future::ready(words).boxed()
+        let override_store = ConsulOverrides::new(&self.options, false);
+        let override_store =
+            override_store.map(|override_store| Box::new(override_store) as Box<dyn OverrideStore>);
+        std::future::ready(override_store).boxed()
     }
 }
 
@@ -209,7 +222,7 @@ struct Created {
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct SessionInfo {
     #[serde(rename = "ID")]
     id: String,
     #[serde(rename = "Name", default)]
@@ -219,7 +232,7 @@ struct Listed {
 /// A key in Consul's responses.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Found {
+pub(super) struct KvPair {
     pub(super) key: String,
     /// Base64.
     #[serde(default)]
@@ -229,7 +242,7 @@ pub(super) struct Found {
     session: Option<String>,
 }
 
-impl Found {
+impl KvPair {
     pub(super) fn value(&self) -> Vec<u8> {
         let text = self.value.as_deref().unwrap_or_default();
         // Consul always sends valid base64.
@@ -239,22 +252,22 @@ impl Found {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Answered {
+struct TxnResponse {
     #[serde(default)]
-    results: Option<Vec<Written>>,
+    results: Option<Vec<TxnResult>>,
     #[serde(default)]
-    errors: Option<Vec<Complaint>>,
+    errors: Option<Vec<TxnError>>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-struct Written {
-    kv: Option<Found>,
+struct TxnResult {
+    kv: Option<KvPair>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Complaint {
+struct TxnError {
     what: String,
 }
 
@@ -263,13 +276,13 @@ pub(super) fn key_of(key: &str) -> &str {
     key.strip_prefix('/').unwrap_or(key)
 }
 
-async fn read(api: &Api, key: &str) -> Result<Option<Found>, RegistryError> {
+async fn read(api: &Api, key: &str) -> Result<Option<KvPair>, RegistryError> {
     let path = format!("/v1/kv/{}", quoted(key));
-    let answer = api.get(&path).await?;
-    if answer.status == StatusCode::NOT_FOUND {
+    let response = api.get(&path).await?;
+    if response.status == StatusCode::NOT_FOUND {
         return Ok(None);
     }
-    let found: Vec<Found> = answer.good(&path)?.json(&path)?;
+    let found: Vec<KvPair> = response.error_for_status(&path)?.json(&path)?;
     Ok(found.into_iter().next())
 }
 
@@ -278,14 +291,14 @@ async fn read(api: &Api, key: &str) -> Result<Option<Found>, RegistryError> {
 /// A listing omits keys that the token may not read (404 if that is all of them), and only Consul 1.11 and later report
 /// that (Consul API, "Filtered results by ACLs"). So read access is verified separately: a `check-index` transaction is
 /// denied without it, whether or not the key exists.
-pub(super) async fn below(api: &Api, prefix: &str) -> Result<(Vec<Found>, u64), RegistryError> {
+pub(super) async fn below(api: &Api, prefix: &str) -> Result<(Vec<KvPair>, u64), RegistryError> {
     let path = format!("/v1/kv/{}?recurse", quoted(key_of(prefix)));
-    let answer = api.get(&path).await?;
-    let (index, is_filtered) = (answer.index, answer.is_filtered);
-    let found = match answer.status {
+    let response = api.get(&path).await?;
+    let (index, is_filtered) = (response.index, response.is_filtered);
+    let found = match response.status {
         StatusCode::NOT_FOUND => Vec::new(),
-        StatusCode::FORBIDDEN => return Err(RegistryError::Denied(answer.refusal(&path))),
-        _ => answer.good(&path)?.json(&path)?,
+        StatusCode::FORBIDDEN => return Err(RegistryError::Denied(response.error_line(&path))),
+        _ => response.error_for_status(&path)?.json(&path)?,
     };
     let folder = format!("{}/", key_of(prefix).trim_end_matches('/'));
     if is_filtered || !may_read(api, &folder).await? {
@@ -297,29 +310,27 @@ pub(super) async fn below(api: &Api, prefix: &str) -> Result<(Vec<Found>, u64), 
 
 async fn may_read(api: &Api, key: &str) -> Result<bool, RegistryError> {
     const PATH: &str = "/v1/txn";
-    let wish = json!([{"KV": {"Verb": "check-index", "Key": key, "Index": 1}}]);
-    let answer = api.put(PATH, wish.to_string()).await?;
-    match answer.status {
+    let request = json!([{"KV": {"Verb": "check-index", "Key": key, "Index": 1}}]);
+    let response = api.put(PATH, request.to_string()).await?;
+    match response.status {
         StatusCode::OK => Ok(true),
         StatusCode::CONFLICT => {
-            let answered: Answered = answer.json(PATH)?;
-            let complaints = answered.errors.unwrap_or_default();
-            Ok(complaints
-                .iter()
-                .any(|complaint| complaint.what.contains("index")))
+            let body: TxnResponse = response.json(PATH)?;
+            let errors = body.errors.unwrap_or_default();
+            Ok(errors.iter().any(|error| error.what.contains("index")))
         }
         StatusCode::FORBIDDEN => Ok(false),
-        _ => Err(RegistryError::Failed(answer.refusal(PATH))),
+        _ => Err(RegistryError::Failed(response.error_line(PATH))),
     }
 }
 
 struct KvSession {
     api: Api,
-    words: ConsulOverrides,
+    override_store: ConsulOverrides,
     id: String,
     ttl: Duration,
     roots: Vec<String>,
-    upstreams: Option<Upstreams>,
+    upstreams: Option<UpstreamIds>,
     /// The presence key.
     presence: String,
     /// The index at which this process wrote it.
@@ -327,17 +338,17 @@ struct KvSession {
 }
 
 /// The outcome of a transaction that got a response.
-enum Ended {
+enum TxnOutcome {
     /// The index of what it wrote; 0 when it only deleted.
     Done(i64),
     /// A guard failed.
-    Guard,
+    Conflict,
     Refused(String),
 }
 
 impl KvSession {
     /// Writes the presence key if it is still at index `guard`. Returns the new index.
-    async fn speak(&self, own: &Identity, guard: i64) -> Result<i64, RegistryError> {
+    async fn claim_node(&self, own: &Identity, guard: i64) -> Result<i64, RegistryError> {
         // Serializing strings and numbers cannot fail.
         let value = serde_json::to_string(own).unwrap_or_default();
         let write = Write {
@@ -346,9 +357,9 @@ impl KvSession {
             guard,
         };
         match self.transact(self.operations(&write)).await? {
-            Ended::Done(index) => Ok(index),
-            Ended::Guard => Err(RegistryError::ConcurrentClaim),
-            Ended::Refused(why) => Err(RegistryError::Rejected(why)),
+            TxnOutcome::Done(index) => Ok(index),
+            TxnOutcome::Conflict => Err(RegistryError::ConcurrentClaim),
+            TxnOutcome::Refused(why) => Err(RegistryError::Rejected(why)),
         }
     }
 
@@ -369,43 +380,37 @@ impl KvSession {
     }
 
     /// Runs the operations atomically. Transport failures, server errors and an expired session are errors.
-    async fn transact(&self, operations: Vec<Value>) -> Result<Ended, RegistryError> {
+    async fn transact(&self, operations: Vec<Value>) -> Result<TxnOutcome, RegistryError> {
         const PATH: &str = "/v1/txn";
-        let answer = self
+        let response = self
             .api
             .put(PATH, Value::from(operations).to_string())
             .await?;
-        match answer.status {
+        match response.status {
             StatusCode::OK | StatusCode::CONFLICT => {}
             status if status.is_server_error() => {
-                return Err(RegistryError::Failed(answer.refusal(PATH)));
+                return Err(RegistryError::Failed(response.error_line(PATH)));
             }
-            _ => return Ok(Ended::Refused(answer.refusal(PATH))),
+            _ => return Ok(TxnOutcome::Refused(response.error_line(PATH))),
         }
-        let answered: Answered = answer.json(PATH)?;
-        let complaints = answered.errors.unwrap_or_default();
-        if let Some(complaint) = complaints
-            .iter()
-            .find(|c| c.what.contains("invalid session"))
-        {
+        let body: TxnResponse = response.json(PATH)?;
+        let errors = body.errors.unwrap_or_default();
+        if let Some(error) = errors.iter().find(|c| c.what.contains("invalid session")) {
             return Err(RegistryError::Failed(format!(
                 "the session expired: {}",
-                complaint.what
+                error.what
             )));
         }
         // Observed with Consul 1.8.7: a denied permission is also reported as an operation error.
-        if let Some(complaint) = complaints
-            .iter()
-            .find(|c| c.what.contains("Permission denied"))
-        {
-            return Ok(Ended::Refused(format!("{PATH}: {}", complaint.what)));
+        if let Some(error) = errors.iter().find(|c| c.what.contains("Permission denied")) {
+            return Ok(TxnOutcome::Refused(format!("{PATH}: {}", error.what)));
         }
-        if !complaints.is_empty() {
-            return Ok(Ended::Guard);
+        if !errors.is_empty() {
+            return Ok(TxnOutcome::Conflict);
         }
-        let results = answered.results.unwrap_or_default();
+        let results = body.results.unwrap_or_default();
         let written = results.iter().filter_map(|result| result.kv.as_ref());
-        Ok(Ended::Done(
+        Ok(TxnOutcome::Done(
             written.map(|kv| kv.modify_index).max().unwrap_or(0),
         ))
     }
@@ -423,7 +428,7 @@ impl KvSession {
                         held.push((key, self.held(&found)));
                     }
                 } else if found.session.is_none() && self.left(&key, &found.value()) {
-                    held.push((key, Upstreams::held(found.modify_index)));
+                    held.push((key, UpstreamIds::held(found.modify_index)));
                 }
             }
         }
@@ -437,7 +442,7 @@ impl KvSession {
         by.is_some_and(|by| by.wrote_key(&self.roots, key, value))
     }
 
-    fn held(&self, found: &Found) -> Held {
+    fn held(&self, found: &KvPair) -> Held {
         Held {
             value: found.value(),
             mod_revision: found.modify_index,
@@ -470,9 +475,9 @@ impl KvSession {
                 .collect();
             operations.push(guard.clone());
             match self.transact(operations).await? {
-                Ended::Done(index) => revision = index.max(revision),
-                Ended::Guard => return self.conflict(token, &txn).await,
-                Ended::Refused(why) => return Ok(Input::CommitFailed { token, why }),
+                TxnOutcome::Done(index) => revision = index.max(revision),
+                TxnOutcome::Conflict => return self.conflict(token, &txn).await,
+                TxnOutcome::Refused(why) => return Ok(Input::CommitFailed { token, why }),
             }
         }
         Ok(Input::Committed { token, revision })
@@ -493,16 +498,16 @@ impl KvSession {
     }
 
     /// Renews the session.
-    async fn sign(&self) -> Result<(), Refusal> {
+    async fn renew(&self) -> Result<(), RenewError> {
         let path = format!("/v1/session/renew/{}", self.id);
-        let answer = self.api.put(&path, "").await.map_err(Refusal::Unheard)?;
-        match answer.status {
-            StatusCode::NOT_FOUND => Err(Refusal::Over(RegistryError::Failed(
+        let response = self.api.put(&path, "").await.map_err(RenewError::Retry)?;
+        match response.status {
+            StatusCode::NOT_FOUND => Err(RenewError::Expired(RegistryError::Failed(
                 "the session expired".to_owned(),
             ))),
             status if status.is_success() => Ok(()),
-            _ => Err(Refusal::Unheard(RegistryError::Failed(
-                answer.refusal(&path),
+            _ => Err(RenewError::Retry(RegistryError::Failed(
+                response.error_line(&path),
             ))),
         }
     }
@@ -519,7 +524,7 @@ impl Session for KvSession {
                 Ok(held) => Ok(Input::OnLease(
                     held.into_iter().map(|(key, _)| key).collect(),
                 )),
-                Err(RegistryError::Denied(why)) => Ok(hidden_keys(why)),
+                Err(RegistryError::Denied(why)) => Ok(keys_denied(why)),
                 Err(error) => Err(error),
             }
         }
@@ -529,7 +534,7 @@ impl Session for KvSession {
     fn reload(&self) -> BoxFuture<'_, Outcome> {
         async {
             match self.read().await {
-                Err(RegistryError::Denied(why)) => Ok(hidden_keys(why)),
+                Err(RegistryError::Denied(why)) => Ok(keys_denied(why)),
                 read => read,
             }
         }
@@ -539,17 +544,21 @@ impl Session for KvSession {
     fn hold<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
-        facts: &'a UnboundedSender<Input>,
+        inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
-        let alive = stay_alive(self.ttl, |left| expiry.hear(left), || self.sign().boxed());
-        listening(alive, &self.words, facts).boxed()
+        let alive = stay_alive(
+            self.ttl,
+            |left| expiry.renewed(left),
+            || self.renew().boxed(),
+        );
+        hold_with_overrides(alive, &self.override_store, inputs).boxed()
     }
 
     fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if revoke {
                 let path = format!("/v1/session/destroy/{}", self.id);
-                self.api.put(&path, "").await?.good(&path)?;
+                self.api.put(&path, "").await?.error_for_status(&path)?;
             } else {
                 let gone = Write {
                     key: self.presence.clone(),

@@ -11,7 +11,7 @@ use hyper::StatusCode;
 use registrator_catalog::overrides::{self, Override};
 
 use super::api::{Api, quoted};
-use super::kv::{Found, below, key_of};
+use super::kv::{KvPair, below, key_of};
 use super::{Options, services};
 use crate::registry::RegistryError;
 use crate::registry::override_store::{OverrideStore, ending};
@@ -40,7 +40,7 @@ impl ConsulOverrides {
         let (found, index) = below(&self.api, prefix).await?;
         let slash = if prefix.starts_with('/') { "/" } else { "" };
         let found = found.into_iter();
-        let entry = |found: Found| (format!("{slash}{}", found.key), found.value());
+        let entry = |found: KvPair| (format!("{slash}{}", found.key), found.value());
         Ok((found.map(entry).collect(), index))
     }
 }
@@ -64,7 +64,11 @@ impl OverrideStore for ConsulOverrides {
         async move {
             let path = format!("/v1/kv/{}", quoted(key_of(key)));
             let value = ending(over, lasts).to_json();
-            self.api.put(&path, value).await?.good(&path).map(drop)
+            self.api
+                .put(&path, value)
+                .await?
+                .error_for_status(&path)
+                .map(drop)
         }
         .boxed()
     }
@@ -72,7 +76,11 @@ impl OverrideStore for ConsulOverrides {
     fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
             let path = format!("/v1/kv/{}", quoted(key_of(key)));
-            self.api.delete(&path).await?.good(&path).map(drop)
+            self.api
+                .delete(&path)
+                .await?
+                .error_for_status(&path)
+                .map(drop)
         }
         .boxed()
     }
@@ -97,10 +105,10 @@ impl OverrideStore for ConsulOverrides {
             let path = format!("/v1/kv/{prefix}?recurse&index={index}&wait={WAIT_SECONDS}s");
             // Consul adds up to a sixteenth of the wait as jitter.
             let limit = Duration::from_secs(WAIT_SECONDS + WAIT_SECONDS / 16 + 10);
-            let answer = self.api.wait(&path, limit).await?;
-            match answer.status {
+            let response = self.api.wait(&path, limit).await?;
+            match response.status {
                 StatusCode::NOT_FOUND => Ok(()),
-                _ => answer.good(&path).map(drop),
+                _ => response.error_for_status(&path).map(drop),
             }
         }
         .boxed()

@@ -18,12 +18,12 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::api::{Api, quoted};
 use super::override_store::ConsulOverrides;
-use super::{Options, Refusal, stay_alive};
+use super::{Options, RenewError, stay_alive};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, Txn, Write};
 use crate::registry::backend::{Backend, Opened, Outcome, Session};
-use crate::registry::override_store::{self, listening};
-use crate::registry::{OverrideStore, RegistryError, SessionExpiry, Upstreams};
+use crate::registry::override_store::{self, hold_with_overrides};
+use crate::registry::{OverrideStore, RegistryError, SessionExpiry, UpstreamIds};
 
 /// Meta data that names the agent a service belongs to.
 const OWNER: &str = "muster-agent";
@@ -42,13 +42,13 @@ pub(crate) struct ConsulServices {
     options: Options,
     owner: Arc<str>,
     ttl: Duration,
-    known: Known,
+    known: Registrations,
     /// Set with `-cleanup`: matches the entries of gliderlabs registrator to adopt.
-    upstreams: Option<Upstreams>,
+    upstreams: Option<UpstreamIds>,
 }
 
 /// The last written registration by id, because Consul does not return it. Shared by the sessions of one process.
-type Known = Arc<Mutex<BTreeMap<String, String>>>;
+type Registrations = Arc<Mutex<BTreeMap<String, String>>>;
 
 impl ConsulServices {
     /// Services of the agent `owner`, which outlive it for `ttl`.
@@ -58,14 +58,14 @@ impl ConsulServices {
             options,
             owner: owner.into(),
             ttl,
-            known: Known::default(),
+            known: Registrations::default(),
             upstreams: None,
         }
     }
 
     /// Also adopts the matching entries of gliderlabs registrator.
     #[must_use]
-    pub(crate) fn with_upstreams(mut self, upstreams: Option<Upstreams>) -> Self {
+    pub(crate) fn with_upstreams(mut self, upstreams: Option<UpstreamIds>) -> Self {
         self.upstreams = upstreams;
         self
     }
@@ -75,7 +75,7 @@ impl ConsulServices {
     fn session(&self) -> Result<ConsulSession, RegistryError> {
         Ok(ConsulSession {
             api: Api::new(&self.options)?,
-            words: ConsulOverrides::new(&self.options, true)?,
+            override_store: ConsulOverrides::new(&self.options, true)?,
             owner: Arc::clone(&self.owner),
             ttl: self.ttl,
             known: Arc::clone(&self.known),
@@ -89,7 +89,7 @@ impl Backend for ConsulServices {
     fn open(&mut self) -> BoxFuture<'_, Result<Opened, RegistryError>> {
         async {
             let session = self.session()?;
-            let overrides = override_store::begin(&session.words).await?;
+            let overrides = override_store::begin(&session.override_store).await?;
             let held = session.read().await?;
             Ok(Opened {
                 session: Arc::new(session),
@@ -100,47 +100,48 @@ impl Backend for ConsulServices {
         .boxed()
     }
 
-    fn look<'a>(
+    fn read_node<'a>(
         &'a mut self,
         _: &'a [String],
         wanted: &'a BTreeMap<String, String>,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Vec<u8>>, RegistryError>> {
         async {
             let mut listed = self.session()?.listed().await?;
-            listed.retain(|_, service| service.says(OWNER) == Some(&self.owner));
-            let told = |(id, service): (String, Listed)| {
-                let same = |value: &&String| service.says(HASH) == Some(&hash_of(value));
+            listed.retain(|_, service| service.meta(OWNER) == Some(&self.owner));
+            let entry = |(id, service): (String, AgentService)| {
+                let same = |value: &&String| service.meta(HASH) == Some(&hash_of(value));
                 let value = wanted.get(&id).filter(same).cloned();
                 let value = value.unwrap_or_else(|| service.registration(&id));
                 (id, value.into_bytes())
             };
-            Ok(listed.into_iter().map(told).collect())
+            Ok(listed.into_iter().map(entry).collect())
         }
         .boxed()
     }
 
     fn override_store(&mut self) -> BoxFuture<'_, Result<Box<dyn OverrideStore>, RegistryError>> {
-        let words = ConsulOverrides::new(&self.options, true);
-        let words = words.map(|words| Box::new(words) as Box<dyn OverrideStore>);
-        std::future::ready(words).boxed()
+        let override_store = ConsulOverrides::new(&self.options, true);
+        let override_store =
+            override_store.map(|override_store| Box::new(override_store) as Box<dyn OverrideStore>);
+        std::future::ready(override_store).boxed()
     }
 }
 
 struct ConsulSession {
     api: Api,
-    words: ConsulOverrides,
+    override_store: ConsulOverrides,
     owner: Arc<str>,
     ttl: Duration,
-    known: Known,
+    known: Registrations,
     /// Hash of the registration of every service of ours, as Consul has it.
     hashes: Mutex<BTreeMap<String, String>>,
-    upstreams: Option<Upstreams>,
+    upstreams: Option<UpstreamIds>,
 }
 
 /// An entry of the Consul agent's service list.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listed {
+struct AgentService {
     #[serde(default)]
     service: String,
     #[serde(default)]
@@ -153,7 +154,7 @@ struct Listed {
     meta: Option<BTreeMap<String, String>>,
 }
 
-impl Listed {
+impl AgentService {
     /// Rebuilds the registration, without the checks, which the list omits.
     fn registration(&self, id: &str) -> String {
         let value = json!({"ID": id, "Name": self.service, "Address": self.address, "Port": self.port,
@@ -161,14 +162,14 @@ impl Listed {
         value.to_string()
     }
 
-    fn says(&self, key: &str) -> Option<&str> {
+    fn meta(&self, key: &str) -> Option<&str> {
         self.meta.as_ref()?.get(key).map(String::as_str)
     }
 }
 
 impl ConsulSession {
     /// Everything this Consul agent has.
-    async fn listed(&self) -> Result<BTreeMap<String, Listed>, RegistryError> {
+    async fn listed(&self) -> Result<BTreeMap<String, AgentService>, RegistryError> {
         listed(&self.api).await
     }
 
@@ -177,9 +178,9 @@ impl ConsulSession {
         let listed = self.listed().await?;
         let (mut ours, mut left) = (BTreeMap::new(), Vec::new());
         for (id, service) in listed {
-            match service.says(OWNER) {
+            match service.meta(OWNER) {
                 Some(owner) if *owner == *self.owner => {
-                    let hash = service.says(HASH).unwrap_or_default().to_owned();
+                    let hash = service.meta(HASH).unwrap_or_default().to_owned();
                     ours.insert(id, hash);
                 }
                 None if self.upstreams.as_ref().is_some_and(|by| by.wrote(&id)) => left.push(id),
@@ -192,7 +193,7 @@ impl ConsulSession {
     async fn read(&self) -> Result<Input, RegistryError> {
         let (ours, left) = self.ours().await?;
         let known = lock(&self.known);
-        let left = left.into_iter().map(|id| (id, Upstreams::held(FOREIGN)));
+        let left = left.into_iter().map(|id| (id, UpstreamIds::held(FOREIGN)));
         let held = ours
             .iter()
             .map(|(id, hash)| {
@@ -218,15 +219,15 @@ impl ConsulSession {
     }
 
     /// Returns the service's pseudo-revision: 0 if absent, else [`OURS`] or [`FOREIGN`].
-    async fn whose(&self, id: &str) -> Result<i64, RegistryError> {
+    async fn revision_of(&self, id: &str) -> Result<i64, RegistryError> {
         let path = format!("/v1/agent/service/{}", quoted(id));
-        let answer = self.api.get(&path).await?;
-        match answer.status {
+        let response = self.api.get(&path).await?;
+        match response.status {
             StatusCode::NOT_FOUND => Ok(0),
             _ => {
-                let answer = answer.good(&path)?;
-                let listed: Listed = answer.json(&path)?;
-                let ours = listed.says(OWNER) == Some(&self.owner);
+                let response = response.error_for_status(&path)?;
+                let listed: AgentService = response.json(&path)?;
+                let ours = listed.meta(OWNER) == Some(&self.owner);
                 Ok(if ours { OURS } else { FOREIGN })
             }
         }
@@ -238,10 +239,10 @@ impl ConsulSession {
             lock(&self.known).remove(&write.key);
             lock(&self.hashes).remove(&write.key);
             let path = format!("/v1/agent/service/deregister/{}", quoted(&write.key));
-            let answer = self.api.put(&path, "").await?;
-            return match answer.status {
+            let response = self.api.put(&path, "").await?;
+            return match response.status {
                 StatusCode::NOT_FOUND => Ok(()),
-                _ => accepted(answer.status, answer.refusal(&path)),
+                _ => accepted(response.status, response.error_line(&path)),
             };
         };
         let hash = hash_of(value);
@@ -251,8 +252,8 @@ impl ConsulSession {
             // Service).
             let path = "/v1/agent/service/register?replace-existing-checks=true";
             let body = registration(value, &self.owner, &hash, self.ttl)?;
-            let answer = self.api.put(path, body).await?;
-            accepted(answer.status, answer.refusal(path))?;
+            let response = self.api.put(path, body).await?;
+            accepted(response.status, response.error_line(path))?;
         }
         lock(&self.hashes).insert(write.key.clone(), hash);
         lock(&self.known).insert(write.key.clone(), value.clone());
@@ -261,7 +262,7 @@ impl ConsulSession {
 
     async fn commit(&self, token: Token, txn: Txn) -> Outcome {
         for write in &txn.writes {
-            if self.whose(&write.key).await? != write.guard {
+            if self.revision_of(&write.key).await? != write.guard {
                 return self.conflict(token, &txn).await;
             }
             match self.write(write).await {
@@ -279,7 +280,7 @@ impl ConsulSession {
     async fn conflict(&self, token: Token, txn: &Txn) -> Outcome {
         let mut actual = Vec::with_capacity(txn.writes.len());
         for write in &txn.writes {
-            let found = match self.whose(&write.key).await? {
+            let found = match self.revision_of(&write.key).await? {
                 0 => None,
                 found => Some(Held {
                     value: lock(&self.known)
@@ -297,14 +298,16 @@ impl ConsulSession {
     }
 
     /// Renews the TTL check of every service.
-    async fn sign(&self) -> Result<(), Refusal> {
+    async fn renew(&self) -> Result<(), RenewError> {
         let ids: Vec<String> = lock(&self.hashes).keys().cloned().collect();
         for id in ids {
             let path = format!("/v1/agent/check/pass/{CHECK}{}", quoted(&id));
-            let answer = self.api.put(&path, "").await.map_err(Refusal::Unheard)?;
+            let response = self.api.put(&path, "").await.map_err(RenewError::Retry)?;
             // Ignore a service that we have just deregistered. Any other failure means that Consul lost the service.
-            if !answer.status.is_success() && lock(&self.hashes).contains_key(&id) {
-                return Err(Refusal::Over(RegistryError::Failed(answer.refusal(&path))));
+            if !response.status.is_success() && lock(&self.hashes).contains_key(&id) {
+                return Err(RenewError::Expired(RegistryError::Failed(
+                    response.error_line(&path),
+                )));
             }
         }
         Ok(())
@@ -313,16 +316,16 @@ impl ConsulSession {
 
 /// Lists the services that the token may read. That includes ours, because write access implies read access (Consul
 /// documentation, "ACL Rules").
-async fn listed(api: &Api) -> Result<BTreeMap<String, Listed>, RegistryError> {
+async fn listed(api: &Api) -> Result<BTreeMap<String, AgentService>, RegistryError> {
     const PATH: &str = "/v1/agent/services";
-    let answer = api.get(PATH).await?.good(PATH)?;
-    answer.json(PATH)
+    let response = api.get(PATH).await?.error_for_status(PATH)?;
+    response.json(PATH)
 }
 
 /// Returns the registrations of all services of this Consul agent.
 pub(super) async fn all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, RegistryError> {
     let listed = listed(api).await?.into_iter();
-    let entry = |(id, service): (String, Listed)| {
+    let entry = |(id, service): (String, AgentService)| {
         let value = service.registration(&id).into_bytes();
         (id, value)
     };
@@ -330,13 +333,13 @@ pub(super) async fn all(api: &Api) -> Result<BTreeMap<String, Vec<u8>>, Registry
 }
 
 /// Classifies the status of a write. A server error ends the session; any other error concerns only the service.
-fn accepted(status: StatusCode, refusal: String) -> Result<(), RegistryError> {
+fn accepted(status: StatusCode, error_line: String) -> Result<(), RegistryError> {
     if status.is_success() {
         Ok(())
     } else if status.is_server_error() {
-        Err(RegistryError::Failed(refusal))
+        Err(RegistryError::Failed(error_line))
     } else {
-        Err(RegistryError::Rejected(refusal))
+        Err(RegistryError::Rejected(error_line))
     }
 }
 
@@ -347,9 +350,9 @@ fn registration(
     hash: &str,
     ttl: Duration,
 ) -> Result<Vec<u8>, RegistryError> {
-    let said =
+    let failed =
         |error: serde_json::Error| RegistryError::Rejected(format!("read a registration: {error}"));
-    let mut service: Value = serde_json::from_str(value).map_err(said)?;
+    let mut service: Value = serde_json::from_str(value).map_err(failed)?;
     let id = service["ID"].as_str().unwrap_or_default().to_owned();
     service["Meta"][OWNER] = json!(owner);
     service["Meta"][HASH] = json!(hash);
@@ -362,7 +365,7 @@ fn registration(
             "DeregisterCriticalServiceAfter": REMOVE_AFTER,
         }));
     }
-    serde_json::to_vec(&service).map_err(said)
+    serde_json::to_vec(&service).map_err(failed)
 }
 
 /// Hashes a registration. The hash may change between releases, which costs one redundant write per service.
@@ -396,10 +399,14 @@ impl Session for ConsulSession {
     fn hold<'a>(
         &'a self,
         expiry: &'a SessionExpiry,
-        facts: &'a UnboundedSender<Input>,
+        inputs: &'a UnboundedSender<Input>,
     ) -> BoxFuture<'a, RegistryError> {
-        let alive = stay_alive(self.ttl, |left| expiry.hear(left), || self.sign().boxed());
-        listening(alive, &self.words, facts).boxed()
+        let alive = stay_alive(
+            self.ttl,
+            |left| expiry.renewed(left),
+            || self.renew().boxed(),
+        );
+        hold_with_overrides(alive, &self.override_store, inputs).boxed()
     }
 
     fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
@@ -409,7 +416,7 @@ impl Session for ConsulSession {
             }
             for id in self.ours().await?.0.into_keys() {
                 let path = format!("/v1/agent/service/deregister/{}", quoted(&id));
-                self.api.put(&path, "").await?.good(&path)?;
+                self.api.put(&path, "").await?.error_for_status(&path)?;
             }
             Ok(())
         }

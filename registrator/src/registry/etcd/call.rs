@@ -12,7 +12,7 @@ pub(super) async fn call<T>(
     request: impl Future<Output = Result<T, etcd_client::Error>>,
 ) -> Result<T, RegistryError> {
     match timeout(CALL_TIMEOUT, request).await {
-        Ok(answer) => answer.map_err(|error| classify(&error)),
+        Ok(response) => response.map_err(|error| classify(&error)),
         Err(_) => Err(RegistryError::Timeout("request")),
     }
 }

@@ -15,7 +15,7 @@ use registrator_catalog::route::lock::{self, Lock, Owners};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::HIDDEN_AGAIN;
+use super::DENIED_RETRY;
 use super::call::{call, classify};
 use crate::decide::agent::Input;
 use crate::decide::status::Status;
@@ -109,7 +109,7 @@ pub(crate) struct LockKeeper {
     /// How long a lock outlives the last instance of its owner.
     pub(crate) hold: Duration,
     pub(crate) status: watch::Receiver<Status>,
-    pub(crate) facts: mpsc::UnboundedSender<Input>,
+    pub(crate) inputs: mpsc::UnboundedSender<Input>,
 }
 
 impl LockKeeper {
@@ -122,7 +122,7 @@ impl LockKeeper {
 
     fn publish(&self, table: &LockTable) {
         // Fails only when the agent stops.
-        let _ = self.facts.send(Input::Owners(table.owners()));
+        let _ = self.inputs.send(Input::Owners(table.owners()));
     }
 
     /// Runs until it is dropped. Safe to cancel: every write is guarded.
@@ -145,7 +145,7 @@ impl LockKeeper {
                             lock::PREFIX
                         );
                     }
-                    sleep(HIDDEN_AGAIN).await;
+                    sleep(DENIED_RETRY).await;
                 }
                 error => {
                     tracing::debug!("owners of routes: {error}");
@@ -180,10 +180,10 @@ impl LockKeeper {
             };
             tokio::select! {
                 // Safe to cancel: each loses no item.
-                answer = changes.message() => {
-                    let answer = answer.map_err(|error| classify(&error))?.filter(|answer| !answer.canceled());
-                    let answer = answer.ok_or_else(|| RegistryError::Failed("the watch ended".to_owned()))?;
-                    for event in answer.events() {
+                response = changes.message() => {
+                    let response = response.map_err(|error| classify(&error))?.filter(|response| !response.canceled());
+                    let response = response.ok_or_else(|| RegistryError::Failed("the watch ended".to_owned()))?;
+                    for event in response.events() {
                         if let Some(pair) = event.kv() {
                             table.apply(event.event_type(), pair);
                         }
@@ -256,10 +256,10 @@ impl LockKeeper {
         let txn = Txn::new()
             .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, guard)])
             .and_then([TxnOp::put(key, value, Some(options))]);
-        let answer = call(client.kv_client().txn(txn)).await?;
-        Ok(answer
+        let response = call(client.kv_client().txn(txn)).await?;
+        Ok(response
             .header()
-            .filter(|_| answer.succeeded())
+            .filter(|_| response.succeeded())
             .map(etcd_client::ResponseHeader::revision))
     }
 

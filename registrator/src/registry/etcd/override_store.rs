@@ -26,8 +26,8 @@ pub(super) struct EtcdOverrides(pub(super) Client);
 impl EtcdOverrides {
     async fn prefix(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, RegistryError> {
         let options = GetOptions::new().with_prefix();
-        let answer = self.0.kv_client().get(prefix, Some(options)).await;
-        let answer = answer.map_err(|error| {
+        let response = self.0.kv_client().get(prefix, Some(options)).await;
+        let response = response.map_err(|error| {
             let why = format!("read {prefix}: {error}");
             match lacks_right(&error) {
                 true => RegistryError::Denied(why),
@@ -36,7 +36,7 @@ impl EtcdOverrides {
         })?;
         let text =
             |kv: &etcd_client::KeyValue| Some((kv.key_str().ok()?.to_owned(), kv.value().to_vec()));
-        Ok(answer.kvs().iter().filter_map(text).collect())
+        Ok(response.kvs().iter().filter_map(text).collect())
     }
 
     async fn put(

@@ -17,14 +17,14 @@ use crate::registry::RegistryError;
 use crate::registry::identity::{Identity, PREFIX};
 
 /// 300 ms between polls of a lease, whose TTL has a resolution of one second.
-const LOOK_PERIOD: Duration = Duration::from_millis(300);
+const POLL_PERIOD: Duration = Duration::from_millis(300);
 
 /// The presence key of one node.
 #[derive(Clone, Debug)]
 pub(crate) struct Presence {
     key: String,
     /// The key of the agent's published status.
-    said: String,
+    status_key: String,
     own: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
@@ -36,7 +36,7 @@ impl Presence {
     pub(crate) fn new(node_id: &str, nonce: u64, takeover: bool) -> Self {
         Self {
             key: format!("{PREFIX}{node_id}"),
-            said: agent::registrator_key(node_id),
+            status_key: agent::registrator_key(node_id),
             own: Identity::own(nonce),
             takeover,
         }
@@ -47,13 +47,13 @@ impl Presence {
         &self.key
     }
 
-    pub(crate) fn said(&self) -> &str {
-        &self.said
+    pub(crate) fn status_key(&self) -> &str {
+        &self.status_key
     }
 
     /// Whether `key` is the presence key or the status key.
     pub(crate) fn is_own(&self, key: &[u8]) -> bool {
-        key == self.key.as_bytes() || key == self.said.as_bytes()
+        key == self.key.as_bytes() || key == self.status_key.as_bytes()
     }
 
     /// Writes the presence key on `lease`. Returns the revision that guards later writes, or `None` if this user may
@@ -65,13 +65,13 @@ impl Presence {
     ) -> Result<Option<i64>, RegistryError> {
         loop {
             let mut kv = client.kv_client();
-            let answer = match timeout(CALL_TIMEOUT, kv.get(self.key.as_str(), None)).await {
-                Ok(Ok(answer)) => answer,
+            let response = match timeout(CALL_TIMEOUT, kv.get(self.key.as_str(), None)).await {
+                Ok(Ok(response)) => response,
                 Ok(Err(error)) if failure::classify(&error) == Class::Forbidden => return Ok(None),
                 Ok(Err(error)) => return Err(RegistryError::Failed(failure::describe(&error))),
                 Err(_) => return Err(RegistryError::Timeout("read")),
             };
-            let guard = match answer.kvs().first() {
+            let guard = match response.kvs().first() {
                 None => 0,
                 Some(kv) => {
                     let other: Option<Identity> = serde_json::from_slice(kv.value()).ok();
@@ -126,7 +126,7 @@ impl Presence {
                 return taken();
             }
             lowest = found.ttl();
-            sleep(LOOK_PERIOD).await;
+            sleep(POLL_PERIOD).await;
         }
     }
 
@@ -146,8 +146,8 @@ impl Presence {
             Some(options),
         )]);
         match timeout(CALL_TIMEOUT, client.kv_client().txn(request)).await {
-            Ok(Ok(answer)) => Ok(answer.succeeded().then(|| {
-                answer
+            Ok(Ok(response)) => Ok(response.succeeded().then(|| {
+                response
                     .header()
                     .map_or(0, etcd_client::ResponseHeader::revision)
             })),
@@ -165,7 +165,7 @@ impl Presence {
     pub(crate) async fn leave(&self, client: &Client, revision: i64) {
         let request = Txn::new().when([self.guard(revision)]).and_then([
             TxnOp::delete(self.key.as_str(), None),
-            TxnOp::delete(self.said.as_str(), None),
+            TxnOp::delete(self.status_key.as_str(), None),
         ]);
         // Best effort: a failure delays the next agent by a few seconds at most.
         let _ = timeout(CALL_TIMEOUT, client.kv_client().txn(request)).await;

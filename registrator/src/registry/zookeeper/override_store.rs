@@ -13,7 +13,7 @@ use zookeeper::{Access, Client, Error, Kind, Watch};
 
 use super::{children, nodes, parent};
 use crate::registry::RegistryError;
-use crate::registry::override_store::{AGAIN, OverrideStore, ending};
+use crate::registry::override_store::{OverrideStore, RETRY, ending};
 
 pub(super) struct ZooKeeperOverrides {
     client: Client,
@@ -133,7 +133,7 @@ impl OverrideStore for ZooKeeperOverrides {
                         *watcher = None;
                     }
                 }
-                None => sleep(AGAIN).await,
+                None => sleep(RETRY).await,
             }
             Ok(())
         }

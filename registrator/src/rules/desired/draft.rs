@@ -6,22 +6,22 @@ use registrator_catalog::layout::registrator_id;
 use registrator_catalog::record::{self, Proto, Record, State};
 use registrator_catalog::route::Route;
 
-use super::{LeftOut, Moment, Rules};
-use crate::rules::address::Place;
-use crate::rules::check::{Check, Terms};
+use super::{Conditions, Rules, SkipReason};
+use crate::rules::address::Endpoint;
+use crate::rules::check::{Check, CheckSpec};
 use crate::rules::container::{Container, Port};
 use crate::rules::gate::Policy;
 use crate::rules::labels::PortLabels;
 use crate::rules::routes::ownership;
-use crate::rules::template::Subject;
+use crate::rules::template::TemplateContext;
 
 /// Inputs shared by all records of one container.
 pub(super) struct Draft<'a> {
     pub(super) container: &'a Container,
     pub(super) rules: &'a Rules,
-    pub(super) subject: &'a Subject,
+    pub(super) subject: &'a TemplateContext,
     pub(super) several: bool,
-    pub(super) moment: Moment<'a>,
+    pub(super) conditions: Conditions<'a>,
     pub(super) policy: Policy,
     /// Routes of the port.
     pub(super) routes: Vec<Route>,
@@ -33,7 +33,7 @@ impl Draft<'_> {
         &self,
         port: Port,
         settings: &PortLabels,
-        place: &Place,
+        endpoint: &Endpoint,
         warnings: &mut Vec<String>,
     ) -> (Record, Option<String>) {
         let (container, rules) = (self.container, self.rules);
@@ -44,9 +44,9 @@ impl Draft<'_> {
         let mut port_name = settings.port_name.clone().unwrap_or(number);
         let default = || registrator_id(&rules.node, &container.name, port.number, port.proto);
         let mut id = settings.id.clone().unwrap_or_else(default);
-        if place.further {
-            port_name = format!("{port_name}-{}", place.port);
-            id = format!("{id}-{}", place.port);
+        if endpoint.further {
+            port_name = format!("{port_name}-{}", endpoint.port);
+            id = format!("{id}-{}", endpoint.port);
         }
         let mut name = settings
             .name
@@ -84,7 +84,10 @@ impl Draft<'_> {
         let (over, by) = rules
             .overrides
             .of(&rules.node, (&container.name, &container.id), &name);
-        let mut state = self.moment.state.max(over.state.unwrap_or(State::Starting));
+        let mut state = self
+            .conditions
+            .state
+            .max(over.state.unwrap_or(State::Starting));
         let mut out = by.map(|target| {
             let reason = over.reason.as_ref().map(|text| format!(" ({text})"));
             format!(
@@ -107,9 +110,9 @@ impl Draft<'_> {
             id,
             name,
             node: rules.node.clone(),
-            address: place.addresses[0],
-            addresses: place.addresses.iter().copied().map(Into::into).collect(),
-            port: place.port,
+            address: endpoint.addresses[0],
+            addresses: endpoint.addresses.iter().copied().map(Into::into).collect(),
+            port: endpoint.port,
             proto: port.proto,
             port_name,
             weight: over
@@ -131,7 +134,7 @@ impl Draft<'_> {
                 service: compose("service"),
                 started_at: container.started_at.clone(),
             }),
-            updated_at: self.moment.updated_at.to_owned(),
+            updated_at: self.conditions.updated_at.to_owned(),
         };
         (record, out)
     }
@@ -146,32 +149,32 @@ impl Draft<'_> {
         if self.policy == Policy::Off {
             return None;
         }
-        let terms = Terms::read(&settings.check, self.rules.scripts, warnings)?;
+        let spec = CheckSpec::read(&settings.check, self.rules.scripts, warnings)?;
         Some(Check {
             instance: record.instance.clone(),
             id: record.id.clone(),
             container: self.container.id.clone(),
             started_nanos: self.container.started_nanos,
             at: std::net::SocketAddr::new(record.address, record.port),
-            terms,
+            spec,
         })
     }
 
     /// Applies the check's result to the record. Returns a reason if the record must not be registered.
-    pub(super) fn judge(&self, record: &mut Record, check: &Check) -> Option<LeftOut> {
-        let name = check.terms.question.name();
-        let finding = self.moment.findings.get(&check.instance);
-        let state = finding.map_or(State::Starting, |finding| finding.state);
+    pub(super) fn judge(&self, record: &mut Record, check: &Check) -> Option<SkipReason> {
+        let name = check.spec.probe.name();
+        let result = self.conditions.check_results.get(&check.instance);
+        let state = result.map_or(State::Starting, |result| result.state);
         // The more restrictive state wins; `Starting` wins over `Up`.
         record.state = if record.state > State::Up || state > State::Up {
             record.state.max(state)
         } else {
             record.state.min(state)
         };
-        if let Some(finding) = finding.filter(|finding| finding.state != State::Starting) {
+        if let Some(result) = result.filter(|result| result.state != State::Starting) {
             record.health = Some(record::Health {
                 source: name.to_owned(),
-                since: finding.since.clone(),
+                since: result.since.clone(),
                 output_hash: None,
             });
         }
@@ -181,12 +184,12 @@ impl Draft<'_> {
         match state {
             State::Up => None,
             State::Down => {
-                let why = finding
-                    .map(|finding| finding.why.as_str())
-                    .unwrap_or_default();
-                Some(LeftOut::Unhealthy(format!("its {name} check fails: {why}")))
+                let why = result.map(|result| result.why.as_str()).unwrap_or_default();
+                Some(SkipReason::Unhealthy(format!(
+                    "its {name} check fails: {why}"
+                )))
             }
-            _ => Some(LeftOut::Ruled(format!(
+            _ => Some(SkipReason::Excluded(format!(
                 "its {name} check has not passed yet"
             ))),
         }

@@ -324,7 +324,7 @@ fn a_faulty_tag_costs_the_tag_and_not_the_service() {
     let evaluation = evaluate(&nameless, &told, State::Up, "now");
     let outcome = &evaluation.verdicts[0].outcome;
     assert!(
-        matches!(outcome, Outcome::Skipped(why) if why.is_unclear()),
+        matches!(outcome, Outcome::Skipped(why) if why.is_invalid()),
         "{outcome:?}"
     );
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use registrator_catalog::route::Route;
 
-use super::{Claims, Pick, host, number};
+use super::{Claims, PortSelector, host, number};
 
 /// Directives that are safe to ignore: they affect neither access nor content.
 const HARMLESS: [&str; 5] = ["encode", "header", "log", "request_header", "tls"];
@@ -27,8 +27,8 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
         let of_site = labels
             .iter()
             .filter_map(|(key, value)| Some((key.strip_prefix(&below)?, value.trim())));
-        let ways = match ways(of_site, found, label) {
-            Ok(ways) => ways,
+        let proxies = match proxies(of_site, found, label) {
+            Ok(proxies) => proxies,
             Err(why) => {
                 found.refuse(label, why);
                 continue;
@@ -46,9 +46,9 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
                     continue;
                 }
             };
-            for way in &ways {
-                match way.route(&name) {
-                    Ok(route) => found.claim(route, way.port.clone(), label),
+            for proxy in &proxies {
+                match proxy.route(&name) {
+                    Ok(route) => found.claim(route, proxy.port.clone(), label),
                     Err(why) => found.refuse(label, why),
                 }
             }
@@ -61,14 +61,14 @@ fn is_number(text: &str) -> bool {
 }
 
 /// A `reverse_proxy` and the paths that it is for.
-struct Way {
+struct ReverseProxy {
     path: String,
     exact: bool,
     strip: bool,
-    port: Pick,
+    port: PortSelector,
 }
 
-impl Way {
+impl ReverseProxy {
     fn route(&self, host: &str) -> Result<Route, String> {
         let route = Route::new(host, &self.path).map_err(|why| format!("it {why}"))?;
         match (self.exact, self.strip) {
@@ -91,13 +91,13 @@ fn plain(name: &str) -> &str {
     }
 }
 
-fn ways<'a>(
+fn proxies<'a>(
     directives: impl Iterator<Item = (&'a str, &'a str)>,
     found: &mut Claims,
     label: &str,
-) -> Result<Vec<Way>, String> {
+) -> Result<Vec<ReverseProxy>, String> {
     let directives: BTreeMap<&str, &str> = directives.collect();
-    let mut ways = Vec::new();
+    let mut proxies = Vec::new();
     for (key, value) in &directives {
         let names: Vec<&str> = key.split('.').collect();
         let (group, rest) = match names.as_slice() {
@@ -144,21 +144,21 @@ fn ways<'a>(
                 None => (path, true),
             },
         };
-        ways.push(Way {
+        proxies.push(ReverseProxy {
             path: path.to_owned(),
             exact,
             strip,
             port,
         });
     }
-    match ways.is_empty() {
+    match proxies.is_empty() {
         true => Err("it has no reverse_proxy".to_owned()),
-        false => Ok(ways),
+        false => Ok(proxies),
     }
 }
 
 /// Parses `[/path] {{upstreams [http] [port]}}` into path and port.
-fn upstream(text: &str) -> Result<(&str, Pick), String> {
+fn upstream(text: &str) -> Result<(&str, PortSelector), String> {
     let unknown = || format!("{text:?} is not supported; use the form {{{{upstreams 80}}}}");
     let (matcher, rest) = text.split_once("{{").ok_or_else(unknown)?;
     let inner = rest.strip_suffix("}}").ok_or_else(unknown)?;
@@ -168,8 +168,8 @@ fn upstream(text: &str) -> Result<(&str, Pick), String> {
     }
     let words: Vec<&str> = words.filter(|word| *word != "http").collect();
     let port = match words.as_slice() {
-        [] => Pick::OnlyOr80,
-        [port] => Pick::Number(number(port)?),
+        [] => PortSelector::OnlyOr80,
+        [port] => PortSelector::Number(number(port)?),
         _ => return Err(unknown()),
     };
     Ok((matcher.trim(), port))

@@ -3,7 +3,7 @@
 
 use registrator_catalog::route::{Options, Route, Tls};
 
-use super::{Claims, Pick, host, is_https, number};
+use super::{Claims, PortSelector, host, is_https, number};
 
 pub(super) fn read(env: &[String], found: &mut Claims) {
     if get(env, "VIRTUAL_HOST_MULTIPORTS").is_some() {
@@ -45,15 +45,15 @@ fn get<'a>(env: &'a [String], name: &str) -> Option<&'a str> {
 }
 
 /// Settings shared by all hosts in `VIRTUAL_HOST`.
-struct Terms<'a> {
+struct HostOptions<'a> {
     path: &'a str,
     exact: bool,
     strip: bool,
-    port: Pick,
+    port: PortSelector,
     options: Options,
 }
 
-fn terms(env: &[String]) -> Result<Terms<'_>, (&'static str, String)> {
+fn terms(env: &[String]) -> Result<HostOptions<'_>, (&'static str, String)> {
     let get = |name| get(env, name);
     if let Some(text) = get("NETWORK_ACCESS").filter(|text| *text != "external") {
         let why = format!("{text} is not supported, and ignoring it would make the service public");
@@ -86,10 +86,10 @@ fn terms(env: &[String]) -> Result<Terms<'_>, (&'static str, String)> {
         }
     };
     let port = match get("VIRTUAL_PORT") {
-        None => Pick::OnlyOr80,
-        Some(text) => Pick::Number(number(text).map_err(|why| ("VIRTUAL_PORT", why))?),
+        None => PortSelector::OnlyOr80,
+        Some(text) => PortSelector::Number(number(text).map_err(|why| ("VIRTUAL_PORT", why))?),
     };
-    Ok(Terms {
+    Ok(HostOptions {
         path,
         exact,
         strip,

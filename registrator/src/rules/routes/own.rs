@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use registrator_catalog::route::{Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
 
-use super::{Claims, NONE, Pick, is_https};
+use super::{Claims, NONE, PortSelector, is_https};
 use crate::rules::labels::boolean;
 use crate::rules::scheme::PREFIX;
 
@@ -24,13 +24,13 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> boo
             .strip_prefix("ports.")
             .and_then(|rest| rest.split_once('.'));
         let (port, key) = match of_port {
-            Some((name, key)) => (Pick::Named(name.to_owned()), key),
-            None => (Pick::Only, key),
+            Some((name, key)) => (PortSelector::Named(name.to_owned()), key),
+            None => (PortSelector::Only, key),
         };
         if key != "route" {
             continue;
         }
-        if value.trim() == NONE && port == Pick::Only {
+        if value.trim() == NONE && port == PortSelector::Only {
             return false;
         }
         for text in value.split(',') {
@@ -57,8 +57,8 @@ fn with_options(
     let wrong =
         |key: &str, text: &str, want: &str| format!("its option {key}: {text:?} is not {want}");
     if let Some(text) = option("timeout") {
-        let seconds =
-            store_duration::setting(text).and_then(|span| u32::try_from(span.as_secs()).ok());
+        let seconds = store_duration::setting(text)
+            .and_then(|duration| u32::try_from(duration.as_secs()).ok());
         let seconds = seconds.filter(|seconds| (1..=TIMEOUT_SECONDS_MAX).contains(seconds));
         let want = "a duration from 1s to 24h";
         route.timeout_seconds = Some(seconds.ok_or_else(|| wrong("timeout", text, want))?);

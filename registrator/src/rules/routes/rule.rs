@@ -12,7 +12,7 @@ const DEPTH_MAX: usize = 16;
 
 /// A host and a path that must both match. `None` matches everything.
 #[derive(Clone, Debug, Default)]
-struct Both {
+struct Matcher {
     host: Option<String>,
     /// The path, and whether it must match exactly.
     path: Option<(String, bool)>,
@@ -20,7 +20,7 @@ struct Both {
 
 /// Parses a rule into routes.
 pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
-    let mut rest = Rest(rule.trim());
+    let mut rest = Parser(rule.trim());
     if rest.0.is_empty() {
         return Err("the rule is empty".to_owned());
     }
@@ -28,9 +28,9 @@ pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
     if !rest.0.is_empty() {
         return Err(format!("{:?} is not understood", rest.0));
     }
-    let route = |both: Both| {
-        let (path, exact) = both.path.unwrap_or_else(|| ("/".to_owned(), false));
-        let route = Route::new(&both.host.unwrap_or_default(), &path);
+    let route = |matcher: Matcher| {
+        let (path, exact) = matcher.path.unwrap_or_else(|| ("/".to_owned(), false));
+        let route = Route::new(&matcher.host.unwrap_or_default(), &path);
         let mut route = route.map_err(|why| format!("it {why}"))?;
         route.exact = exact;
         Ok(route)
@@ -39,11 +39,11 @@ pub(super) fn routes(rule: &str) -> Result<Vec<Route>, String> {
 }
 
 /// Holds the unparsed rest of a rule.
-struct Rest<'a>(&'a str);
+struct Parser<'a>(&'a str);
 
-impl Rest<'_> {
+impl Parser<'_> {
     /// Consumes `sign` and the whitespace after it, if it comes next.
-    fn takes(&mut self, sign: &str) -> bool {
+    fn eat(&mut self, sign: &str) -> bool {
         match self.0.strip_prefix(sign) {
             Some(rest) => {
                 self.0 = rest.trim_start();
@@ -53,17 +53,17 @@ impl Rest<'_> {
         }
     }
 
-    fn any(&mut self, depth: usize) -> Result<Vec<Both>, String> {
+    fn any(&mut self, depth: usize) -> Result<Vec<Matcher>, String> {
         let mut all = self.every(depth)?;
-        while self.takes("||") {
+        while self.eat("||") {
             all.extend(self.every(depth)?);
         }
         bounded(all)
     }
 
-    fn every(&mut self, depth: usize) -> Result<Vec<Both>, String> {
+    fn every(&mut self, depth: usize) -> Result<Vec<Matcher>, String> {
         let mut all = self.one(depth)?;
-        while self.takes("&&") {
+        while self.eat("&&") {
             let others = self.one(depth)?;
             let pairs = all
                 .iter()
@@ -73,16 +73,16 @@ impl Rest<'_> {
         Ok(all)
     }
 
-    fn one(&mut self, depth: usize) -> Result<Vec<Both>, String> {
+    fn one(&mut self, depth: usize) -> Result<Vec<Matcher>, String> {
         if depth > DEPTH_MAX {
             return Err("it has too many parentheses".to_owned());
         }
-        if self.takes("!") {
+        if self.eat("!") {
             return Err("! is not supported".to_owned());
         }
-        if self.takes("(") {
+        if self.eat("(") {
             let all = self.any(depth + 1)?;
-            return match self.takes(")") {
+            return match self.eat(")") {
                 true => Ok(all),
                 false => Err("a closing parenthesis is missing".to_owned()),
             };
@@ -93,7 +93,7 @@ impl Rest<'_> {
         if rest.starts_with(':') {
             return Err(format!("it is a rule of Traefik 1; write {name}(`…`)"));
         }
-        if name.is_empty() || !self.takes("(") {
+        if name.is_empty() || !self.eat("(") {
             return Err(format!(
                 "{:?} is not understood",
                 format!("{name}{}", self.0)
@@ -106,11 +106,11 @@ impl Rest<'_> {
         }
         let values = self.values(name)?;
         let matcher = |value: &str| match lower.as_str() {
-            "host" => Ok(Both {
+            "host" => Ok(Matcher {
                 host: Some(host(value).map_err(|why| format!("{value:?} {why}"))?),
                 path: None,
             }),
-            kind => Ok(Both {
+            kind => Ok(Matcher {
                 host: None,
                 path: Some((value.to_owned(), kind == "path")),
             }),
@@ -137,31 +137,31 @@ impl Rest<'_> {
             };
             values.push(value);
             self.0 = rest.trim_start();
-            if self.takes(")") {
+            if self.eat(")") {
                 return Ok(values);
             }
-            if !self.takes(",") {
+            if !self.eat(",") {
                 return Err("a closing parenthesis is missing".to_owned());
             }
         }
     }
 }
 
-fn bounded(all: Vec<Both>) -> Result<Vec<Both>, String> {
+fn bounded(all: Vec<Matcher>) -> Result<Vec<Matcher>, String> {
     match all.len() > ROUTES_MAX {
         true => Err(format!("it has more than {ROUTES_MAX} combinations")),
         false => Ok(all),
     }
 }
 
-fn joined(one: &Both, other: &Both) -> Result<Both, String> {
+fn joined(one: &Matcher, other: &Matcher) -> Result<Matcher, String> {
     if one.host.is_some() && other.host.is_some() && one.host != other.host {
         return Err("a request cannot match two hosts; use || for alternatives".to_owned());
     }
     if one.path.is_some() && other.path.is_some() && one.path != other.path {
         return Err("two paths with && are not supported; use || for alternatives".to_owned());
     }
-    Ok(Both {
+    Ok(Matcher {
         host: one.host.clone().or_else(|| other.host.clone()),
         path: one.path.clone().or_else(|| other.path.clone()),
     })

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use registrator_catalog::route::{Options, Route, add_header};
 
-use super::{Claims, Pick, is_https, number, rule};
+use super::{Claims, PortSelector, is_https, number, rule};
 use crate::rules::labels::boolean;
 
 const PREFIX: &str = "traefik.";
@@ -28,18 +28,22 @@ const HARMLESS: [&str; 11] = [
 /// 8: deeper nesting of middleware chains is treated as a cycle.
 const CHAINS_MAX: usize = 8;
 
-type Named<'a> = BTreeMap<String, BTreeMap<String, &'a str>>;
+type OptionsByName<'a> = BTreeMap<String, BTreeMap<String, &'a str>>;
 
 /// The effect of a router's middlewares and service on its routes.
 #[derive(Default)]
-struct Treatment {
+struct MiddlewareEffects {
     /// Path prefixes to strip.
     prefixes: BTreeSet<String>,
     options: Options,
 }
 
 pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
-    let (mut routers, mut services, mut middlewares) = (Named::new(), Named::new(), Named::new());
+    let (mut routers, mut services, mut middlewares) = (
+        OptionsByName::new(),
+        OptionsByName::new(),
+        OptionsByName::new(),
+    );
     for (label, value) in labels {
         // Traefik's labels are case-insensitive.
         let lower = label.to_ascii_lowercase();
@@ -82,7 +86,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
                 "is ignored: longer paths match first",
             );
         }
-        let mut treatment = Treatment::default();
+        let mut treatment = MiddlewareEffects::default();
         let read = open_to_all(router)
             .and_then(|()| port(router, &services, &mut treatment.options))
             .and_then(|port| Ok((port, rule::routes(rule)?)));
@@ -126,9 +130,9 @@ fn open_to_all(router: &BTreeMap<String, &str>) -> Result<(), String> {
 /// Returns the port of the router's service, which defaults to the container's only service.
 fn port(
     router: &BTreeMap<String, &str>,
-    services: &Named<'_>,
+    services: &OptionsByName<'_>,
     options: &mut Options,
-) -> Result<Pick, String> {
+) -> Result<PortSelector, String> {
     let named = router.get("service").map(|name| name.trim());
     let service = match (named, services.len()) {
         (Some(name), _) => {
@@ -148,7 +152,7 @@ fn port(
         }
     };
     let Some(service) = service else {
-        return Ok(Pick::Lowest);
+        return Ok(PortSelector::Lowest);
     };
     let scheme = service.get("loadbalancer.server.scheme").copied();
     options.https = is_https(scheme).map_err(|why| format!("the scheme of its service: {why}"))?;
@@ -156,16 +160,16 @@ fn port(
         return Err("its service uses loadbalancer.server.url, which is not supported".to_owned());
     }
     match service.get("loadbalancer.server.port") {
-        Some(text) => Ok(Pick::Number(number(text)?)),
-        None => Ok(Pick::Lowest),
+        Some(text) => Ok(PortSelector::Number(number(text)?)),
+        None => Ok(PortSelector::Lowest),
     }
 }
 
 /// Applies the named middlewares. Fails on one that may restrict access.
 fn apply(
     names: &str,
-    known: &Named<'_>,
-    treatment: &mut Treatment,
+    known: &OptionsByName<'_>,
+    treatment: &mut MiddlewareEffects,
     found: &mut Claims,
     depth: usize,
 ) -> Result<(), String> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use store_client::connect::{Files, Tls, login};
 
-use super::{ConfigError, wrong};
+use super::{ConfigError, invalid};
 
 pub(super) fn credentials(
     user: Option<String>,
@@ -13,10 +13,10 @@ pub(super) fn credentials(
 ) -> Result<Option<(String, String)>, ConfigError> {
     match (user, password) {
         (None, None) => Ok(None),
-        (None, Some(_)) => Err(wrong("password", "(hidden)", "allowed without --user")),
+        (None, Some(_)) => Err(invalid("password", "(hidden)", "allowed without --user")),
         (Some(user), password) => login(&user, password.as_deref())
             .map(Some)
-            .ok_or_else(|| wrong("user", &user, "NAME:PASSWORD, and --password is missing")),
+            .ok_or_else(|| invalid("user", &user, "NAME:PASSWORD, and --password is missing")),
     }
 }
 
@@ -28,8 +28,8 @@ pub(super) fn tls(
     let identity = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
         (None, None) => None,
-        (Some(_), None) => return Err(wrong("cert", "a certificate", "allowed without --key")),
-        (None, Some(_)) => return Err(wrong("key", "a key", "allowed without --cert")),
+        (Some(_), None) => return Err(invalid("cert", "a certificate", "allowed without --key")),
+        (None, Some(_)) => return Err(invalid("key", "a key", "allowed without --cert")),
     };
     let ca = cacert.cloned();
     Files { ca, identity }.load(|path, source| ConfigError::Read { path, source })

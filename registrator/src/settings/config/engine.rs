@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{ConfigError, wrong};
+use super::{ConfigError, invalid};
 
 /// A container engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,12 +84,12 @@ pub(super) fn engines(text: &str) -> Result<Vec<EngineAt>, ConfigError> {
         let known = host == "none" || SCHEMES.iter().any(|scheme| host.starts_with(scheme));
         if !known || node.is_some_and(str::is_empty) {
             let want = "a list of unix://, tcp://, http://, https:// or ssh:// URLs, each optionally preceded by NODE=, or the word none";
-            return Err(wrong("docker-host", part, want));
+            return Err(invalid("docker-host", part, want));
         }
         let twice =
             |one: &EngineAt| one.host == host || (node.is_some() && one.node.as_deref() == node);
         if engines.iter().any(twice) {
-            return Err(wrong(
+            return Err(invalid(
                 "docker-host",
                 part,
                 "unique: each engine and node may be named once",
@@ -101,7 +101,7 @@ pub(super) fn engines(text: &str) -> Result<Vec<EngineAt>, ConfigError> {
         });
     }
     if engines.is_empty() {
-        return Err(wrong("docker-host", text, "at least one URL"));
+        return Err(invalid("docker-host", text, "at least one URL"));
     }
     Ok(engines)
 }

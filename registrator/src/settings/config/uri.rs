@@ -11,14 +11,14 @@ use super::ConfigError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Registry {
-    pub(super) at: At,
+    pub(super) at: Location,
     /// The layout that gliderlabs registrator writes for this scheme.
     pub(super) layout: Layout,
 }
 
 /// Where a registry is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum At {
+pub(super) enum Location {
     /// Members of a store that speaks etcd's protocol.
     Etcd(Vec<Endpoint>),
     /// A Consul agent that keeps services.
@@ -31,55 +31,65 @@ pub(super) enum At {
 
 /// Parses `scheme://host:port/path`. etcd and ZooKeeper accept several hosts, comma-separated.
 pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
-    let wrong = |want| ConfigError::Value {
+    let invalid = |want| ConfigError::Value {
         name: "registry",
         text: text.to_owned(),
         want,
     };
     let want = "a registry such as etcd://127.0.0.1:2379/services";
-    let (scheme, rest) = text.split_once("://").ok_or_else(|| wrong(want))?;
+    let (scheme, rest) = text.split_once("://").ok_or_else(|| invalid(want))?;
     let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
     let consul = |secure| {
         let target = consul(hosts, secure);
-        target.ok_or_else(|| wrong("a URI with a host and a port, such as consul://127.0.0.1:8500"))
+        target
+            .ok_or_else(|| invalid("a URI with a host and a port, such as consul://127.0.0.1:8500"))
     };
     let (at, layout) = match scheme {
         // The versioned schemes come from fayrus' fork. In muster's store, the v2 API shares its keys with v3.
         "etcd" | "etcdv3" | "etcd2" | "etcd-legacy" => {
             let layout = Layout::new(Kind::Registrator, path);
-            (At::Etcd(endpoints(hosts, "http://")?), layout)
+            (Location::Etcd(endpoints(hosts, "http://")?), layout)
         }
         "etcds" | "etcd-tls" => {
             let layout = Layout::new(Kind::Registrator, path);
-            (At::Etcd(endpoints(hosts, "https://")?), layout)
+            (Location::Etcd(endpoints(hosts, "https://")?), layout)
         }
         "skydns2" => {
             let layout = Layout::parse(&format!("skydns={path}"), "")?;
-            (At::Etcd(endpoints(hosts, "http://")?), layout)
+            (Location::Etcd(endpoints(hosts, "http://")?), layout)
         }
         "coredns" => {
             let zone = coredns_zone(path).ok_or_else(|| {
-                wrong("a URI with CoreDNS' own path, such as coredns://127.0.0.1:2379/skydns?zone=service.local")
+                invalid("a URI with CoreDNS' own path, such as coredns://127.0.0.1:2379/skydns?zone=service.local")
             })?;
             let layout = Layout::parse(&format!("skydns={zone}"), "")?;
-            (At::Etcd(endpoints(hosts, "http://")?), layout)
+            (Location::Etcd(endpoints(hosts, "http://")?), layout)
         }
-        "consul" => (At::Consul(consul(false)?), Layout::new(Kind::Consul, "")),
-        "consul-tls" => (At::Consul(consul(true)?), Layout::new(Kind::Consul, "")),
-        "consul-unix" => (At::Consul(socket(rest)), Layout::new(Kind::Consul, "")),
+        "consul" => (
+            Location::Consul(consul(false)?),
+            Layout::new(Kind::Consul, ""),
+        ),
+        "consul-tls" => (
+            Location::Consul(consul(true)?),
+            Layout::new(Kind::Consul, ""),
+        ),
+        "consul-unix" => (
+            Location::Consul(socket(rest)),
+            Layout::new(Kind::Consul, ""),
+        ),
         "consulkv" => {
             let layout = Layout::new(Kind::Registrator, path);
-            (At::ConsulKv(consul(false)?), layout)
+            (Location::ConsulKv(consul(false)?), layout)
         }
         "consulkv-tls" => {
             let layout = Layout::new(Kind::Registrator, path);
-            (At::ConsulKv(consul(true)?), layout)
+            (Location::ConsulKv(consul(true)?), layout)
         }
         "consulkv-unix" => {
             // gliderlabs registrator's syntax: `<socket path>:<prefix>`.
             let (file, prefix) = rest.split_once(':').unwrap_or((rest, ""));
             let layout = Layout::new(Kind::Registrator, prefix);
-            (At::ConsulKv(socket(file)), layout)
+            (Location::ConsulKv(socket(file)), layout)
         }
         "zookeeper" => {
             let hosts = if hosts.is_empty() {
@@ -88,15 +98,15 @@ pub(super) fn parse(text: &str) -> Result<Registry, ConfigError> {
                 hosts
             };
             let layout = Layout::new(Kind::ZooKeeper, path);
-            (At::ZooKeeper(hosts.to_owned()), layout)
+            (Location::ZooKeeper(hosts.to_owned()), layout)
         }
         "zookeeper-tls" | "zookeepers" => {
-            return Err(wrong(
+            return Err(invalid(
                 "supported: the ZooKeeper client has no TLS, so use zookeeper:// and put a tunnel in front of it",
             ));
         }
         _ => {
-            return Err(wrong(
+            return Err(invalid(
                 "of a known kind: etcd://, etcdv3://, skydns2://, consul://, consulkv:// or zookeeper://",
             ));
         }
@@ -180,7 +190,7 @@ mod tests {
             ("etcd-legacy://h1/p", "http://h1:2379", "/p/"),
         ] {
             let got = parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-            let At::Etcd(at) = &got.at else {
+            let Location::Etcd(at) = &got.at else {
                 panic!("{text}: {got:?}")
             };
             let at: Vec<String> = at.iter().map(ToString::to_string).collect();
@@ -224,10 +234,10 @@ mod tests {
                 }
             };
             let at = match &got.at {
-                At::Etcd(_) => "etcd".to_owned(),
-                At::Consul(target) => format!("consul {}", place(target)),
-                At::ConsulKv(target) => format!("keys {}", place(target)),
-                At::ZooKeeper(hosts) => format!("nodes {hosts}"),
+                Location::Etcd(_) => "etcd".to_owned(),
+                Location::Consul(target) => format!("consul {}", place(target)),
+                Location::ConsulKv(target) => format!("keys {}", place(target)),
+                Location::ZooKeeper(hosts) => format!("nodes {hosts}"),
             };
             assert_eq!(format!("{at}, {}", got.layout.root()), want, "{text}");
         }

@@ -47,13 +47,9 @@ impl Flag {
     }
 
     /// Returns the equivalent argument, if any. Consul's host and port are collected in `consul`.
-    pub(super) fn in_our_words(
-        self,
-        value: Option<String>,
-        consul: &mut Consul,
-    ) -> Option<OsString> {
+    pub(super) fn translate(self, value: Option<String>, consul: &mut Consul) -> Option<OsString> {
         let text = value.clone().unwrap_or_default();
-        let word = match self {
+        let arg = match self {
             Self::Ours(ours) if value.is_none() => format!("--{ours}"),
             Self::Ours(ours) => format!("--{ours}={text}"),
             Self::ConsulHost => {
@@ -71,7 +67,7 @@ impl Flag {
             Self::Debug => "--log-level=debug".to_owned(),
             Self::Delay => return None,
         };
-        Some(OsString::from(word))
+        Some(OsString::from(arg))
     }
 }
 

@@ -400,7 +400,7 @@ pub(crate) fn engine_delay(desk: &mut Desk<'_>) -> Time {
 
 /// What a container should have in the store, by the rules that the registrator goes by.
 fn wanted(container: &Container, rules: &Rules, wall_nanos: i64) -> BTreeMap<String, String> {
-    let passage = rules.gate.ask(container, wall_nanos);
+    let passage = rules.gate.evaluate(container, wall_nanos);
     if passage.closed.is_some() {
         return BTreeMap::new();
     }

@@ -109,7 +109,7 @@ impl Registrar {
         let why = why.to_owned();
         self.step(
             desk,
-            Input::StoreAway {
+            Input::StoreDown {
                 why,
                 standby: false,
             },

@@ -6,21 +6,21 @@ use std::time::Duration;
 use registrator_catalog::agent::{self, Agent};
 use tokio::time::timeout;
 
-use super::look::{Look, store, values};
+use super::inspector::{Inspector, store, values};
 use crate::settings::config::{Args, Config, Registry, apply};
 
 /// 5 s, then the verb continues and reports an unreachable engine or store itself.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns `config` merged with the running agent's settings, if there is one.
-pub(super) async fn settled(args: &Args, config: Config) -> Config {
+pub(super) async fn with_agent_settings(args: &Args, config: Config) -> Config {
     // A configuration file is complete, and only etcd registries hold published settings.
     if args.config.is_some() || config.registry != Registry::Etcd {
         return config;
     }
     // Boxed: it holds the set-up of a connection to the engine and one to the store.
-    match timeout(PATIENCE, Box::pin(of_agent(args, &config))).await {
-        Ok(Some(settled)) => settled,
+    match timeout(LOOKUP_TIMEOUT, Box::pin(of_agent(args, &config))).await {
+        Ok(Some(with_agent_settings)) => with_agent_settings,
         _ => config,
     }
 }
@@ -28,22 +28,22 @@ pub(super) async fn settled(args: &Args, config: Config) -> Config {
 async fn of_agent(args: &Args, config: &Config) -> Option<Config> {
     let node = match &config.node_id {
         Some(id) => id.clone(),
-        None => Look::new(config).await.ok()?.rules.node,
+        None => Inspector::new(config).await.ok()?.rules.node,
     };
     let key = agent::registrator_key(&node);
-    let said = values(&store(config).await.ok()?, [&key]).await.ok()?;
-    let Agent::Registrator(said) = Agent::from_json(said.get(&key)?)? else {
+    let stored = values(&store(config).await.ok()?, [&key]).await.ok()?;
+    let Agent::Registrator(stored) = Agent::from_json(stored.get(&key)?)? else {
         return None;
     };
     let mut args = args.clone();
-    let taken = apply(&mut args, &said.settings);
+    let taken = apply(&mut args, &stored.settings);
     // Keep the endpoints just used, even if the agent's registry URI names others.
     let endpoints = config.store.endpoints.iter().map(ToString::to_string);
     args.endpoints = Some(endpoints.collect::<Vec<_>>().join(","));
-    let settled = Config::resolve(&args).ok().filter(|_| !taken.is_empty())?;
+    let with_agent_settings = Config::resolve(&args).ok().filter(|_| !taken.is_empty())?;
     eprintln!(
         "note: using the running agent's settings: {}",
         taken.join(" ")
     );
-    Some(settled)
+    Some(with_agent_settings)
 }

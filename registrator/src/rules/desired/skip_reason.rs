@@ -4,35 +4,35 @@
 use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LeftOut {
+pub enum SkipReason {
     /// Excluded by a rule, a label or the container's state. Its keys are removed.
-    Ruled(String),
+    Excluded(String),
     /// The port is declared in the host's network, and nothing listens on it yet.
     NotListening,
     /// Its health check fails. Its keys are removed, and a fault is reported.
     Unhealthy(String),
     /// A setting is invalid, so the wanted keys are unknown. Existing keys are kept.
-    Unclear(String),
+    Invalid(String),
 }
 
-impl LeftOut {
+impl SkipReason {
     /// Whether the keys that the registry holds must stay as they are.
     #[must_use]
-    pub fn is_unclear(&self) -> bool {
-        matches!(self, Self::Unclear(_))
+    pub fn is_invalid(&self) -> bool {
+        matches!(self, Self::Invalid(_))
     }
 
     /// Whether the operator needs to act.
     #[must_use]
     pub fn is_fault(&self) -> bool {
-        matches!(self, Self::Unclear(_) | Self::Unhealthy(_))
+        matches!(self, Self::Invalid(_) | Self::Unhealthy(_))
     }
 }
 
-impl fmt::Display for LeftOut {
+impl fmt::Display for SkipReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ruled(why) | Self::Unhealthy(why) | Self::Unclear(why) => f.write_str(why),
+            Self::Excluded(why) | Self::Unhealthy(why) | Self::Invalid(why) => f.write_str(why),
             Self::NotListening => f.write_str(
                 "nothing listens on it in the host's network yet (a SERVICE_<port>_NAME label registers it anyway)",
             ),
@@ -40,8 +40,8 @@ impl fmt::Display for LeftOut {
     }
 }
 
-impl From<String> for LeftOut {
+impl From<String> for SkipReason {
     fn from(why: String) -> Self {
-        Self::Ruled(why)
+        Self::Excluded(why)
     }
 }

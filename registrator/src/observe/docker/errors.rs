@@ -42,7 +42,7 @@ pub(super) fn explained(host: &str, why: String) -> String {
 
 /// Whether the error means that the container does not exist. Podman 4.3 returns 500 instead of 404 if the container is
 /// removed during the request.
-pub(super) fn is_not_there(error: &Error) -> bool {
+pub(super) fn is_not_found(error: &Error) -> bool {
     match error {
         Error::DockerResponseServerError {
             status_code,
@@ -70,7 +70,7 @@ fn is_deleted_mount(mounts: &str, path: &str) -> bool {
 }
 
 /// Returns a warning if the API version is older than [`API_MIN`].
-pub(super) fn of_age(api: &str) -> Option<&'static str> {
+pub(super) fn version_warning(api: &str) -> Option<&'static str> {
     let number = |text: &str| text.parse::<u32>().ok();
     let version = api.split_once('.');
     let version = version.and_then(|(major, minor)| Some((number(major)?, number(minor)?)));
@@ -124,7 +124,7 @@ mod tests {
                 status_code,
                 message,
             };
-            assert_eq!(is_not_there(&error), is_gone, "{error}");
+            assert_eq!(is_not_found(&error), is_gone, "{error}");
         }
     }
 
@@ -137,7 +137,7 @@ mod tests {
             ("2.0", false),
             ("", false),
         ] {
-            assert_eq!(of_age(api).is_some(), old, "{api}");
+            assert_eq!(version_warning(api).is_some(), old, "{api}");
         }
     }
 }

@@ -9,19 +9,19 @@ use tokio::time::timeout;
 
 use super::CALL_TIMEOUT;
 use crate::decide::plan::Held;
-use crate::registry::{RegistryError, Upstreams};
+use crate::registry::{RegistryError, UpstreamIds};
 
 #[derive(Debug)]
-pub(super) struct Left {
-    by: Upstreams,
+pub(super) struct Leftovers {
+    by: UpstreamIds,
     /// Prefixes of the `registrator` layouts.
     roots: Vec<String>,
     /// Whether the last read found any. Once there are none, no new ones appear.
     found: AtomicBool,
 }
 
-impl Left {
-    pub(super) fn new(by: Upstreams, roots: Vec<String>) -> Self {
+impl Leftovers {
+    pub(super) fn new(by: UpstreamIds, roots: Vec<String>) -> Self {
         Self {
             by,
             roots,
@@ -35,18 +35,18 @@ impl Left {
         for root in &self.roots {
             let options = GetOptions::new().with_prefix();
             let mut kv = client.kv_client();
-            let answer = match timeout(CALL_TIMEOUT, kv.get(root.as_str(), Some(options))).await {
-                Ok(Ok(answer)) => answer,
+            let response = match timeout(CALL_TIMEOUT, kv.get(root.as_str(), Some(options))).await {
+                Ok(Ok(response)) => response,
                 // Keys that cannot be read cannot be cleaned up.
                 Ok(Err(error)) if failure::classify(&error) == Class::Forbidden => continue,
                 Ok(Err(error)) => return Err(RegistryError::Failed(failure::describe(&error))),
                 Err(_) => return Err(RegistryError::Timeout("read")),
             };
-            let loose = answer.kvs().iter().filter(|kv| kv.lease() == 0);
+            let loose = response.kvs().iter().filter(|kv| kv.lease() == 0);
             held.extend(loose.filter_map(|kv| {
                 let key = kv.key_str().ok()?;
                 let by_it = self.by.wrote_key(&self.roots, key, kv.value());
-                by_it.then(|| (key.to_owned(), Upstreams::held(kv.mod_revision())))
+                by_it.then(|| (key.to_owned(), UpstreamIds::held(kv.mod_revision())))
             }));
         }
         self.found.store(!held.is_empty(), Ordering::Relaxed);

@@ -14,23 +14,23 @@ use crate::daemon::run::{backend, rules};
 use crate::observe::docker::Engine;
 use crate::registry::override_store::now;
 use crate::registry::{Backend, LockTable, OverrideStore};
-use crate::rules::check::{Check, Finding, Findings};
+use crate::rules::check::{Check, CheckResult, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Run};
-use crate::rules::desired::{Evaluation, Moment, Rules, evaluate_at, labelled_ports};
+use crate::rules::desired::{Conditions, Evaluation, Rules, evaluate_at, labelled_ports};
 use crate::settings::config::{Config, Registry};
 use crate::system::clock::wall_nanos;
 
 /// A connected engine and the rules of its node.
-pub(super) struct Look {
+pub(super) struct Inspector {
     pub(super) engine: Engine,
     pub(super) rules: Rules,
 }
 
-impl Look {
+impl Inspector {
     /// Connects to the engine.
     pub(super) async fn new(config: &Config) -> Result<Self, String> {
-        let (facts, _) = tokio::sync::mpsc::unbounded_channel();
-        let engine = Engine::new(config, facts);
+        let (inputs, _) = tokio::sync::mpsc::unbounded_channel();
+        let engine = Engine::new(config, inputs);
         let name = engine
             .once()
             .await
@@ -51,10 +51,10 @@ impl Look {
         let mut whys = Vec::new();
         for engine in config.per_engine() {
             let found = match Self::new(&engine).await {
-                Ok(look) => look
+                Ok(inspector) => inspector
                     .container(name)
                     .await
-                    .map(|container| (look, container)),
+                    .map(|container| (inspector, container)),
                 Err(why) => Err(why),
             };
             match found {
@@ -104,7 +104,10 @@ impl Look {
         config: &Config,
         containers: &[Container],
     ) -> (Vec<Evaluation>, Result<BTreeMap<String, Vec<u8>>, String>) {
-        let best: Vec<Evaluation> = containers.iter().map(|one| self.at_best(one)).collect();
+        let best: Vec<Evaluation> = containers
+            .iter()
+            .map(|one| self.evaluate_healthy(one))
+            .collect();
         let keys = best.iter().flat_map(|evaluation| evaluation.wanted.clone());
         let held = self.held(config, &keys.collect()).await;
         let nothing = BTreeMap::new();
@@ -120,39 +123,39 @@ impl Look {
     }
 
     /// Evaluates a container as if all its checks passed, which yields all its keys.
-    pub(super) fn at_best(&self, container: &Container) -> Evaluation {
-        let first = self.decide(container, &Findings::new());
+    pub(super) fn evaluate_healthy(&self, container: &Container) -> Evaluation {
+        let first = self.decide(container, &CheckResults::new());
         if first.checks.is_empty() {
             return first;
         }
-        let up = Finding {
+        let up = CheckResult {
             state: State::Up,
             since: String::new(),
             why: String::new(),
         };
         let checks = first.checks.iter();
-        let findings = checks.map(|check| (check.instance.clone(), up.clone()));
-        self.decide(container, &findings.collect())
+        let check_results = checks.map(|check| (check.instance.clone(), up.clone()));
+        self.decide(container, &check_results.collect())
     }
 
     /// Evaluates a container with the given check results, without crash-loop damping.
-    fn decide(&self, container: &Container, findings: &Findings) -> Evaluation {
+    fn decide(&self, container: &Container, check_results: &CheckResults) -> Evaluation {
         let now = wall_nanos();
         let stamp = timestamp::format_millis(u64::try_from(now / 1_000_000).unwrap_or(0));
-        let passage = self.rules.gate.ask(container, now);
-        let moment = Moment {
-            state: passage.state,
-            findings,
+        let gate = self.rules.gate.evaluate(container, now);
+        let conditions = Conditions {
+            state: gate.state,
+            check_results,
             updated_at: &stamp,
         };
-        let mut evaluation = evaluate_at(container, &self.rules, moment);
-        if let (Some(why), None) = (passage.closed, &evaluation.skipped) {
+        let mut evaluation = evaluate_at(container, &self.rules, conditions);
+        if let (Some(why), None) = (gate.closed, &evaluation.skipped) {
             evaluation = Evaluation {
                 skipped: Some(why.to_owned().into()),
                 ..Evaluation::default()
             };
         }
-        evaluation.warnings.extend(passage.warnings);
+        evaluation.warnings.extend(gate.warnings);
         evaluation
     }
 
@@ -184,8 +187,8 @@ impl Look {
 }
 
 /// Derives check results from the stored records.
-fn found(checks: &[Check], held: &BTreeMap<String, Vec<u8>>) -> Findings {
-    let mut findings = Findings::new();
+fn found(checks: &[Check], held: &BTreeMap<String, Vec<u8>>) -> CheckResults {
+    let mut check_results = CheckResults::new();
     for check in checks {
         for (_, value) in held.iter().filter(|(key, _)| check.is_about(key)) {
             let (state, since) = match Record::from_json(value) {
@@ -195,14 +198,14 @@ fn found(checks: &[Check], held: &BTreeMap<String, Vec<u8>>) -> Findings {
                     None => continue,
                 },
                 // Other layouts hold only healthy instances.
-                Err(_) if findings.contains_key(&check.instance) => continue,
+                Err(_) if check_results.contains_key(&check.instance) => continue,
                 Err(_) => (State::Up, String::new()),
             };
             let why = String::new();
-            findings.insert(check.instance.clone(), Finding { state, since, why });
+            check_results.insert(check.instance.clone(), CheckResult { state, since, why });
         }
     }
-    findings
+    check_results
 }
 
 /// Reads the keys of `node`, and the keys in `wanted`.
@@ -225,7 +228,7 @@ pub(super) async fn held(
         .collect();
     let id = config.node_id.as_deref().unwrap_or(node);
     let mut registry: Box<dyn Backend> = backend(config, id, node, None);
-    Ok(registry.look(&roots, wanted).await?)
+    Ok(registry.read_node(&roots, wanted).await?)
 }
 
 pub(super) async fn override_store(config: &Config) -> Result<Box<dyn OverrideStore>, String> {
