@@ -92,7 +92,7 @@ pub(crate) struct Meta {
 
 /// Why a meta page is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoMeta {
+pub(crate) enum MetaError {
     /// The magic number is wrong.
     Foreign,
     /// Written by a machine of the other byte order.
@@ -119,16 +119,16 @@ impl Meta {
     }
 
     /// Reads the content of a meta page.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, NoMeta> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MetaError> {
         match u32_at(bytes, 0) {
             Some(MAGIC) => {}
-            Some(magic) if magic.swap_bytes() == MAGIC => return Err(NoMeta::ByteOrder),
-            _ => return Err(NoMeta::Foreign),
+            Some(magic) if magic.swap_bytes() == MAGIC => return Err(MetaError::ByteOrder),
+            _ => return Err(MetaError::Foreign),
         }
         match u32_at(bytes, 4) {
             Some(VERSION) => {}
-            Some(other) => return Err(NoMeta::Version(other)),
-            None => return Err(NoMeta::Damaged),
+            Some(other) => return Err(MetaError::Version(other)),
+            None => return Err(MetaError::Damaged),
         }
         let read = || {
             let sum = fnv_1a(bytes.get(..56)?);
@@ -144,7 +144,7 @@ impl Meta {
                 transaction: u64_at(bytes, 48)?,
             })
         };
-        read().ok_or(NoMeta::Damaged)
+        read().ok_or(MetaError::Damaged)
     }
 }
 

@@ -7,7 +7,8 @@
 use std::io;
 
 use crate::page::{
-    BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, Head, META_BYTES, Meta, NoMeta, flag, u32_at, u64_at,
+    BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, Head, META_BYTES, Meta, MetaError, flag, u32_at,
+    u64_at,
 };
 use crate::source::Source;
 
@@ -225,11 +226,13 @@ impl<S: Source> Tree<S> {
 }
 
 fn newest_meta(source: &impl Source) -> Result<Meta, TreeError> {
-    let at = |offset: u64| -> Result<Result<Meta, NoMeta>, TreeError> {
+    let at = |offset: u64| -> Result<Result<Meta, MetaError>, TreeError> {
         let mut bytes = [0; HEAD_BYTES + META_BYTES];
         match source.read_at(&mut bytes, offset) {
             Ok(()) => Ok(Meta::decode(&bytes[HEAD_BYTES..])),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Err(NoMeta::Foreign)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Ok(Err(MetaError::Foreign))
+            }
             Err(error) => Err(error.into()),
         }
     };
@@ -249,10 +252,10 @@ fn newest_meta(source: &impl Source) -> Result<Meta, TreeError> {
     match (first, second) {
         (Ok(first), Some(second)) if second.transaction > first.transaction => Ok(second),
         (Ok(meta), _) | (Err(_), Some(meta)) => Ok(meta),
-        (Err(NoMeta::Foreign), None) => Err(TreeError::NotBolt),
-        (Err(NoMeta::ByteOrder), None) => Err(TreeError::ByteOrder),
-        (Err(NoMeta::Version(found)), None) => Err(TreeError::Version { found }),
-        (Err(NoMeta::Damaged), None) => Err(TreeError::Meta),
+        (Err(MetaError::Foreign), None) => Err(TreeError::NotBolt),
+        (Err(MetaError::ByteOrder), None) => Err(TreeError::ByteOrder),
+        (Err(MetaError::Version(found)), None) => Err(TreeError::Version { found }),
+        (Err(MetaError::Damaged), None) => Err(TreeError::Meta),
     }
 }
 
@@ -316,7 +319,7 @@ impl Page {
 
     /// Returns the byte ranges of the key and value of the element at `at`; `None` if they leave the page or overlap
     /// earlier data.
-    fn stretches(
+    fn key_value_ranges(
         &mut self,
         at: usize,
         position: u32,
@@ -339,12 +342,12 @@ impl Page {
         let field = |field: usize| u32_at(&self.bytes, at + 4 * field).unwrap_or(u32::MAX);
         let (flags, position, lengths) = (field(0), field(1), [field(2), field(3)]);
         let page = self.id;
-        let [key, value] = self
-            .stretches(at, position, lengths)
-            .ok_or(TreeError::Damaged {
-                page,
-                expected: "in-bounds, non-overlapping keys and values",
-            })?;
+        let [key, value] =
+            self.key_value_ranges(at, position, lengths)
+                .ok_or(TreeError::Damaged {
+                    page,
+                    expected: "in-bounds, non-overlapping keys and values",
+                })?;
         Ok(Some(Element {
             page,
             flags,

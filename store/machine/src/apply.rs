@@ -78,7 +78,7 @@ impl Machine {
     pub fn apply(&mut self, index: Index, command: Command) -> Applied {
         self.pass(index);
         let mut events = Vec::new();
-        let reply = self.judge(command, &mut events);
+        let reply = self.authorize_and_run(command, &mut events);
         let revision = self.keyspace.revision();
         if !events.is_empty() {
             self.trail.note(revision, &events);
@@ -91,7 +91,11 @@ impl Machine {
     }
 
     /// Authorizes the command's actor, then runs the command.
-    fn judge(&mut self, command: Command, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
+    fn authorize_and_run(
+        &mut self,
+        command: Command,
+        events: &mut Vec<Event>,
+    ) -> Result<Reply, Refusal> {
         let (actor, command) = match command {
             Command::As { actor, command } => (Some(actor), *command),
             command => (None, command),
@@ -160,7 +164,7 @@ impl Machine {
     }
 
     fn put(&mut self, put: &PutRequest, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
-        self.check_sound()?;
+        self.check_not_corrupt()?;
         self.check_space(quota::put_cost(put))?;
         // Like etcd, check the lease before the key. Inside a transaction the order is reversed.
         self.leases.check(put.lease)?;
@@ -177,14 +181,14 @@ impl Machine {
         delete: &DeleteRequest,
         events: &mut Vec<Event>,
     ) -> Result<Reply, Refusal> {
-        self.check_sound()?;
+        self.check_not_corrupt()?;
         let reply = self.writes(events).delete(delete);
         self.keyspace.commit();
         Ok(Reply::Delete(reply))
     }
 
     fn txn(&mut self, txn: &TxnRequest, events: &mut Vec<Event>) -> Result<Reply, Refusal> {
-        self.check_sound()?;
+        self.check_not_corrupt()?;
         if quota::has_put(&txn.success) || quota::has_put(&txn.failure) {
             let cost = quota::ops_cost(&txn.success).max(quota::ops_cost(&txn.failure));
             self.check_space(cost)?;
@@ -198,13 +202,13 @@ impl Machine {
     }
 
     fn compact(&mut self, revision: Revision) -> Result<Reply, Refusal> {
-        self.check_sound()?;
+        self.check_not_corrupt()?;
         self.keyspace.compact(revision)?;
         Ok(Reply::Compact)
     }
 
     fn lease_grant(&mut self, id: LeaseId, ttl_seconds: i64) -> Result<Reply, Refusal> {
-        self.check_sound()?;
+        self.check_not_corrupt()?;
         self.check_space(quota::LEASE_BYTES)?;
         self.leases.grant(id, ttl_seconds)?;
         Ok(Reply::LeaseGrant { id, ttl_seconds })
@@ -216,7 +220,7 @@ impl Machine {
         term: u64,
         events: &mut Vec<Event>,
     ) -> Result<Reply, Refusal> {
-        self.check_sound()?;
+        self.check_not_corrupt()?;
         if self.leases.get(id).is_none() {
             return Err(Refusal::LeaseNotFound);
         }
@@ -243,7 +247,7 @@ impl Machine {
     }
 
     /// Fails while CORRUPT alarms stop the whole cluster; see [`Machine::unsound`].
-    pub(crate) fn check_sound(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_not_corrupt(&self) -> Result<(), Refusal> {
         if self.unsound() {
             Err(Refusal::Corrupt)
         } else {

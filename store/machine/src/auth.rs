@@ -1,11 +1,11 @@
 //! The replicated authentication state: users, roles, permissions and the enabled flag.
 //!
-//! `needs.rs` lists the permissions that a request requires, `judge.rs` checks them, `permission.rs` merges key ranges
-//! and `form.rs` holds the encodings. This module sees only password hashes; the server issues and verifies tokens.
+//! `needs.rs` lists the permissions that a request requires, `authorize.rs` checks them, `permission.rs` merges key ranges
+//! and `encoding.rs` holds the encodings. This module sees only password hashes; the server issues and verifies tokens.
 
+mod authorize;
 mod change;
-mod form;
-mod judge;
+mod encoding;
 mod needs;
 mod permission;
 #[cfg(test)]
@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+pub use authorize::Actor;
 pub use change::AuthChange;
-pub use judge::Actor;
 pub use needs::{Access, Need};
 pub use permission::{Permission, PermissionKind};
 

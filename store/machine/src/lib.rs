@@ -125,7 +125,7 @@ impl Machine {
     /// `Compacted` or `FutureRevision` for a revision that cannot be read, `Corrupt` while that
     /// alarm is raised.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeReply, Refusal> {
-        self.check_sound()?;
+        self.check_not_corrupt()?;
         self.keyspace.range(request)
     }
 
@@ -134,7 +134,7 @@ impl Machine {
     /// # Errors
     /// As [`Machine::range`].
     pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnReply, Refusal> {
-        self.check_sound()?;
+        self.check_not_corrupt()?;
         let chosen = txn::choose(request, &self.keyspace);
         txn::check(&chosen, &self.keyspace, &self.leases)?;
         let mut reply = txn::read(&chosen, &self.keyspace)?;

@@ -24,7 +24,7 @@ use crate::keymap::KeyMap;
 use crate::reply::{Event, EventKind, KeyValue};
 use crate::request::{KeyRange, RangeEnd};
 use crate::revision::{LeaseId, Revision};
-use account::Account;
+use account::SizeAccount;
 pub use audit::{AUDIT_SUMS, Audit, AuditStep, sum_bounds};
 use compact::Scrub;
 use history::History;
@@ -42,7 +42,7 @@ pub(crate) struct Keyspace {
     compacted: i64,
     index: KeyMap<Versions>,
     history: History,
-    account: Account,
+    account: SizeAccount,
     /// `None` when nothing is left to scrub.
     scrub: Option<Scrub>,
 }
@@ -55,7 +55,7 @@ impl Keyspace {
             compacted: -1,
             index: KeyMap::new(),
             history: History::new(),
-            account: Account::default(),
+            account: SizeAccount::default(),
             scrub: None,
         }
     }

@@ -14,15 +14,15 @@ use crate::request::{Compare, CompareTarget, PutRequest, RangeEnd, Relation, Txn
 use crate::revision::Revision;
 
 /// The selected branch of a transaction and of each transaction nested in it.
-pub(crate) struct Chosen<'a> {
+pub(crate) struct ChosenBranch<'a> {
     succeeded: bool,
     pub(crate) ops: &'a [TxnOp],
     /// One for each nested transaction of `ops`, in their order.
-    nested: Vec<Chosen<'a>>,
+    nested: Vec<ChosenBranch<'a>>,
 }
 
 /// Evaluates every compare on the path, before anything is written.
-pub(crate) fn choose<'a>(txn: &'a TxnRequest, keyspace: &Keyspace) -> Chosen<'a> {
+pub(crate) fn choose<'a>(txn: &'a TxnRequest, keyspace: &Keyspace) -> ChosenBranch<'a> {
     let succeeded = txn.compare.iter().all(|compare| holds(compare, keyspace));
     let ops = if succeeded {
         &txn.success
@@ -36,7 +36,7 @@ pub(crate) fn choose<'a>(txn: &'a TxnRequest, keyspace: &Keyspace) -> Chosen<'a>
             _ => None,
         })
         .collect();
-    Chosen {
+    ChosenBranch {
         succeeded,
         ops,
         nested,
@@ -86,7 +86,7 @@ fn holds_for(compare: &Compare, kv: Option<&KeyValue>) -> bool {
 /// Returns the first error that the chosen operations would cause. Reads at an explicit revision are validated against
 /// the initial state, because execution must not fail halfway (etcd issues 18667, 21432).
 pub(crate) fn check(
-    chosen: &Chosen<'_>,
+    chosen: &ChosenBranch<'_>,
     keyspace: &Keyspace,
     leases: &Leases,
 ) -> Result<(), Refusal> {
@@ -100,7 +100,7 @@ pub(crate) fn check(
 }
 
 /// Validates the reads. Runs after the writes are validated, because etcd reports the write's error if both fail.
-fn ranges(chosen: &Chosen<'_>, keyspace: &Keyspace) -> Result<(), Refusal> {
+fn ranges(chosen: &ChosenBranch<'_>, keyspace: &Keyspace) -> Result<(), Refusal> {
     let mut nested = chosen.nested.iter();
     for op in chosen.ops {
         match op {
@@ -122,7 +122,7 @@ struct Check<'a> {
 }
 
 impl<'a> Check<'a> {
-    fn puts(&mut self, chosen: &Chosen<'a>) -> Result<(), Refusal> {
+    fn puts(&mut self, chosen: &ChosenBranch<'a>) -> Result<(), Refusal> {
         let mut nested = chosen.nested.iter();
         for op in chosen.ops {
             match op {
@@ -165,7 +165,7 @@ impl<'a> Check<'a> {
 }
 
 /// Runs a checked transaction. The revisions in the reply are left to [`stamp`].
-pub(crate) fn run(chosen: &Chosen<'_>, writes: &mut Writes<'_>) -> Result<TxnReply, Refusal> {
+pub(crate) fn run(chosen: &ChosenBranch<'_>, writes: &mut Writes<'_>) -> Result<TxnReply, Refusal> {
     let mut nested = chosen.nested.iter();
     let mut replies = Vec::with_capacity(chosen.ops.len());
     for op in chosen.ops {
@@ -187,7 +187,7 @@ pub(crate) fn run(chosen: &Chosen<'_>, writes: &mut Writes<'_>) -> Result<TxnRep
 }
 
 /// Runs a transaction that writes nothing.
-pub(crate) fn read(chosen: &Chosen<'_>, keyspace: &Keyspace) -> Result<TxnReply, Refusal> {
+pub(crate) fn read(chosen: &ChosenBranch<'_>, keyspace: &Keyspace) -> Result<TxnReply, Refusal> {
     let mut nested = chosen.nested.iter();
     let mut replies = Vec::with_capacity(chosen.ops.len());
     for op in chosen.ops {

@@ -14,12 +14,12 @@ use crate::request::{RangeRequest, TxnOp, TxnRequest};
 pub const PAIR_BYTES: u64 = 256;
 
 /// Sums the sizes of pairs until the total reaches `enough`.
-pub(crate) struct Scale {
+pub(crate) struct SizeCounter {
     bytes: u64,
     enough: u64,
 }
 
-impl Scale {
+impl SizeCounter {
     pub(crate) fn add(&mut self, kv: &KeyValue) -> ControlFlow<()> {
         self.bytes = self.bytes.saturating_add(kv.weight());
         if self.bytes < self.enough {
@@ -54,33 +54,33 @@ impl Machine {
 
 fn weigh(keyspace: &Keyspace, txn: &TxnRequest, enough: u64) -> u64 {
     let branch = |ops: &[TxnOp]| {
-        let mut scale = Scale { bytes: 0, enough };
+        let mut counter = SizeCounter { bytes: 0, enough };
         for op in ops {
-            if scale.is_enough() {
+            if counter.is_enough() {
                 break;
             }
-            weigh_op(keyspace, op, &mut scale);
+            weigh_op(keyspace, op, &mut counter);
         }
-        scale.bytes
+        counter.bytes
     };
     branch(&txn.success).max(branch(&txn.failure))
 }
 
-fn weigh_op(keyspace: &Keyspace, op: &TxnOp, scale: &mut Scale) {
+fn weigh_op(keyspace: &Keyspace, op: &TxnOp, counter: &mut SizeCounter) {
     match op {
-        TxnOp::Range(range) => keyspace.weigh(range, scale),
+        TxnOp::Range(range) => keyspace.weigh(range, counter),
         TxnOp::Put(put) if put.prev_kv => {
             if let Some(kv) = keyspace.get(&put.key) {
-                let _ = scale.add(&kv);
+                let _ = counter.add(&kv);
             }
         }
         TxnOp::Delete(delete) if delete.prev_kv => {
-            keyspace.weigh(&RangeRequest::latest(delete.keys.clone()), scale);
+            keyspace.weigh(&RangeRequest::latest(delete.keys.clone()), counter);
         }
         TxnOp::Put(_) | TxnOp::Delete(_) => {}
         TxnOp::Txn(nested) => {
-            let left = scale.enough.saturating_sub(scale.bytes);
-            scale.bytes = scale.bytes.saturating_add(weigh(keyspace, nested, left));
+            let left = counter.enough.saturating_sub(counter.bytes);
+            counter.bytes = counter.bytes.saturating_add(weigh(keyspace, nested, left));
         }
     }
 }

@@ -64,10 +64,10 @@ const QUICK_ROUNDS: u32 = 20;
 
 /// Number of query rounds after a restart with data. The member then stops waiting for peers that are down or run an
 /// older version.
-const RETURN_ROUNDS: u32 = 10;
+const RESTART_ROUNDS: u32 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum AdmissionStage {
     /// An initial member with an empty disk.
     Empty,
     /// The readiness record is being written.
@@ -81,25 +81,25 @@ enum Stage {
 
 /// The contents of the disk at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum DiskContents {
     /// Empty, and this is an initial member.
-    Nothing,
+    Empty,
     /// Only the readiness record.
     Ready,
     /// Empty, and this member was added to a running cluster.
-    NothingJoining,
+    EmptyJoining,
     /// A log, a snapshot or a vote.
     Data,
 }
 
-impl Found {
+impl DiskContents {
     /// `begun` is true if the disk holds a log or a snapshot.
     pub(crate) const fn of(begun: bool, joining: bool, vote: Vote) -> Self {
         match (begun || joining && vote.term > 0, joining) {
             (true, _) => Self::Data,
-            (false, true) => Self::NothingJoining,
+            (false, true) => Self::EmptyJoining,
             (false, false) if vote.term > 0 => Self::Ready,
-            (false, false) => Self::Nothing,
+            (false, false) => Self::Empty,
         }
     }
 }
@@ -121,24 +121,24 @@ enum Decision {
 /// This member's admission stage and the peers' responses since it started.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    stage: Stage,
+    stage: AdmissionStage,
     others: BTreeMap<u64, Option<Standing>>,
     /// While joining: the applied index at which `others` was determined.
     others_of: u64,
     /// The last log index of each term this member has been in, starting with the term on disk. Bounds the promises
     /// that it can account for. Updated only while queries are running.
-    passed: BTreeMap<u64, u64>,
+    last_index_by_term: BTreeMap<u64, u64>,
     /// Time of the next query round; `NEVER` once all required responses have arrived.
     ask_at: Moment,
     rounds: u32,
     /// The missing members named in the last log line.
-    said: Vec<u64>,
+    logged_missing: Vec<u64>,
 }
 
 impl Admission {
     /// `disk` holds the term and last index found on disk.
     pub(crate) fn new(
-        found: Found,
+        found: DiskContents,
         disk: Promise,
         others: impl Iterator<Item = u64>,
         now: Moment,
@@ -146,20 +146,20 @@ impl Admission {
         let others: BTreeMap<u64, Option<Standing>> = others.map(|id| (id, None)).collect();
         let stage = match found {
             // There is no peer to check against.
-            _ if others.is_empty() => Stage::TakesPart,
-            Found::Nothing => Stage::Empty,
-            Found::Ready => Stage::Ready,
-            Found::NothingJoining => Stage::Joining,
-            Found::Data => Stage::TakesPart,
+            _ if others.is_empty() => AdmissionStage::TakesPart,
+            DiskContents::Empty => AdmissionStage::Empty,
+            DiskContents::Ready => AdmissionStage::Ready,
+            DiskContents::EmptyJoining => AdmissionStage::Joining,
+            DiskContents::Data => AdmissionStage::TakesPart,
         };
         // Every new log starts with the same term and entry, so they account for no promise.
         let disk = match found {
-            Found::Nothing | Found::NothingJoining => Promise::default(),
-            Found::Ready | Found::Data => disk,
+            DiskContents::Empty | DiskContents::EmptyJoining => Promise::default(),
+            DiskContents::Ready | DiskContents::Data => disk,
         };
         Self {
             stage,
-            passed: BTreeMap::from([(disk.term, disk.index)]),
+            last_index_by_term: BTreeMap::from([(disk.term, disk.index)]),
             ask_at: if others.is_empty() {
                 Moment::NEVER
             } else {
@@ -168,29 +168,33 @@ impl Admission {
             others,
             others_of: 0,
             rounds: 0,
-            said: Vec::new(),
+            logged_missing: Vec::new(),
         }
     }
 
-    fn takes_part(&self) -> bool {
-        self.stage == Stage::TakesPart
+    fn participates(&self) -> bool {
+        self.stage == AdmissionStage::TakesPart
     }
 
     /// The state reported to peers.
     const fn standing(&self) -> Standing {
         match self.stage {
-            Stage::Empty | Stage::Recording | Stage::Joining => Standing::Empty,
-            Stage::Ready => Standing::Ready,
-            Stage::TakesPart => Standing::TakesPart,
+            AdmissionStage::Empty | AdmissionStage::Recording | AdmissionStage::Joining => {
+                Standing::Empty
+            }
+            AdmissionStage::Ready => Standing::Ready,
+            AdmissionStage::TakesPart => Standing::TakesPart,
         }
     }
 
     /// Returns the peers that have not responded or have not reached the required state.
     fn missing(&self) -> impl Iterator<Item = u64> {
         let enough = |standing: Option<Standing>| match self.stage {
-            Stage::Ready => standing.is_some_and(|standing| standing != Standing::Empty),
-            Stage::Joining => standing == Some(Standing::TakesPart),
-            Stage::Empty | Stage::Recording | Stage::TakesPart => standing.is_some(),
+            AdmissionStage::Ready => standing.is_some_and(|standing| standing != Standing::Empty),
+            AdmissionStage::Joining => standing == Some(Standing::TakesPart),
+            AdmissionStage::Empty | AdmissionStage::Recording | AdmissionStage::TakesPart => {
+                standing.is_some()
+            }
         };
         let missing = self.others.iter().filter(move |(_, it)| !enough(**it));
         missing.map(|(id, _)| *id)
@@ -198,26 +202,26 @@ impl Admission {
 
     /// Returns the term and last index that were on disk at startup.
     fn disk(&self) -> Promise {
-        let first = self.passed.first_key_value();
+        let first = self.last_index_by_term.first_key_value();
         first.map_or_else(Promise::default, |(&term, &index)| Promise { term, index })
     }
 
     /// Whether `promise` is covered by the disk's contents or was made since startup.
-    fn remembers(&self, promise: Promise) -> bool {
-        let last = self.passed.get(&promise.term);
+    fn accounts_for(&self, promise: Promise) -> bool {
+        let last = self.last_index_by_term.get(&promise.term);
         promise.term < self.disk().term || last.is_some_and(|last| promise.index <= *last)
     }
 
     /// Records that the log reached index `last` in `term`.
     pub(crate) fn pass(&mut self, term: u64, last: u64) {
-        if self.takes_part() && self.ask_at != Moment::NEVER {
-            let known = self.passed.entry(term).or_insert(last);
+        if self.participates() && self.ask_at != Moment::NEVER {
+            let known = self.last_index_by_term.entry(term).or_insert(last);
             *known = last.max(*known);
         }
     }
 
     /// Handles a peer's response: its state and the latest promise it holds from this member.
-    fn told(&mut self, from: u64, standing: Standing, promise: Promise) -> Decision {
+    fn handle_response(&mut self, from: u64, standing: Standing, promise: Promise) -> Decision {
         if self.ask_at == Moment::NEVER {
             return Decision::Wait;
         }
@@ -225,20 +229,20 @@ impl Admission {
             Some(known) => *known = Some(standing),
             // The sender is not in the startup member list or is not known to have served. Its response can still prove
             // data loss.
-            None if matches!(self.stage, Stage::Empty | Stage::Joining) => {}
+            None if matches!(self.stage, AdmissionStage::Empty | AdmissionStage::Joining) => {}
             None => return Decision::Wait,
         }
         match self.stage {
-            Stage::TakesPart if !self.remembers(promise) => Decision::Older(promise),
-            Stage::Empty if standing == Standing::TakesPart => Decision::Lost,
-            _ if !self.remembers(promise) => Decision::Lost,
+            AdmissionStage::TakesPart if !self.accounts_for(promise) => Decision::Older(promise),
+            AdmissionStage::Empty if standing == Standing::TakesPart => Decision::Lost,
+            _ if !self.accounts_for(promise) => Decision::Lost,
             _ => self.decide(),
         }
     }
 
     /// Updates the peers to query from a newer member list: those that had served as of index `applied`.
-    fn told_others(&mut self, applied: u64, started: &[u64]) {
-        if self.stage == Stage::Joining && applied > self.others_of {
+    fn update_peers(&mut self, applied: u64, started: &[u64]) {
+        if self.stage == AdmissionStage::Joining && applied > self.others_of {
             self.others_of = applied;
             let known = std::mem::take(&mut self.others);
             let answer = |id: &u64| (*id, known.get(id).copied().flatten());
@@ -248,8 +252,8 @@ impl Admission {
 
     /// Called when the readiness record is durable.
     fn recorded(&mut self, now: Moment) -> Decision {
-        if self.stage == Stage::Recording {
-            self.stage = Stage::Ready;
+        if self.stage == AdmissionStage::Recording {
+            self.stage = AdmissionStage::Ready;
             (self.ask_at, self.rounds) = (now, 0);
         }
         self.decide()
@@ -261,13 +265,17 @@ impl Admission {
             .filter(|it| **it == Some(Standing::TakesPart))
             .count();
         match self.stage {
-            Stage::Empty if self.missing().next().is_none() => {
-                self.stage = Stage::Recording;
+            AdmissionStage::Empty if self.missing().next().is_none() => {
+                self.stage = AdmissionStage::Recording;
                 Decision::Record
             }
-            Stage::Ready if taking_part > 0 || self.missing().next().is_none() => self.admit(),
+            AdmissionStage::Ready if taking_part > 0 || self.missing().next().is_none() => {
+                self.admit()
+            }
             // If no peer is known to have served, no peer can have relied on this member.
-            Stage::Joining if taking_part * 2 > self.others.len() || self.others.is_empty() => {
+            AdmissionStage::Joining
+                if taking_part * 2 > self.others.len() || self.others.is_empty() =>
+            {
                 self.admit()
             }
             _ => Decision::Wait,
@@ -275,7 +283,7 @@ impl Admission {
     }
 
     fn admit(&mut self) -> Decision {
-        self.stage = Stage::TakesPart;
+        self.stage = AdmissionStage::TakesPart;
         // The disk is new, so no further queries are needed.
         self.ask_at = Moment::NEVER;
         Decision::Admit
@@ -288,10 +296,10 @@ impl Admission {
         }
         self.rounds += 1;
         let missing: Vec<u64> = self.missing().collect();
-        let over = self.takes_part() && (missing.is_empty() || self.rounds > RETURN_ROUNDS);
+        let over = self.participates() && (missing.is_empty() || self.rounds > RESTART_ROUNDS);
         self.ask_at = if over {
             Moment::NEVER
-        } else if self.rounds < QUICK_ROUNDS && !self.takes_part() {
+        } else if self.rounds < QUICK_ROUNDS && !self.participates() {
             now.plus_ms(heartbeat_ms)
         } else {
             now.plus_ms(election_ms / 2)
@@ -302,8 +310,8 @@ impl Admission {
 
 impl Member {
     /// Whether this member has been admitted to vote and acknowledge entries.
-    pub(crate) fn takes_part(&self) -> bool {
-        self.admission.takes_part()
+    pub(crate) fn participates(&self) -> bool {
+        self.admission.participates()
     }
 
     /// The next deadline of [`Member::ask_for_admission`].
@@ -319,9 +327,11 @@ impl Member {
         if missing.is_empty() {
             return;
         }
-        if !admission.takes_part() && admission.rounds >= QUICK_ROUNDS && admission.said != missing
+        if !admission.participates()
+            && admission.rounds >= QUICK_ROUNDS
+            && admission.logged_missing != missing
         {
-            admission.said.clone_from(&missing);
+            admission.logged_missing.clone_from(&missing);
             let members = missing.clone();
             out.notices.push(Notice::Awaits { members });
         }
@@ -332,7 +342,7 @@ impl Member {
         }));
     }
 
-    pub(crate) fn admission_said(
+    pub(crate) fn handle_admission_message(
         &mut self,
         from: u64,
         message: AdmissionMessage,
@@ -357,9 +367,9 @@ impl Member {
                 started,
             } if life == self.forwarding.life() => {
                 if standing == Standing::TakesPart && !started.contains(&self.config.id) {
-                    self.admission.told_others(applied, &started);
+                    self.admission.update_peers(applied, &started);
                 }
-                self.told_standing(from, standing, promise, out);
+                self.handle_peer_state(from, standing, promise, out);
             }
             // A response to an earlier incarnation may be stale.
             AdmissionMessage::Tell { .. } => {}
@@ -367,7 +377,7 @@ impl Member {
     }
 
     /// Handles a raft message received before admission. It may show that the sender participates.
-    pub(crate) fn heard_from_participant(
+    pub(crate) fn handle_raft_before_admission(
         &mut self,
         from: u64,
         message: &Message,
@@ -381,19 +391,19 @@ impl Member {
                 | MessageType::MsgRequestPreVote
         );
         // A joining member must learn its past promises, and a raft message does not carry them.
-        if speaks && self.admission.stage != Stage::Joining {
-            self.told_standing(from, Standing::TakesPart, Promise::default(), out);
+        if speaks && self.admission.stage != AdmissionStage::Joining {
+            self.handle_peer_state(from, Standing::TakesPart, Promise::default(), out);
         }
     }
 
-    fn told_standing(
+    fn handle_peer_state(
         &mut self,
         from: u64,
         standing: Standing,
         promise: Promise,
         out: &mut Effects,
     ) {
-        let decision = self.admission.told(from, standing, promise);
+        let decision = self.admission.handle_response(from, standing, promise);
         self.follow(from, decision, out);
     }
 
@@ -429,7 +439,7 @@ impl Member {
     }
 
     /// Records the current term and last index, so that promises made since startup are not mistaken for lost ones.
-    pub(crate) fn note_passed(&mut self) {
+    pub(crate) fn record_log_position(&mut self) {
         let raft = &self.node.raft;
         self.admission.pass(raft.term, raft.raft_log.last_index());
     }
@@ -451,14 +461,14 @@ impl Member {
 
     /// Returns the latest known promise of member `id`.
     fn promised_by(&self, id: u64) -> Promise {
-        let said = self.promises.get(&id).copied().unwrap_or_default();
+        let received = self.promises.get(&id).copied().unwrap_or_default();
         // A member that has served had a log, so it held at least entry 1 of term 1.
-        let started = self.takes_part() && started(&self.machine.members()).contains(&id);
+        let started = self.participates() && started(&self.machine.members()).contains(&id);
         let least = Promise {
             term: u64::from(started),
             index: u64::from(started),
         };
-        said.max(least)
+        received.max(least)
     }
 }
 

@@ -11,10 +11,10 @@ use crate::answer::{Body, Failure};
 use crate::effects::{Effects, Fatal};
 use crate::member::Member;
 use crate::moment::Moment;
-use crate::proposals::{self, Arrived};
+use crate::proposals::{self, LocalProposal};
 
 /// The parts of a command that are still needed after the state machine has consumed it.
-enum Aftermath {
+enum FollowUp {
     None,
     Revoked {
         id: LeaseId,
@@ -47,7 +47,7 @@ impl Member {
         if entry.term > self.applied_term {
             self.applied_term = entry.term;
             self.proposals.renew(entry.term);
-            self.refuse_without_room(out);
+            self.refuse_queued_if_disk_full(out);
             self.more |= self.proposals.has_queued();
         }
         if entry.get_entry_type() != EntryType::EntryNormal {
@@ -60,7 +60,7 @@ impl Member {
         }
         let term = entry.term;
         let (token, command) = match self.proposals.arrive(entry.index, term) {
-            Some(Arrived { token, command }) => (token, command),
+            Some(LocalProposal { token, command }) => (token, command),
             None => match proposals::decode(entry.data) {
                 Ok((origin, command)) => (self.returned(origin), command),
                 Err(error) => {
@@ -84,14 +84,14 @@ impl Member {
             }
             return;
         }
-        let aftermath = aftermath(&command);
+        let follow_up = follow_up(&command);
         let applied = self.machine.apply(index, command);
         self.counts.work.applied(&applied);
         if !applied.events.is_empty() {
             self.hub.publish(applied.revision, applied.events);
             self.watch_dirty = true;
         }
-        self.conclude(now, aftermath, &applied.reply, out);
+        self.conclude(now, follow_up, &applied.reply, out);
         if let Some(token) = token {
             let outcome = applied.reply.map(Body::Applied).map_err(Failure::Refused);
             self.reply(token, outcome, out);
@@ -108,7 +108,7 @@ impl Member {
     fn conclude(
         &mut self,
         now: Moment,
-        aftermath: Aftermath,
+        follow_up: FollowUp,
         reply: &Result<Reply, Refusal>,
         out: &mut Effects,
     ) {
@@ -126,30 +126,30 @@ impl Member {
             Err(Refusal::NoSpace) => self.space.note_refusal(&self.machine),
             _ => {}
         }
-        match aftermath {
-            Aftermath::None => {}
-            Aftermath::Compacted => {
+        match follow_up {
+            FollowUp::None => {}
+            FollowUp::Compacted => {
                 self.scrubbing |= reply.is_ok();
                 // Watchers behind the compacted revision must be notified.
                 self.watch_dirty = true;
             }
-            Aftermath::Revoked { id, expired } => {
+            FollowUp::Revoked { id, expired } => {
                 self.counts.leases_expired += u64::from(expired && reply.is_ok());
                 // The lease survives if the revoke was refused for a stale term or a CORRUPT alarm. After "lease not
                 // found" it is gone.
                 if self.machine.lease(id).is_some() {
                     self.expiry.refused(now, id);
                 } else {
-                    for asker in self.expiry.revoked(id) {
-                        self.answer(asker, Ok(Body::KeepAlive(0)), out);
+                    for requester in self.expiry.revoked(id) {
+                        self.answer(requester, Ok(Body::KeepAlive(0)), out);
                     }
                 }
             }
-            Aftermath::Checkpointed(remaining) => {
+            FollowUp::Checkpointed(remaining) => {
                 for (id, seconds) in remaining {
-                    let (askers, ttl) = self.expiry.checkpointed(now, id, seconds);
-                    for asker in askers {
-                        self.answer(asker, Ok(Body::KeepAlive(ttl)), out);
+                    let (requesters, ttl) = self.expiry.checkpointed(now, id, seconds);
+                    for requester in requesters {
+                        self.answer(requester, Ok(Body::KeepAlive(ttl)), out);
                     }
                 }
             }
@@ -167,14 +167,14 @@ pub(crate) fn clock_term(command: &Command) -> Option<u64> {
     }
 }
 
-fn aftermath(command: &Command) -> Aftermath {
+fn follow_up(command: &Command) -> FollowUp {
     match command.bare() {
-        Command::LeaseRevoke { id, term } => Aftermath::Revoked {
+        Command::LeaseRevoke { id, term } => FollowUp::Revoked {
             id: *id,
             expired: *term != 0,
         },
-        Command::LeaseCheckpoint { remaining, .. } => Aftermath::Checkpointed(remaining.clone()),
-        Command::Compact { .. } => Aftermath::Compacted,
-        _ => Aftermath::None,
+        Command::LeaseCheckpoint { remaining, .. } => FollowUp::Checkpointed(remaining.clone()),
+        Command::Compact { .. } => FollowUp::Compacted,
+        _ => FollowUp::None,
     }
 }

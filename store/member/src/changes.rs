@@ -16,10 +16,10 @@ use crate::effects::{Effects, Envelope, Fatal, Notice};
 use crate::election::leads_alone;
 use crate::log;
 use crate::member::Member;
-use crate::membership::View;
+use crate::membership::ClusterView;
 use crate::moment::Moment;
 use crate::peer::{Declined, PeerMessage};
-use crate::proposals::{self, Arrived, Queued};
+use crate::proposals::{self, LocalProposal, Queued};
 
 /// Returns raft's configuration change for `change`, or `None` if voters and learners stay the same.
 fn conf_change(change: &MemberChange) -> Option<(ConfChangeType, u64)> {
@@ -96,7 +96,10 @@ impl Member {
         let Some((kind, id)) = conf_change(change) else {
             return;
         };
-        if kind == ConfChangeType::RemoveNode && id == self.config.id && self.steps_aside(now) {
+        if kind == ConfChangeType::RemoveNode
+            && id == self.config.id
+            && self.transfer_before_removal(now)
+        {
             // The next leader will propose the removal.
             self.proposals.put_back_change(queued);
             return;
@@ -119,7 +122,7 @@ impl Member {
     }
 
     /// Collects the inputs of the membership checks.
-    fn view(&self, now: Moment, change: &MemberChange) -> View {
+    fn view(&self, now: Moment, change: &MemberChange) -> ClusterView {
         let raft = &self.node.raft;
         let heard = self.heard.iter();
         let lately = heard.filter(|(_, at)| now.ms_since(**at) < self.config.election_ms);
@@ -127,7 +130,7 @@ impl Member {
             MemberChange::Promote { id } => raft.prs().get(*id).map_or(0, |p| p.matched),
             _ => 0,
         };
-        View {
+        ClusterView {
             members: self.machine.members(),
             heard: lately.map(|(id, _)| *id).chain([self.config.id]).collect(),
             last: raft.raft_log.last_index(),
@@ -165,7 +168,7 @@ impl Member {
             return;
         }
         let (token, command) = match self.proposals.arrive(entry.index, entry.term) {
-            Some(Arrived { token, command }) => (token, command),
+            Some(LocalProposal { token, command }) => (token, command),
             None => match proposals::decode(conf.context.clone()) {
                 Ok((origin, command)) => (self.returned(origin), command),
                 Err(error) => return self.unreadable(entry, error.to_string(), out),

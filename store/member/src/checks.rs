@@ -19,7 +19,7 @@ use store_machine::{Audit, AuditStep};
 use crate::answer::Failure;
 use crate::effects::{Effects, Envelope, Notice};
 use crate::input::Read;
-use crate::limits::{AUDIT_BYTES_PER_TURN, AUDIT_RECORDS_PER_TURN, CHECK_PATIENCE_MS};
+use crate::limits::{AUDIT_BYTES_PER_TURN, AUDIT_RECORDS_PER_TURN, CHECK_CONTENTS_TIMEOUT_MS};
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::PeerMessage;
@@ -35,7 +35,7 @@ pub(crate) struct Checks {
     /// When to ask the leader for a round; `None` if that is no longer needed.
     ask_at: Option<Moment>,
     /// Clients are refused until this time, or until the initial check passes.
-    unproven_until: Option<Moment>,
+    unchecked_until: Option<Moment>,
     /// Whether a CORRUPT alarm names this member; `None` until first evaluated.
     corrupt: Option<bool>,
     /// Leader only: the round in progress.
@@ -49,7 +49,7 @@ pub(crate) struct Checks {
     /// A contents mismatch that the next round narrows down.
     narrow: Option<Narrow>,
     /// Outstanding requests for checksum marks.
-    inquiries: Vec<Inquiry>,
+    marks_requests: Vec<MarksRequest>,
 }
 
 /// A report whose contents are being hashed.
@@ -79,12 +79,12 @@ struct Round {
 struct Narrow {
     member: u64,
     other: u64,
-    span: (Revision, Revision),
+    revisions: (Revision, Revision),
 }
 
 /// A request to member `from` for its checksum marks, to find where `member` diverged.
 #[derive(Debug)]
-struct Inquiry {
+struct MarksRequest {
     round: u64,
     from: u64,
     member: u64,
@@ -96,7 +96,7 @@ impl Checks {
     pub(crate) fn new(now: Moment, contents_ms: u64, at_start: bool) -> Self {
         Self {
             ask_at: Some(now),
-            unproven_until: at_start.then(|| now.plus_ms(CHECK_PATIENCE_MS)),
+            unchecked_until: at_start.then(|| now.plus_ms(CHECK_CONTENTS_TIMEOUT_MS)),
             next_contents: now.plus_ms(contents_ms),
             ..Self::default()
         }
@@ -107,8 +107,8 @@ impl Checks {
     }
 
     /// Whether this member refuses clients because it is corrupt or not yet checked.
-    pub(crate) fn apart(&self) -> bool {
-        self.is_corrupt() || self.unproven_until.is_some()
+    pub(crate) fn refuses_clients(&self) -> bool {
+        self.is_corrupt() || self.unchecked_until.is_some()
     }
 
     /// Drops the leader-only state.
@@ -125,7 +125,7 @@ impl Checks {
             return Moment::default();
         }
         let or_never = |at, period_ms| if period_ms > 0 { at } else { Moment::NEVER };
-        let due = if self.unproven_until.is_some() {
+        let due = if self.unchecked_until.is_some() {
             Moment::default()
         } else {
             or_never(self.next, check_ms).min(or_never(self.next_contents, contents_ms))
@@ -141,11 +141,11 @@ impl Member {
             return Some(Failure::Refused(Refusal::Corrupt));
         }
         // An unchecked member appears unavailable.
-        self.checks.unproven_until.map(|_| Failure::NoLeader)
+        self.checks.unchecked_until.map(|_| Failure::NoLeader)
     }
 
     /// Whether an operator needs `command` for diagnosis or repair. Even a corrupt member accepts these.
-    pub(crate) fn is_of_repair(command: &Command) -> bool {
+    pub(crate) fn is_repair_command(command: &Command) -> bool {
         matches!(
             command.bare(),
             Command::AlarmRaise { .. } | Command::AlarmClear { .. } | Command::Members(_)
@@ -153,7 +153,7 @@ impl Member {
     }
 
     /// Whether `read` returns local key data, which a corrupt member must not serve. Lease reads go to the leader.
-    pub(crate) fn is_of_state(read: &Read) -> bool {
+    pub(crate) fn reads_keys(read: &Read) -> bool {
         matches!(
             read.bare(),
             Read::Range(_) | Read::Txn(_) | Read::Weigh { .. }
@@ -178,24 +178,24 @@ impl Member {
     /// The next deadline of [`Member::check_members`].
     pub(crate) fn next_check(&self) -> Moment {
         let checks = &self.checks;
-        let patience = checks.unproven_until.unwrap_or(Moment::NEVER);
+        let deadline = checks.unchecked_until.unwrap_or(Moment::NEVER);
         let traced = checks
-            .inquiries
+            .marks_requests
             .iter()
-            .map(|inquiry| inquiry.deadline)
+            .map(|request| request.deadline)
             .min();
-        let patience = patience.min(traced.unwrap_or(Moment::NEVER));
+        let deadline = deadline.min(traced.unwrap_or(Moment::NEVER));
         if self.others().next().is_none() {
-            return patience;
+            return deadline;
         }
         if !self.leads() {
             let asks = checks.ask_at.filter(|_| self.role_known());
-            return patience.min(asks.unwrap_or(Moment::NEVER));
+            return deadline.min(asks.unwrap_or(Moment::NEVER));
         }
         if !self.expiry.is_active() {
-            return patience;
+            return deadline;
         }
-        patience.min(match &checks.round {
+        deadline.min(match &checks.round {
             Some(round) => round.deadline.min(round.again),
             None => checks.due(self.config.check_ms, self.config.check_contents_ms),
         })
@@ -218,13 +218,13 @@ impl Member {
         if leader == raft::INVALID_ID || self.checks.ask_at.is_none_or(|at| now < at) {
             return;
         }
-        let contents = self.checks.unproven_until.is_some();
+        let contents = self.checks.unchecked_until.is_some();
         // Retry only if serving depends on the check. Otherwise the next periodic round is enough.
         self.checks.ask_at = contents.then(|| now.plus_ms(self.config.election_ms));
         send(leader, CheckMessage::Wanted { contents }, out);
     }
 
-    pub(crate) fn check_said(
+    pub(crate) fn handle_check_message(
         &mut self,
         now: Moment,
         from: u64,
@@ -251,26 +251,29 @@ impl Member {
             CheckMessage::Marks { round, marks } => {
                 let origin = self.machine.trail().origin;
                 let own = self.machine.trail_marks();
-                let answered = |it: &mut Inquiry| it.round == round && it.from == from;
-                let answered: Vec<Inquiry> =
-                    self.checks.inquiries.extract_if(.., answered).collect();
-                for inquiry in answered {
+                let answered = |it: &mut MarksRequest| it.round == round && it.from == from;
+                let answered: Vec<MarksRequest> = self
+                    .checks
+                    .marks_requests
+                    .extract_if(.., answered)
+                    .collect();
+                for request in answered {
                     let difference = Difference {
-                        member: inquiry.member,
+                        member: request.member,
                         aspect: Aspect::Changes,
                         since: first_difference(origin, &own, &marks),
                     };
                     self.announce(difference, out);
                 }
             }
-            CheckMessage::Sound => self.serve_proven(out, Notice::ServesAgain),
+            CheckMessage::Sound => self.finish_initial_check(out, Notice::ServesAgain),
             CheckMessage::Differs(difference) => out.notices.push(Notice::Differs(difference)),
         }
     }
 
     /// Ends the wait for the initial check and starts serving.
-    fn serve_proven(&mut self, out: &mut Effects, notice: Notice) {
-        if self.checks.unproven_until.take().is_some() {
+    fn finish_initial_check(&mut self, out: &mut Effects, notice: Notice) {
+        if self.checks.unchecked_until.take().is_some() {
             self.checks.ask_at = None;
             out.notices.push(notice);
         }

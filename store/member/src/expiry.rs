@@ -8,9 +8,9 @@ use store_machine::LeaseRecord;
 use store_machine::command::Command;
 use store_machine::revision::LeaseId;
 
-use crate::forwarding::Asker;
+use crate::forwarding::Requester;
 use crate::limits::{
-    CHECKPOINT_AGE_MS, CHECKPOINT_LEASES_MAX, CHECKPOINT_PERIOD_MS, REVOKE_AGAIN_MS,
+    CHECKPOINT_AGE_MS, CHECKPOINT_LEASES_MAX, CHECKPOINT_PERIOD_MS, REVOKE_RETRY_MS,
     REVOKES_IN_FLIGHT_MAX,
 };
 use crate::member::Member;
@@ -18,7 +18,7 @@ use crate::moment::Moment;
 
 /// The leader's timing state for one lease.
 #[derive(Debug)]
-struct Life {
+struct LeaseTimer {
     ttl_seconds: i64,
     /// When the lease expires. Only a renewal moves it.
     ends: Moment,
@@ -30,7 +30,7 @@ struct Life {
     /// A checkpoint reset is in flight.
     resetting: bool,
     /// Keep-alives waiting for the revoke or the checkpoint reset.
-    waiting: Vec<Asker>,
+    waiting: Vec<Requester>,
 }
 
 /// The result of a keep-alive.
@@ -50,12 +50,12 @@ pub(crate) enum Renewal {
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
     active: bool,
-    leases: BTreeMap<LeaseId, Life>,
+    leases: BTreeMap<LeaseId, LeaseTimer>,
     schedule: BTreeSet<(Moment, LeaseId)>,
     revokes_in_flight: usize,
     next_checkpoint: Moment,
     /// Deadlines of deferred keep-alives, ascending. May include some that were already answered.
-    patience: VecDeque<(Moment, LeaseId, Asker)>,
+    timeouts: VecDeque<(Moment, LeaseId, Requester)>,
 }
 
 impl Expiry {
@@ -85,9 +85,9 @@ impl Expiry {
     }
 
     /// Stops tracking after leadership is lost. Calls `lost` for each waiting keep-alive.
-    pub(crate) fn stop(&mut self, mut lost: impl FnMut(Asker)) {
-        for life in self.leases.values() {
-            life.waiting.iter().copied().for_each(&mut lost);
+    pub(crate) fn stop(&mut self, mut lost: impl FnMut(Requester)) {
+        for timer in self.leases.values() {
+            timer.waiting.iter().copied().for_each(&mut lost);
         }
         *self = Self::default();
     }
@@ -104,7 +104,7 @@ impl Expiry {
     }
 
     fn insert(&mut self, id: LeaseId, ttl_seconds: i64, ends: Moment, checkpointed: Option<u64>) {
-        let life = Life {
+        let timer = LeaseTimer {
             ttl_seconds,
             ends,
             scheduled: Some(ends),
@@ -112,7 +112,7 @@ impl Expiry {
             resetting: false,
             waiting: Vec::new(),
         };
-        if let Some(old) = self.leases.insert(id, life)
+        if let Some(old) = self.leases.insert(id, timer)
             && let Some(at) = old.scheduled
         {
             self.schedule.remove(&(at, id));
@@ -121,26 +121,26 @@ impl Expiry {
     }
 
     /// Removes a revoked or expired lease and returns the keep-alives that were waiting on it.
-    pub(crate) fn revoked(&mut self, id: LeaseId) -> Vec<Asker> {
-        let Some(life) = self.leases.remove(&id) else {
+    pub(crate) fn revoked(&mut self, id: LeaseId) -> Vec<Requester> {
+        let Some(timer) = self.leases.remove(&id) else {
             return Vec::new();
         };
-        match life.scheduled {
+        match timer.scheduled {
             Some(at) => {
                 self.schedule.remove(&(at, id));
             }
             None => self.revokes_in_flight = self.revokes_in_flight.saturating_sub(1),
         }
-        life.waiting
+        timer.waiting
     }
 
     /// Schedules a retry after the revoke of an expired lease was refused. Does nothing for a client's revoke.
     pub(crate) fn refused(&mut self, now: Moment, id: LeaseId) {
-        if let Some(life) = self.leases.get_mut(&id)
-            && life.scheduled.is_none()
+        if let Some(timer) = self.leases.get_mut(&id)
+            && timer.scheduled.is_none()
         {
-            let again = life.ends.max(now.plus_ms(REVOKE_AGAIN_MS));
-            life.scheduled = Some(again);
+            let again = timer.ends.max(now.plus_ms(REVOKE_RETRY_MS));
+            timer.scheduled = Some(again);
             self.schedule.insert((again, id));
             self.revokes_in_flight = self.revokes_in_flight.saturating_sub(1);
         }
@@ -153,21 +153,21 @@ impl Expiry {
         now: Moment,
         id: LeaseId,
         remaining_seconds: i64,
-    ) -> (Vec<Asker>, i64) {
-        let Some(life) = self.leases.get_mut(&id) else {
+    ) -> (Vec<Requester>, i64) {
+        let Some(timer) = self.leases.get_mut(&id) else {
             return (Vec::new(), 0);
         };
-        life.checkpointed = recorded_ms(remaining_seconds);
-        if life.checkpointed.is_some() || !life.resetting {
+        timer.checkpointed = recorded_ms(remaining_seconds);
+        if timer.checkpointed.is_some() || !timer.resetting {
             return (Vec::new(), 0);
         }
-        life.resetting = false;
-        if life.scheduled.is_none() {
+        timer.resetting = false;
+        if timer.scheduled.is_none() {
             // The lease expired first. The revoke will answer the waiting keep-alives.
             return (Vec::new(), 0);
         }
-        life.ends = now.plus_ms(seconds_to_ms(life.ttl_seconds));
-        (std::mem::take(&mut life.waiting), life.ttl_seconds)
+        timer.ends = now.plus_ms(seconds_to_ms(timer.ttl_seconds));
+        (std::mem::take(&mut timer.waiting), timer.ttl_seconds)
     }
 
     /// Handles a keep-alive. `deadline` limits the wait for a response and must not decrease between calls.
@@ -175,51 +175,51 @@ impl Expiry {
         &mut self,
         now: Moment,
         id: LeaseId,
-        asker: Asker,
+        requester: Requester,
         deadline: Moment,
     ) -> Renewal {
-        let Some(life) = self.leases.get_mut(&id) else {
+        let Some(timer) = self.leases.get_mut(&id) else {
             return Renewal::Unknown;
         };
-        if life.scheduled.is_none() || life.ends <= now {
+        if timer.scheduled.is_none() || timer.ends <= now {
             // The lease has expired and its revoke is in flight or imminent, so it cannot be renewed.
-            life.waiting.push(asker);
-            self.patience.push_back((deadline, id, asker));
+            timer.waiting.push(requester);
+            self.timeouts.push_back((deadline, id, requester));
             return Renewal::Waits;
         }
-        if life.checkpointed.is_some() {
-            life.waiting.push(asker);
-            self.patience.push_back((deadline, id, asker));
-            if life.resetting {
+        if timer.checkpointed.is_some() {
+            timer.waiting.push(requester);
+            self.timeouts.push_back((deadline, id, requester));
+            if timer.resetting {
                 return Renewal::Waits;
             }
-            life.resetting = true;
+            timer.resetting = true;
             return Renewal::WaitsForReset;
         }
-        life.ends = now.plus_ms(seconds_to_ms(life.ttl_seconds));
-        Renewal::Renewed(life.ttl_seconds)
+        timer.ends = now.plus_ms(seconds_to_ms(timer.ttl_seconds));
+        Renewal::Renewed(timer.ttl_seconds)
     }
 
     /// Calls `late` for each deferred keep-alive that has timed out.
-    pub(crate) fn give_up(&mut self, now: Moment, mut late: impl FnMut(Asker)) {
-        while let Some(&(deadline, id, asker)) = self.patience.front() {
+    pub(crate) fn time_out(&mut self, now: Moment, mut late: impl FnMut(Requester)) {
+        while let Some(&(deadline, id, requester)) = self.timeouts.front() {
             if deadline > now {
                 break;
             }
-            self.patience.pop_front();
-            let waiting = self.leases.get_mut(&id).map(|life| &mut life.waiting);
+            self.timeouts.pop_front();
+            let waiting = self.leases.get_mut(&id).map(|timer| &mut timer.waiting);
             if let Some(waiting) = waiting
-                && let Some(place) = waiting.iter().position(|&waiting| waiting == asker)
+                && let Some(place) = waiting.iter().position(|&waiting| waiting == requester)
             {
                 waiting.swap_remove(place);
-                late(asker);
+                late(requester);
             }
         }
     }
 
     /// Returns `None` if this member does not track the lease.
     pub(crate) fn left_ms(&self, now: Moment, id: LeaseId) -> Option<u64> {
-        self.leases.get(&id).map(|life| life.ends.ms_since(now))
+        self.leases.get(&id).map(|timer| timer.ends.ms_since(now))
     }
 
     /// Calls `revoke` for each expired lease that is not yet being revoked, up to [`REVOKES_IN_FLIGHT_MAX`] in flight.
@@ -232,15 +232,15 @@ impl Expiry {
                 return;
             }
             self.schedule.pop_first();
-            let Some(life) = self.leases.get_mut(&id) else {
+            let Some(timer) = self.leases.get_mut(&id) else {
                 continue;
             };
-            if life.ends > now {
-                life.scheduled = Some(life.ends);
-                self.schedule.insert((life.ends, id));
+            if timer.ends > now {
+                timer.scheduled = Some(timer.ends);
+                self.schedule.insert((timer.ends, id));
                 continue;
             }
-            life.scheduled = None;
+            timer.scheduled = None;
             self.revokes_in_flight += 1;
             revoke(id);
         }
@@ -260,23 +260,23 @@ impl Expiry {
         }
         self.next_checkpoint = now.plus_ms(CHECKPOINT_PERIOD_MS);
         let mut remaining = Vec::new();
-        for (&id, life) in &mut self.leases {
-            let ttl_ms = seconds_to_ms(life.ttl_seconds);
-            let left_ms = life.ends.ms_since(now);
+        for (&id, timer) in &mut self.leases {
+            let ttl_ms = seconds_to_ms(timer.ttl_seconds);
+            let left_ms = timer.ends.ms_since(now);
             // The first checkpoint is at half the TTL, because clients renew at a third. Later ones follow each eighth,
             // so a lease gets at most five checkpoints, or one every five minutes.
-            let due = match life.checkpointed {
+            let due = match timer.checkpointed {
                 None => ttl_ms.saturating_sub(left_ms) >= (ttl_ms / 2).min(CHECKPOINT_AGE_MS),
                 Some(recorded_ms) => {
                     let step_ms = (ttl_ms / 8).clamp(CHECKPOINT_PERIOD_MS, CHECKPOINT_AGE_MS);
                     recorded_ms.saturating_sub(left_ms) >= step_ms
                 }
             };
-            if !due || life.scheduled.is_none() || life.resetting || left_ms == 0 {
+            if !due || timer.scheduled.is_none() || timer.resetting || left_ms == 0 {
                 continue;
             }
             // Set when proposed, not when applied: a renewal in between must reset the checkpoint too.
-            life.checkpointed = Some(left_ms);
+            timer.checkpointed = Some(left_ms);
             remaining.push((id, ms_to_seconds(left_ms)));
             if remaining.len() == CHECKPOINT_LEASES_MAX {
                 record(std::mem::take(&mut remaining));
@@ -288,8 +288,8 @@ impl Expiry {
     }
 
     /// Returns when the next deferred keep-alive times out.
-    pub(crate) fn next_given_up(&self) -> Moment {
-        self.patience.front().map_or(Moment::NEVER, |entry| entry.0)
+    pub(crate) fn next_timeout(&self) -> Moment {
+        self.timeouts.front().map_or(Moment::NEVER, |entry| entry.0)
     }
 
     /// Returns the time of the next possible expiry, checkpoint or keep-alive timeout.
@@ -302,11 +302,11 @@ impl Expiry {
         } else {
             Moment::NEVER
         };
-        let patience = self.next_given_up();
+        let timeouts = self.next_timeout();
         if self.leases.is_empty() {
-            return ends.min(patience);
+            return ends.min(timeouts);
         }
-        ends.min(patience).min(self.next_checkpoint)
+        ends.min(timeouts).min(self.next_checkpoint)
     }
 }
 

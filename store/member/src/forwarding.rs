@@ -17,7 +17,7 @@ use store_machine::error::Refusal;
 
 /// The originator of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum Requester {
     /// A client of this member.
     Client(Token),
     /// A client of another member, which forwarded the read.
@@ -30,7 +30,7 @@ pub(crate) enum Asker {
 
 /// A lease query waiting for the leader's response.
 #[derive(Debug)]
-struct Question {
+struct PendingQuery {
     token: Token,
     read: Read,
     deadline: Moment,
@@ -45,8 +45,8 @@ pub(crate) struct Forwarding {
     /// Messages forwarded so far.
     messages: u64,
     /// Keyed by query number. Deadlines ascend with the number.
-    questions: BTreeMap<u64, Question>,
-    next_question: u64,
+    queries: BTreeMap<u64, PendingQuery>,
+    next_query: u64,
     /// When to resend the pending queries.
     ask_again: Moment,
     /// Some query may not have been sent yet.
@@ -95,8 +95,8 @@ impl Forwarding {
         Self {
             life: Life(life),
             messages: 0,
-            questions: BTreeMap::new(),
-            next_question: 0,
+            queries: BTreeMap::new(),
+            next_query: 0,
             ask_again: Moment::NEVER,
             unasked: false,
             senders: BTreeMap::new(),
@@ -110,20 +110,20 @@ impl Forwarding {
 
     /// Queues a client's lease query for the leader.
     pub(crate) fn add(&mut self, token: Token, read: Read, deadline: Moment) {
-        let question = Question {
+        let query = PendingQuery {
             token,
             read,
             deadline,
             asked_under: None,
         };
-        self.questions.insert(self.next_question, question);
-        self.next_question += 1;
+        self.queries.insert(self.next_query, query);
+        self.next_query += 1;
         self.unasked = true;
     }
 
     /// Whether there is capacity for another query.
     pub(crate) fn admits(&self) -> bool {
-        self.questions.len() < READS_MAX
+        self.queries.len() < READS_MAX
     }
 
     /// Clears duplicate detection when this member's leadership ends.
@@ -146,8 +146,8 @@ impl Forwarding {
     }
 
     /// Calls `late` for each query that has timed out.
-    pub(crate) fn give_up(&mut self, now: Moment, mut late: impl FnMut(Token)) {
-        while let Some(first) = self.questions.first_entry() {
+    pub(crate) fn time_out(&mut self, now: Moment, mut late: impl FnMut(Token)) {
+        while let Some(first) = self.queries.first_entry() {
             if first.get().deadline > now {
                 break;
             }
@@ -157,8 +157,8 @@ impl Forwarding {
 
     /// Returns the time of the next retry or timeout.
     pub(crate) fn next_deadline(&self) -> Moment {
-        match self.questions.values().next() {
-            Some(question) => question.deadline.min(self.ask_again),
+        match self.queries.values().next() {
+            Some(query) => query.deadline.min(self.ask_again),
             None => Moment::NEVER,
         }
     }
@@ -168,10 +168,10 @@ impl Member {
     /// Sends queued proposals and lease queries to the leader.
     pub(crate) fn forward(&mut self, now: Moment, out: &mut Effects) {
         if self.leads() {
-            self.take_back_questions();
+            self.reclaim_queries();
             return;
         }
-        let (term, leader) = self.under();
+        let (term, leader) = self.term_and_leader();
         if leader == raft::INVALID_ID {
             self.forwarding.ask_again = Moment::NEVER;
             self.forwarding.unasked = true;
@@ -196,14 +196,14 @@ impl Member {
 
     /// Sends the queries that are new, due for a retry, or were last sent under another leader or term.
     fn ask(&mut self, now: Moment, out: &mut Effects) {
-        let under = self.under();
+        let term_and_leader = self.term_and_leader();
         let forwarding = &mut self.forwarding;
         let again = now >= forwarding.ask_again;
-        let moved = forwarding
-            .questions
-            .values()
-            .next()
-            .is_some_and(|oldest| oldest.asked_under.is_some_and(|asked| asked != under));
+        let moved = forwarding.queries.values().next().is_some_and(|oldest| {
+            oldest
+                .asked_under
+                .is_some_and(|asked| asked != term_and_leader)
+        });
         if !(again || moved || forwarding.unasked) {
             return;
         }
@@ -211,28 +211,28 @@ impl Member {
         if again || forwarding.ask_again == Moment::NEVER {
             forwarding.ask_again = now.plus_ms(self.config.election_ms);
         }
-        for (&number, question) in &mut forwarding.questions {
-            if !again && question.asked_under == Some(under) {
+        for (&number, query) in &mut forwarding.queries {
+            if !again && query.asked_under == Some(term_and_leader) {
                 continue;
             }
-            question.asked_under = Some(under);
+            query.asked_under = Some(term_and_leader);
             out.sends.push(Envelope {
-                to: under.1,
+                to: term_and_leader.1,
                 message: PeerMessage::Ask(Box::new(Ask {
                     life: forwarding.life,
                     number,
-                    read: question.read.clone(),
+                    read: query.read.clone(),
                 })),
             });
         }
     }
 
     /// Turns pending queries into local reads after this member has become leader.
-    fn take_back_questions(&mut self) {
+    fn reclaim_queries(&mut self) {
         self.forwarding.ask_again = Moment::NEVER;
-        for question in std::mem::take(&mut self.forwarding.questions).into_values() {
-            let asker = Asker::Client(question.token);
-            self.reads.add(asker, question.read, question.deadline);
+        for query in std::mem::take(&mut self.forwarding.queries).into_values() {
+            let requester = Requester::Client(query.token);
+            self.reads.add(requester, query.read, query.deadline);
         }
     }
 
@@ -304,20 +304,20 @@ impl Member {
     /// Handles a lease query from a follower.
     pub(crate) fn asked(&mut self, now: Moment, from: u64, ask: Ask, out: &mut Effects) {
         // A misdirected query is dropped; the sender retries.
-        if !self.leads() || !ask.read.is_of_leader() {
+        if !self.leads() || !ask.read.needs_leader() {
             return;
         }
-        let asker = Asker::Peer {
+        let requester = Requester::Peer {
             member: from,
             life: ask.life,
             number: ask.number,
         };
         if !self.reads.admits() {
-            self.answer(asker, Err(Failure::TooManyRequests), out);
+            self.answer(requester, Err(Failure::TooManyRequests), out);
             return;
         }
         let deadline = now.plus_ms(self.config.request_timeout_ms());
-        self.reads.add(asker, ask.read, deadline);
+        self.reads.add(requester, ask.read, deadline);
     }
 
     /// Handles the leader's response to a lease query.
@@ -334,18 +334,18 @@ impl Member {
         if passing {
             return;
         }
-        let Some(question) = self.forwarding.questions.get(&answer.number) else {
+        let Some(query) = self.forwarding.queries.get(&answer.number) else {
             return;
         };
         let fits = matches!(
-            (question.read.bare(), &outcome),
+            (query.read.bare(), &outcome),
             (Read::KeepAlive(_), Ok(Body::KeepAlive(_)))
                 | (Read::LeaseLife { .. }, Ok(Body::LeaseLife(_)))
                 | (Read::Leases, Ok(Body::Leases(_)))
                 | (_, Err(_))
         );
-        if fits && let Some(question) = self.forwarding.questions.remove(&answer.number) {
-            self.reply(question.token, outcome, out);
+        if fits && let Some(query) = self.forwarding.queries.remove(&answer.number) {
+            self.reply(query.token, outcome, out);
         }
     }
 }

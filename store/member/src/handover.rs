@@ -10,11 +10,11 @@ use store_machine::error::Refusal;
 use crate::answer::{Body, Failure, Forbidden};
 use crate::effects::{Effects, Notice, Unfit};
 use crate::input::Token;
-use crate::limits::YIELD_PAUSE_MS;
+use crate::limits::SLOW_DISK_TRANSFER_INTERVAL_MS;
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::proposals::Queued;
-use crate::space::gives_room;
+use crate::space::frees_space;
 
 /// A leadership transfer in progress.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl Member {
     }
 
     /// Whether a message from member `id` arrived within the last election timeout.
-    pub(crate) fn heard_lately(&self, now: Moment, id: u64) -> bool {
+    pub(crate) fn recently_active(&self, now: Moment, id: u64) -> bool {
         let heard = self.heard.get(&id);
         heard.is_some_and(|at| now.ms_since(*at) < self.config.election_ms)
     }
@@ -104,7 +104,7 @@ impl Member {
     }
 
     /// Transfers leadership if this member is unfit to lead and a suitable successor exists.
-    pub(crate) fn mind_fitness(&mut self, now: Moment, out: &mut Effects) {
+    pub(crate) fn transfer_if_unfit(&mut self, now: Moment, out: &mut Effects) {
         self.watch_disk(now, out);
         if !self.leads() || self.handover.is_some() || now < self.fitness.not_before {
             return;
@@ -116,14 +116,14 @@ impl Member {
             return;
         };
         self.node.transfer_leader(to);
-        let patience_ms = 2 * self.config.election_ms;
+        let timeout_ms = 2 * self.config.election_ms;
         self.handover = Some(Handover {
             token: None,
-            deadline: now.plus_ms(patience_ms),
+            deadline: now.plus_ms(timeout_ms),
         });
         let pause_ms = match unfit {
-            Unfit::SlowDisk => YIELD_PAUSE_MS,
-            Unfit::FullDisk | Unfit::Corrupt => patience_ms,
+            Unfit::SlowDisk => SLOW_DISK_TRANSFER_INTERVAL_MS,
+            Unfit::FullDisk | Unfit::Corrupt => timeout_ms,
         };
         self.fitness.not_before = now.plus_ms(pause_ms);
         out.notices.push(Notice::Yields { to, unfit });
@@ -137,9 +137,9 @@ impl Member {
 
     /// On a leader with a full disk, fails the queued proposals that free no space. They may have been admitted before
     /// it became leader.
-    pub(crate) fn refuse_without_room(&mut self, out: &mut Effects) {
+    pub(crate) fn refuse_queued_if_disk_full(&mut self, out: &mut Effects) {
         if self.leads() && self.space.disk_full() {
-            let refused = |queued: &Queued| !gives_room(&queued.command);
+            let refused = |queued: &Queued| !frees_space(&queued.command);
             for queued in self.proposals.take_queued(refused) {
                 self.decline(&queued, Failure::Refused(Refusal::NoSpace), out);
             }
@@ -160,7 +160,7 @@ impl Member {
 
     /// Starts a leadership transfer because this member is about to be removed. Returns false if there is no successor
     /// or a recent transfer failed.
-    pub(crate) fn steps_aside(&mut self, now: Moment) -> bool {
+    pub(crate) fn transfer_before_removal(&mut self, now: Moment) -> bool {
         if self.handover.is_some() {
             return true;
         }
@@ -171,26 +171,26 @@ impl Member {
             return false;
         };
         self.node.transfer_leader(to);
-        let patience_ms = 2 * self.config.election_ms;
+        let timeout_ms = 2 * self.config.election_ms;
         self.handover = Some(Handover {
             token: None,
-            deadline: now.plus_ms(patience_ms),
+            deadline: now.plus_ms(timeout_ms),
         });
-        self.fitness.not_before = now.plus_ms(2 * patience_ms);
+        self.fitness.not_before = now.plus_ms(2 * timeout_ms);
         true
     }
 
-    /// Returns the best successor. Unless `anybody` is set, a majority without this member must have synced more of the
+    /// Returns the best successor. Unless `any_speed` is set, a majority without this member must have synced more of the
     /// log than it has, because an election needs that many responsive disks.
-    fn fitter_successor(&self, now: Moment, anybody: bool) -> Option<u64> {
+    fn fitter_successor(&self, now: Moment, any_speed: bool) -> Option<u64> {
         let durable = self.node.raft.raft_log.persisted;
         let progress = self.node.raft.prs();
         let voters = &self.voters.voters;
         let faster = voters.iter().filter(|&&id| {
             let matched = progress.get(id).map_or(0, |progress| progress.matched);
-            id != self.config.id && matched > durable && self.heard_lately(now, id)
+            id != self.config.id && matched > durable && self.recently_active(now, id)
         });
-        if anybody || faster.count() > voters.len() / 2 {
+        if any_speed || faster.count() > voters.len() / 2 {
             self.best_successor(now)
         } else {
             None
@@ -201,14 +201,14 @@ impl Member {
     fn best_successor(&self, now: Moment) -> Option<u64> {
         let progress = self.node.raft.prs();
         let others = self.voters.voters.iter().copied().filter(|&id| {
-            id != self.config.id && self.heard_lately(now, id) && !self.machine.is_corrupt(id)
+            id != self.config.id && self.recently_active(now, id) && !self.machine.is_corrupt(id)
         });
         others.max_by_key(|id| progress.get(*id).map_or(0, |progress| progress.matched))
     }
 
     /// Replies to the requester once the transfer has completed or failed.
     pub(crate) fn watch_handover(&mut self, now: Moment, out: &mut Effects) {
-        self.mind_fitness(now, out);
+        self.transfer_if_unfit(now, out);
         let Some(handover) = &self.handover else {
             return;
         };

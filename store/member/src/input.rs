@@ -106,7 +106,7 @@ pub enum Read {
 
 impl Read {
     /// Whether the read needs lease deadlines, which only the leader tracks.
-    pub(crate) fn is_of_leader(&self) -> bool {
+    pub(crate) fn needs_leader(&self) -> bool {
         matches!(
             self.bare(),
             Self::KeepAlive(_) | Self::LeaseLife { .. } | Self::Leases

@@ -28,13 +28,13 @@ pub(crate) struct Leaving {
 
 /// Members whose removal is durable here, so that they can safely be notified.
 #[derive(Debug)]
-pub(crate) struct Former {
+pub(crate) struct RemovedMembers {
     ids: BTreeSet<u64>,
     /// A later membership change is not yet durable here.
     behind: bool,
 }
 
-impl Former {
+impl RemovedMembers {
     pub(crate) const fn new(ids: BTreeSet<u64>) -> Self {
         Self { ids, behind: false }
     }
@@ -51,7 +51,7 @@ impl Member {
     /// Refreshes the removed members once the last membership change is durable.
     pub(crate) fn note_former(&mut self, out: &mut Effects) {
         if self.former.behind && self.persist.is_commit_recorded() {
-            self.former = Former::new(self.machine.removed().collect());
+            self.former = RemovedMembers::new(self.machine.removed().collect());
             out.members_changed = true;
         }
     }
@@ -98,7 +98,7 @@ impl Member {
 
     /// Handles a peer's report that this member was removed. A learner's report is no confirmation for a voter, because
     /// the learner may have the entry from that voter alone.
-    pub(crate) fn told_removed(&self, from: u64, out: &mut Effects) {
+    pub(crate) fn handle_removed(&self, from: u64, out: &mut Effects) {
         let voters = &self.voters.voters;
         if voters.contains(&from) || !voters.contains(&self.config.id) && !self.is_removed() {
             self.end_as_removed(out);
@@ -111,7 +111,7 @@ impl Member {
     }
 
     /// Returns whether `from` is a removed member, and notifies it if the removal is durable here.
-    pub(crate) fn turn_away(&self, from: u64, out: &mut Effects) -> bool {
+    pub(crate) fn reject_if_removed(&self, from: u64, out: &mut Effects) -> bool {
         let removed = self.machine.is_removed(from);
         if removed && self.persist.is_commit_recorded() {
             out.sends.push(Envelope {

@@ -7,6 +7,7 @@
 mod admission;
 pub mod answer;
 mod apply;
+mod bootstrap;
 mod changes;
 mod checks;
 pub mod config;
@@ -15,7 +16,6 @@ pub mod effects;
 mod election;
 mod expiry;
 mod forwarding;
-mod founding;
 mod handover;
 pub mod input;
 mod leaving;

@@ -64,7 +64,7 @@ pub const REVOKES_IN_FLIGHT_MAX: usize = 1_000;
 
 /// Delay before retrying a refused revoke. Revokes are refused while no member is known to be correct, until an
 /// operator clears the CORRUPT alarms.
-pub const REVOKE_AGAIN_MS: u64 = 1_000;
+pub const REVOKE_RETRY_MS: u64 = 1_000;
 
 /// Leases per checkpoint command: 16 KiB.
 pub const CHECKPOINT_LEASES_MAX: usize = 1_000;
@@ -97,15 +97,15 @@ pub const AUDIT_BYTES_PER_TURN: usize = 1 << 20;
 pub const CHECK_ROUND_MS: u64 = 1_000;
 
 /// Timeout for check responses that need no hashing. A response that takes longer is considered lost.
-pub const CHECK_ANSWER_MS: u64 = 5_000;
+pub const CHECK_RESPONSE_TIMEOUT_MS: u64 = 5_000;
 
 /// Timeout for a contents round; auditing 2 GiB alongside other work takes seconds. Also limits the wait for the
 /// initial check at startup.
-pub const CHECK_PATIENCE_MS: u64 = 60_000;
+pub const CHECK_CONTENTS_TIMEOUT_MS: u64 = 60_000;
 
 /// Minimum interval between a member's leadership transfers for a slow disk, so that an intermittently stalling disk
 /// causes at most one per minute.
-pub const YIELD_PAUSE_MS: u64 = 60_000;
+pub const SLOW_DISK_TRANSFER_INTERVAL_MS: u64 = 60_000;
 
 /// Quota usage that triggers a warning: two early warnings, and one when the quota is exhausted.
 pub const SPACE_WARN_PERCENT: [u64; 3] = [80, 90, 100];

@@ -14,19 +14,19 @@ use store_machine::error::Refusal;
 use store_machine::revision::Index;
 use store_watch::hub::Hub;
 
-use crate::admission::{Admission, Found};
+use crate::admission::{Admission, DiskContents};
 use crate::answer::{Body, Failure, Header};
+use crate::bootstrap::BootstrapEntry;
 use crate::checks::Checks;
 use crate::config::Config;
 use crate::counts::Counts;
 use crate::effects::{Effects, Envelope, Reply};
 use crate::election::Election;
 use crate::expiry::Expiry;
-use crate::forwarding::{Asker, Forwarding};
-use crate::founding::Founding;
+use crate::forwarding::{Forwarding, Requester};
 use crate::handover::{Fitness, Handover};
 use crate::input::{Input, Token};
-use crate::leaving::{Former, Leaving};
+use crate::leaving::{Leaving, RemovedMembers};
 use crate::limits;
 use crate::log::{self, Log};
 use crate::moment::Moment;
@@ -72,7 +72,7 @@ pub struct Member {
     pub(crate) promises: BTreeMap<u64, Promise>,
     /// Set once this member has applied its own removal.
     pub(crate) leaving: Option<Leaving>,
-    pub(crate) former: Former,
+    pub(crate) former: RemovedMembers,
     /// When the last message from each peer arrived.
     pub(crate) heard: BTreeMap<u64, Moment>,
     /// When to next check that this member's name and client URLs are published.
@@ -110,18 +110,20 @@ impl Member {
     ) -> Result<Self, OpenError> {
         let mut random = Random::new(config.seed);
         let found = recovered.start();
-        let founders = recovered.founders();
+        let bootstrap_members = recovered.bootstrap_members();
         let fresh = found.is_none() && !config.joining;
-        let disk = Found::of(found.is_some(), config.joining, recovered.vote);
+        let disk = DiskContents::of(found.is_some(), config.joining, recovered.vote);
         let start = found.unwrap_or_else(|| {
             if config.joining {
                 Mark::default()
             } else {
-                Mark::bootstrap(Founding::of(&config).voters)
+                Mark::bootstrap(BootstrapEntry::of(&config).voters)
             }
         });
-        let founding = fresh.then(|| Founding::of(&config));
-        if let Some(members) = founders.or_else(|| Some(founding.as_ref()?.members.clone())) {
+        let bootstrap_entry = fresh.then(|| BootstrapEntry::of(&config));
+        if let Some(members) =
+            bootstrap_members.or_else(|| Some(bootstrap_entry.as_ref()?.members.clone()))
+        {
             machine.found(members);
         }
         let voters = start.voters.clone();
@@ -165,7 +167,7 @@ impl Member {
             .chain(&voters.learners)
             .copied()
             .collect();
-        if disk == Found::NothingJoining {
+        if disk == DiskContents::EmptyJoining {
             // Query only the members that have served; the rest know nothing about this one.
             let started = config.members.iter();
             let started = started.filter(|member| !member.client_urls.is_empty());
@@ -174,7 +176,7 @@ impl Member {
         let others = others.into_iter();
         let others = others.filter(|other| config.asks_peers && *other != id);
         let admission = Admission::new(disk, on_disk, others, now);
-        let persist = Persist::new(log::vote(&node.raft.hard_state()), founding);
+        let persist = Persist::new(log::vote(&node.raft.hard_state()), bootstrap_entry);
         if voters.voters == [id] {
             // A sole voter need not wait for an election timeout.
             node.campaign().map_err(failed)?;
@@ -192,7 +194,7 @@ impl Member {
             checks,
             config,
             node,
-            former: Former::new(machine.removed().collect()),
+            former: RemovedMembers::new(machine.removed().collect()),
             machine,
             hub: Hub::new(),
             proposals: Proposals::default(),
@@ -247,7 +249,7 @@ impl Member {
             }
             Input::DiskFull => self.space.note_disk(true),
             Input::DiskFree => self.space.note_disk(false),
-            Input::PeerSaid { from, message } => self.peer_said(now, from, message, out),
+            Input::PeerSaid { from, message } => self.handle_peer_message(now, from, message, out),
             Input::PeerUnreachable { member } => self.node.report_unreachable(member),
         }
     }
@@ -256,11 +258,11 @@ impl Member {
     pub fn settle(&mut self, now: Moment, out: &mut Effects) {
         self.more = false;
         self.ask_for_admission(now, out);
-        if self.takes_part() {
+        if self.participates() {
             self.election.advance(now, &mut self.node);
         }
         self.note_role(out);
-        self.give_up_waiting(now, out);
+        self.time_out_requests(now, out);
         self.propose_due(now);
         self.publish_itself(now);
         let proposed = self.propose_queued();
@@ -272,12 +274,12 @@ impl Member {
         let mut applied_bytes = 0;
         for _ in 0..limits::READIES_PER_TURN_MAX {
             let enough = applied_bytes >= limits::APPLY_BYTES_PER_TURN;
-            if enough || !self.takes_part() || out.fatal.is_some() || !self.node.has_ready() {
+            if enough || !self.participates() || out.fatal.is_some() || !self.node.has_ready() {
                 break;
             }
             applied_bytes += self.take_ready(now, out);
         }
-        self.note_passed();
+        self.record_log_position();
         self.more |= self.node.has_ready();
         self.note_role(out);
         if self.leads() && !self.expiry.is_active() && self.node.raft.apply_to_current_term() {
@@ -287,7 +289,7 @@ impl Member {
         self.note_former(out);
         self.leave_when_removed(now, out);
         self.watch_handover(now, out);
-        self.answer_ripe_reads(now, out);
+        self.serve_confirmed_reads(now, out);
         self.send_snapshots(now, out);
         self.work_in_slices(now, out);
         self.feed_watchers(now, out);
@@ -307,9 +309,9 @@ impl Member {
         let expiry = if self.may_decide() {
             self.expiry.next_deadline().min(self.space.next_free())
         } else {
-            self.expiry.next_given_up()
+            self.expiry.next_timeout()
         };
-        let election = if self.takes_part() {
+        let election = if self.participates() {
             self.election.next_deadline(&self.node)
         } else {
             Moment::NEVER
@@ -370,7 +372,7 @@ impl Member {
     /// this member leads, and no failed or pending initial corruption check.
     #[must_use]
     pub fn ready(&self) -> bool {
-        self.is_led() && !self.checks.apart()
+        self.is_led() && !self.checks.refuses_clients()
     }
 
     /// Whether a read round may begin.
@@ -394,10 +396,15 @@ impl Member {
     }
 
     /// Replies to a local client, or to the peer that forwarded the read.
-    pub(crate) fn answer(&self, asker: Asker, outcome: Result<Body, Failure>, out: &mut Effects) {
-        match asker {
-            Asker::Client(token) => self.reply(token, outcome, out),
-            Asker::Peer {
+    pub(crate) fn answer(
+        &self,
+        requester: Requester,
+        outcome: Result<Body, Failure>,
+        out: &mut Effects,
+    ) {
+        match requester {
+            Requester::Client(token) => self.reply(token, outcome, out),
+            Requester::Peer {
                 member,
                 life,
                 number,
@@ -413,13 +420,13 @@ impl Member {
     }
 
     /// Returns the current term and leader id.
-    pub(crate) const fn under(&self) -> (u64, u64) {
+    pub(crate) const fn term_and_leader(&self) -> (u64, u64) {
         (self.node.raft.r.term, self.node.raft.r.leader_id)
     }
 
     fn propose(&mut self, now: Moment, token: Token, command: Command, out: &mut Effects) {
         if let Some(failure) = self.refuses()
-            && !Self::is_of_repair(&command)
+            && !Self::is_repair_command(&command)
         {
             return self.reply(token, Err(failure), out);
         }
@@ -435,11 +442,11 @@ impl Member {
         self.proposals.queue(Some(token), deadline, command);
     }
 
-    fn give_up_waiting(&mut self, now: Moment, out: &mut Effects) {
+    fn time_out_requests(&mut self, now: Moment, out: &mut Effects) {
         let mut given_up = Vec::new();
         if self.proposals.next_deadline() <= now {
             let mut unproposed = Vec::new();
-            self.proposals.give_up(
+            self.proposals.time_out(
                 now,
                 |token| unproposed.push((token, Failure::NoLeader)),
                 |token| given_up.push((token, Failure::TimedOut)),
@@ -451,14 +458,15 @@ impl Member {
             self.reply(token, Err(failure), out);
         }
         let mut late = Vec::new();
-        self.reads.give_up(now, |asker| late.push(asker));
-        self.expiry.give_up(now, |asker| late.push(asker));
+        self.reads.time_out(now, |requester| late.push(requester));
+        self.expiry.time_out(now, |requester| late.push(requester));
         self.forwarding
-            .give_up(now, |token| late.push(Asker::Client(token)));
-        for asker in late {
-            self.answer(asker, Err(Failure::TimedOut), out);
+            .time_out(now, |token| late.push(Requester::Client(token)));
+        for requester in late {
+            self.answer(requester, Err(Failure::TimedOut), out);
         }
-        self.reads.check(now, self.under(), self.config.election_ms);
+        self.reads
+            .check(now, self.term_and_leader(), self.config.election_ms);
     }
 
     /// Whether a proposal would enter the log now.
@@ -469,7 +477,7 @@ impl Member {
     /// Whether the leader may propose its own commands. Its view of the leases is reliable only after all entries of
     /// earlier terms are applied.
     fn may_decide(&self) -> bool {
-        self.may_propose() && self.expiry.is_active() && self.space.has_room()
+        self.may_propose() && self.expiry.is_active() && self.space.has_space()
     }
 
     /// Queues the leader's own commands: lease expiries, lease checkpoints and quota changes or alarms.
@@ -520,7 +528,7 @@ impl Member {
 
     fn begin_read_round(&mut self, now: Moment) {
         if self.is_led()
-            && let Some(context) = self.reads.begin(now, self.under())
+            && let Some(context) = self.reads.begin(now, self.term_and_leader())
         {
             self.node.read_index(context);
         }

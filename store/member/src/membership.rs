@@ -10,7 +10,7 @@ use crate::answer::Forbidden;
 use crate::effects::Shortfall;
 
 /// The leader's view of the cluster.
-pub(crate) struct View {
+pub(crate) struct ClusterView {
     pub(crate) members: Vec<MemberRecord>,
     /// Recently active members, including the leader.
     pub(crate) heard: BTreeSet<u64>,
@@ -26,7 +26,7 @@ pub(crate) struct View {
 /// Share of the leader's log, in percent, that a learner must have to be promoted. etcd's value.
 const IN_SYNC_PERCENT: u64 = 90;
 
-impl View {
+impl ClusterView {
     /// Checks that a change, already validated by the state machine, is safe.
     pub(crate) fn check(&self, change: &MemberChange) -> Result<(), Forbidden> {
         match change {
@@ -135,8 +135,8 @@ mod tests {
     use super::*;
 
     /// `v` is a voter, `l` a learner. Upper case means active; a leading `.` means never started.
-    fn view(members: &str) -> View {
-        let mut view = View {
+    fn view(members: &str) -> ClusterView {
+        let mut view = ClusterView {
             members: Vec::new(),
             heard: BTreeSet::new(),
             last: 1_000,
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn not_strictly_only_what_cannot_be_is_refused() {
-        let lax = |members| View {
+        let lax = |members| ClusterView {
             strict: false,
             ..view(members)
         };

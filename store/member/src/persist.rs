@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use raft::eraftpb::{Entry as RaftEntry, Message, MessageType};
 
+use crate::bootstrap::BootstrapEntry;
 use crate::effects::{Append, Effects, Envelope};
-use crate::founding::Founding;
 use crate::log;
 use crate::moment::Moment;
 use crate::record::{Entry, EntryKind, Mark, Vote};
@@ -37,11 +37,11 @@ pub(crate) struct Persist {
     /// The append that carries that commit index.
     commit_appended: u64,
     /// A new cluster's bootstrap entry. It is written ahead of the first append's entries.
-    bootstrap: Option<Founding>,
+    bootstrap: Option<BootstrapEntry>,
 }
 
 impl Persist {
-    pub(crate) fn new(vote: Vote, bootstrap: Option<Founding>) -> Self {
+    pub(crate) fn new(vote: Vote, bootstrap: Option<BootstrapEntry>) -> Self {
         Self {
             appended: 0,
             synced: 0,
@@ -137,9 +137,9 @@ impl Persist {
         }
         self.appended = number;
         self.waiting.push_back((number, now));
-        let bootstrap = self.bootstrap.take().map(|founding| {
-            let body = founding.encode().into();
-            let mark = Mark::bootstrap(founding.voters);
+        let bootstrap = self.bootstrap.take().map(|bootstrap_entry| {
+            let body = bootstrap_entry.encode().into();
+            let mark = Mark::bootstrap(bootstrap_entry.voters);
             Entry {
                 index: mark.index,
                 term: mark.term,

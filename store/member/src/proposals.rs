@@ -87,7 +87,7 @@ pub(crate) struct Proposals {
 }
 
 /// The local proposal that belongs to an applied entry.
-pub(crate) struct Arrived {
+pub(crate) struct LocalProposal {
     pub(crate) token: Option<Token>,
     pub(crate) command: Command,
 }
@@ -322,7 +322,7 @@ impl Proposals {
 
     /// Returns the local proposal for the entry being applied, if any. [`Proposals::renew`] has already removed those
     /// of earlier terms.
-    pub(crate) fn arrive(&mut self, index: u64, term: u64) -> Option<Arrived> {
+    pub(crate) fn arrive(&mut self, index: u64, term: u64) -> Option<LocalProposal> {
         let front = self.in_flight.front()?;
         if (front.term, front.index) > (term, index) {
             return None;
@@ -335,7 +335,7 @@ impl Proposals {
         );
         self.given_up = self.given_up.saturating_sub(1);
         self.bytes -= front.bytes;
-        Some(Arrived {
+        Some(LocalProposal {
             token: front.token,
             command: front.command,
         })
@@ -369,7 +369,7 @@ impl Proposals {
 
     /// Times out overdue proposals. Calls `unproposed` for those that were still queued, and `unknown` for those that
     /// may yet commit.
-    pub(crate) fn give_up(
+    pub(crate) fn time_out(
         &mut self,
         now: Moment,
         mut unproposed: impl FnMut(Token),

@@ -9,7 +9,7 @@ use store_machine::error::Refusal;
 use crate::answer::{Body, Consistency, Failure, LeaseLife, StatusReport};
 use crate::effects::Effects;
 use crate::expiry::{Renewal, ms_to_seconds};
-use crate::forwarding::Asker;
+use crate::forwarding::Requester;
 use crate::input::{Read, Token};
 use crate::member::Member;
 use crate::moment::Moment;
@@ -25,31 +25,31 @@ impl Member {
         out: &mut Effects,
     ) {
         let deadline = now.plus_ms(self.config.request_timeout_ms());
-        let asker = Asker::Client(token);
+        let requester = Requester::Client(token);
         if let Some(failure) = self.refuses()
-            && Self::is_of_state(&read)
+            && Self::reads_keys(&read)
         {
             return self.reply(token, Err(failure), out);
         }
         if consistency == Consistency::Serializable && !matches!(read.bare(), Read::KeepAlive(_)) {
-            self.answer_read(now, asker, read, out);
+            self.answer_read(now, requester, read, out);
         } else if !self.reads.admits() || !self.forwarding.admits() {
             self.reply(token, Err(Failure::TooManyRequests), out);
-        } else if read.is_of_leader() && !self.leads() {
+        } else if read.needs_leader() && !self.leads() {
             self.forwarding.add(token, read, deadline);
         } else {
-            self.reads.add(asker, read, deadline);
+            self.reads.add(requester, read, deadline);
         }
     }
 
     /// Serves the reads whose read index has been applied.
-    pub(crate) fn answer_ripe_reads(&mut self, now: Moment, out: &mut Effects) {
-        while let Some(ripe) = self.reads.ripe(self.machine.applied().0) {
-            for waiting in ripe {
-                let (asker, read) = (waiting.asker, waiting.read);
-                if !read.is_of_leader() || self.leads() {
-                    self.answer_read(now, asker, read, out);
-                } else if let Asker::Client(token) = asker {
+    pub(crate) fn serve_confirmed_reads(&mut self, now: Moment, out: &mut Effects) {
+        while let Some(reads) = self.reads.pop_readable(self.machine.applied().0) {
+            for waiting in reads {
+                let (requester, read) = (waiting.requester, waiting.read);
+                if !read.needs_leader() || self.leads() {
+                    self.answer_read(now, requester, read, out);
+                } else if let Requester::Client(token) = requester {
                     // This member is no longer the leader. It forwards its own clients' lease queries and drops those
                     // of peers, which retry.
                     self.forwarding.add(token, read, waiting.deadline);
@@ -58,19 +58,19 @@ impl Member {
         }
     }
 
-    fn answer_read(&mut self, now: Moment, asker: Asker, read: Read, out: &mut Effects) {
+    fn answer_read(&mut self, now: Moment, requester: Requester, read: Read, out: &mut Effects) {
         // This member may have been found corrupt since the read arrived.
         if let Some(failure) = self.refuses()
-            && Self::is_of_state(&read)
+            && Self::reads_keys(&read)
         {
-            return self.answer(asker, Err(failure), out);
+            return self.answer(requester, Err(failure), out);
         }
         let (actor, read) = match read {
             Read::As { actor, read } => (Some(actor), *read),
             read => (None, read),
         };
         if let Err(refusal) = self.machine.authorize(actor.as_ref(), read.access()) {
-            self.answer(asker, Err(Failure::Refused(refusal)), out);
+            self.answer(requester, Err(Failure::Refused(refusal)), out);
             return;
         }
         let outcome = match read {
@@ -88,7 +88,7 @@ impl Member {
             Read::Weigh { txn, enough } => Ok(Body::Weight(self.machine.weigh_txn(&txn, enough))),
             Read::KeepAlive(id) => {
                 let deadline = now.plus_ms(self.config.request_timeout_ms());
-                match self.expiry.renew(now, id, asker, deadline) {
+                match self.expiry.renew(now, id, requester, deadline) {
                     Renewal::Renewed(seconds) => {
                         self.counts.work.leases_renewed += 1;
                         Ok(Body::KeepAlive(seconds))
@@ -144,7 +144,7 @@ impl Member {
                 .map_err(Failure::Refused),
             Read::Snapshot => Ok(Body::Snapshot(Box::new(self.machine.snapshot_begin()))),
         };
-        self.answer(asker, outcome, out);
+        self.answer(requester, outcome, out);
     }
 
     fn status(&self) -> StatusReport {

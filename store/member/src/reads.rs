@@ -9,21 +9,21 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::forwarding::Asker;
+use crate::forwarding::Requester;
 use crate::input::Read;
 use crate::limits::READS_MAX;
 use crate::moment::Moment;
 
 #[derive(Debug)]
-pub(crate) struct Waiting {
-    pub(crate) asker: Asker,
+pub(crate) struct PendingRead {
+    pub(crate) requester: Requester,
     pub(crate) read: Read,
     pub(crate) deadline: Moment,
 }
 
 /// A follower's ReadIndex request, waiting for one of the leader's rounds.
 #[derive(Debug)]
-pub(crate) struct Remote {
+pub(crate) struct FollowerRead {
     pub(crate) from: u64,
     /// The follower's context, echoed in the response.
     pub(crate) context: Bytes,
@@ -34,10 +34,10 @@ pub(crate) struct Remote {
 struct Round {
     context: [u8; 24],
     /// The term and leader at the start of the round. A change of either invalidates it.
-    under: (u64, u64),
+    term_and_leader: (u64, u64),
     begun: Moment,
-    reads: Vec<Waiting>,
-    remote: Vec<Remote>,
+    reads: Vec<PendingRead>,
+    remote: Vec<FollowerRead>,
 }
 
 /// All linearizable reads of a member.
@@ -48,11 +48,11 @@ pub(crate) struct Reads {
     /// Context suffix: the number of the latest round.
     rounds: u64,
     /// Not in a round yet.
-    waiting: Vec<Waiting>,
-    remote_waiting: Vec<Remote>,
+    waiting: Vec<PendingRead>,
+    remote_waiting: Vec<FollowerRead>,
     round: Option<Round>,
     /// Confirmed, waiting for the index to be applied; ascending by index.
-    confirmed: VecDeque<(u64, Vec<Waiting>)>,
+    confirmed: VecDeque<(u64, Vec<PendingRead>)>,
     /// Total reads in `waiting`, `round` and `confirmed`.
     pending: usize,
     /// A lower bound on the deadlines of all pending reads.
@@ -79,11 +79,11 @@ impl Reads {
     }
 
     /// Queues a read for the next round.
-    pub(crate) fn add(&mut self, asker: Asker, read: Read, deadline: Moment) {
+    pub(crate) fn add(&mut self, requester: Requester, read: Read, deadline: Moment) {
         self.pending += 1;
         self.earliest = self.earliest.min(deadline);
-        self.waiting.push(Waiting {
-            asker,
+        self.waiting.push(PendingRead {
+            requester,
             read,
             deadline,
         });
@@ -92,13 +92,13 @@ impl Reads {
     /// Queues a follower's ReadIndex request for the next round.
     pub(crate) fn add_remote(&mut self, from: u64, context: Bytes) {
         if self.remote_waiting.len() < READS_MAX {
-            self.remote_waiting.push(Remote { from, context });
+            self.remote_waiting.push(FollowerRead { from, context });
         }
     }
 
-    /// Starts a round if reads are waiting and none is in flight, and returns its context. `under` is the current term
+    /// Starts a round if reads are waiting and none is in flight, and returns its context. `term_and_leader` is the current term
     /// and leader.
-    pub(crate) fn begin(&mut self, now: Moment, under: (u64, u64)) -> Option<Vec<u8>> {
+    pub(crate) fn begin(&mut self, now: Moment, term_and_leader: (u64, u64)) -> Option<Vec<u8>> {
         if self.round.is_some() || (self.waiting.is_empty() && self.remote_waiting.is_empty()) {
             return None;
         }
@@ -109,7 +109,7 @@ impl Reads {
         context[16..].copy_from_slice(&self.rounds.to_be_bytes());
         self.round = Some(Round {
             context,
-            under,
+            term_and_leader,
             begun: now,
             reads: std::mem::take(&mut self.waiting),
             remote: std::mem::take(&mut self.remote_waiting),
@@ -119,7 +119,7 @@ impl Reads {
 
     /// Marks a round as confirmed; its reads can be served once `index` is applied. Returns the followers' requests
     /// that were part of it.
-    pub(crate) fn confirm(&mut self, context: &[u8], index: u64) -> Vec<Remote> {
+    pub(crate) fn confirm(&mut self, context: &[u8], index: u64) -> Vec<FollowerRead> {
         let Some(round) = self.round.take_if(|round| round.context == context) else {
             return Vec::new();
         };
@@ -136,7 +136,7 @@ impl Reads {
     }
 
     /// Removes and returns the next batch of reads whose read index has been applied.
-    pub(crate) fn ripe(&mut self, applied: u64) -> Option<Vec<Waiting>> {
+    pub(crate) fn pop_readable(&mut self, applied: u64) -> Option<Vec<PendingRead>> {
         if self.confirmed.front()?.0 > applied {
             return None;
         }
@@ -146,11 +146,10 @@ impl Reads {
     }
 
     /// Cancels the round if the term or leader has changed or `retry_ms` has passed. Its reads join the next round.
-    pub(crate) fn check(&mut self, now: Moment, under: (u64, u64), retry_ms: u64) {
-        let Some(mut round) = self
-            .round
-            .take_if(|round| round.under != under || now >= round.begun.plus_ms(retry_ms))
-        else {
+    pub(crate) fn check(&mut self, now: Moment, term_and_leader: (u64, u64), retry_ms: u64) {
+        let Some(mut round) = self.round.take_if(|round| {
+            round.term_and_leader != term_and_leader || now >= round.begun.plus_ms(retry_ms)
+        }) else {
             return;
         };
         round.reads.append(&mut self.waiting);
@@ -159,15 +158,15 @@ impl Reads {
     }
 
     /// Calls `late` for each read that has timed out.
-    pub(crate) fn give_up(&mut self, now: Moment, mut late: impl FnMut(Asker)) {
+    pub(crate) fn time_out(&mut self, now: Moment, mut late: impl FnMut(Requester)) {
         if self.earliest > now {
             return;
         }
         let mut earliest = Moment::NEVER;
         let mut given_up = 0;
-        let mut keep = |waiting: &Waiting| {
+        let mut keep = |waiting: &PendingRead| {
             if waiting.deadline <= now {
-                late(waiting.asker);
+                late(waiting.requester);
                 given_up += 1;
                 return false;
             }

@@ -9,7 +9,7 @@ use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::admission::Promise;
 use crate::persist::Messages;
-use crate::reads::Remote;
+use crate::reads::FollowerRead;
 
 impl Member {
     /// The disk has reported an append durable.
@@ -21,31 +21,33 @@ impl Member {
         self.election.fix_timeout(&mut self.node);
     }
 
-    pub(crate) fn peer_said(
+    pub(crate) fn handle_peer_message(
         &mut self,
         now: Moment,
         from: u64,
         message: PeerMessage,
         out: &mut Effects,
     ) {
-        if self.turn_away(from, out) {
+        if self.reject_if_removed(from, out) {
             return;
         }
         self.heard.insert(from, now);
         let message = match message {
-            PeerMessage::Admission(message) => return self.admission_said(from, message, out),
-            PeerMessage::Removed => return self.told_removed(from, out),
-            PeerMessage::Raft(message) if !self.takes_part() => {
-                return self.heard_from_participant(from, &message, out);
+            PeerMessage::Admission(message) => {
+                return self.handle_admission_message(from, message, out);
             }
-            _ if !self.takes_part() => return,
+            PeerMessage::Removed => return self.handle_removed(from, out),
+            PeerMessage::Raft(message) if !self.participates() => {
+                return self.handle_raft_before_admission(from, &message, out);
+            }
+            _ if !self.participates() => return,
             PeerMessage::Raft(message) => message,
             PeerMessage::Forward(forward) => return self.take_forwarded(now, from, *forward, out),
             PeerMessage::Declined(declined) => return self.declined(*declined, out),
             PeerMessage::Ask(ask) => return self.asked(now, from, *ask, out),
             PeerMessage::Answer(answer) => return self.answered(*answer, out),
             PeerMessage::SnapshotPart(part) => return self.snapshot_part(from, &part, out),
-            PeerMessage::Check(check) => return self.check_said(now, from, check, out),
+            PeerMessage::Check(check) => return self.handle_check_message(now, from, check, out),
             PeerMessage::SnapshotGot(got) => return self.snapshot_got(now, from, got),
         };
         if message.from != from || message.to != self.config.id {
@@ -86,7 +88,7 @@ impl Member {
                 self.note_promise(&message);
                 // An error means that the message is misdirected or cannot be handled now. The peer will retry.
                 let _ = self.node.step(*message);
-                self.note_passed();
+                self.record_log_position();
                 self.election.fix_timeout(&mut self.node);
             }
         }
@@ -137,7 +139,7 @@ impl Member {
         applied_bytes
     }
 
-    fn read_index_answer(&self, remote: Remote, index: u64) -> Envelope {
+    fn read_index_answer(&self, remote: FollowerRead, index: u64) -> Envelope {
         let entry = RaftEntry {
             data: remote.context,
             ..RaftEntry::default()

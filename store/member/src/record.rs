@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use store_machine::MemberRecord;
 
-use crate::founding::Founding;
+use crate::bootstrap::BootstrapEntry;
 
 /// The type of an entry's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,21 +98,22 @@ impl Recovered {
         if self.mark.is_some() {
             return self.mark.clone();
         }
-        self.founding()
-            .map(|founding| Mark::bootstrap(founding.voters))
+        self.bootstrap_entry()
+            .map(|bootstrap_entry| Mark::bootstrap(bootstrap_entry.voters))
     }
 
     /// Returns the initial members from the bootstrap entry, unless a snapshot supersedes it.
-    pub(crate) fn founders(&self) -> Option<Vec<MemberRecord>> {
+    pub(crate) fn bootstrap_members(&self) -> Option<Vec<MemberRecord>> {
         if self.mark.is_some() {
             return None;
         }
-        self.founding().map(|founding| founding.members)
+        self.bootstrap_entry()
+            .map(|bootstrap_entry| bootstrap_entry.members)
     }
 
-    fn founding(&self) -> Option<Founding> {
+    fn bootstrap_entry(&self) -> Option<BootstrapEntry> {
         let first = self.entries.first()?;
-        (first.kind == EntryKind::Bootstrap).then(|| Founding::decode(&first.body))?
+        (first.kind == EntryKind::Bootstrap).then(|| BootstrapEntry::decode(&first.body))?
     }
 }
 

@@ -22,7 +22,7 @@ pub struct ReplayError {
 /// This includes entries not known to be committed. Every acknowledged write is in a log, and for a write that was
 /// still in flight either outcome is valid.
 pub fn replay(machine: &mut Machine, recovered: &Recovered) -> Result<(), ReplayError> {
-    if let Some(members) = recovered.founders() {
+    if let Some(members) = recovered.bootstrap_members() {
         machine.found(members);
     }
     for entry in &recovered.entries {

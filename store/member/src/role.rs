@@ -30,12 +30,12 @@ impl Member {
         let before = std::mem::replace(&mut self.role, role);
         let term = role.leads.then_some(role.term);
         self.proposals.note_role(before.leads, term);
-        self.refuse_without_room(out);
+        self.refuse_queued_if_disk_full(out);
         if before.leads {
             let mut lost = Vec::new();
-            self.expiry.stop(|asker| lost.push(asker));
-            for asker in lost {
-                self.answer(asker, Err(Failure::LeaderChanged), out);
+            self.expiry.stop(|requester| lost.push(requester));
+            for requester in lost {
+                self.answer(requester, Err(Failure::LeaderChanged), out);
             }
             self.space.forget();
             self.forwarding.forget_senders();

@@ -67,7 +67,7 @@ impl Space {
             return true;
         }
         let bytes = command_bytes(command);
-        let taken = gives_room(command) && bytes <= self.rescue_left;
+        let taken = frees_space(command) && bytes <= self.rescue_left;
         if taken {
             self.rescue_left -= bytes;
         }
@@ -75,7 +75,7 @@ impl Space {
     }
 
     /// Whether there is disk space for the leader's own commands.
-    pub(crate) const fn has_room(&self) -> bool {
+    pub(crate) const fn has_space(&self) -> bool {
         !self.disk_full || self.rescue_left > 0
     }
 
@@ -198,7 +198,7 @@ fn free_bytes(machine: &Machine) -> u64 {
 }
 
 /// Whether `command` shrinks the state or may be needed to do so.
-pub(crate) fn gives_room(command: &Command) -> bool {
+pub(crate) fn frees_space(command: &Command) -> bool {
     match command.bare() {
         Command::Delete(_)
         | Command::Compact { .. }

@@ -15,7 +15,7 @@ use store_machine::{Limits, Machine};
 
 use crate::answer::Failure;
 use crate::effects::{Effects, Envelope, Snapshot};
-use crate::leaving::Former;
+use crate::leaving::RemovedMembers;
 use crate::limits::{SNAPSHOT_HOLD_BYTES_MAX, SNAPSHOT_PARTS_IN_FLIGHT, SNAPSHOTS_OUT_MAX};
 use crate::log;
 use crate::member::Member;
@@ -60,7 +60,7 @@ enum Stage {
     /// On disk, not yet passed to raft.
     Durable(Box<Machine>),
     /// Passed to raft; the next `Ready` installs it.
-    Told(Box<Machine>),
+    PassedToRaft(Box<Machine>),
 }
 
 /// The snapshot transfers in progress.
@@ -88,7 +88,7 @@ impl Transfers {
         matches!(
             &self.incoming,
             Some(Incoming {
-                stage: Stage::Writing(_) | Stage::Durable(_) | Stage::Told(_),
+                stage: Stage::Writing(_) | Stage::Durable(_) | Stage::PassedToRaft(_),
                 ..
             })
         )
@@ -112,12 +112,12 @@ impl Transfers {
     }
 
     /// Removes the snapshot at `index` that raft has accepted; returns its state machine, metadata and size.
-    fn take_told(&mut self, index: u64) -> Option<(Machine, Mark, u64)> {
+    fn take_accepted(&mut self, index: u64) -> Option<(Machine, Mark, u64)> {
         let incoming = self.incoming.take_if(|incoming| {
-            matches!(incoming.stage, Stage::Told(_)) && incoming.mark.index == index
+            matches!(incoming.stage, Stage::PassedToRaft(_)) && incoming.mark.index == index
         })?;
         match incoming.stage {
-            Stage::Told(machine) => Some((*machine, incoming.mark, incoming.bytes)),
+            Stage::PassedToRaft(machine) => Some((*machine, incoming.mark, incoming.bytes)),
             _ => None,
         }
     }
@@ -147,7 +147,7 @@ impl Outgoing {
 
     /// Returns the parts to resend after a timeout. If the window is empty, an empty part probes whether the receiver
     /// still has the data it acknowledged.
-    fn parts_again(&self) -> Vec<SnapshotPart> {
+    fn parts_to_resend(&self) -> Vec<SnapshotPart> {
         if self.window.is_empty() {
             return vec![self.part(self.acknowledged, Bytes::new())];
         }
@@ -180,7 +180,7 @@ impl Member {
         for (&to, outgoing) in &mut self.transfers.outgoing {
             let mut parts = Vec::new();
             if now >= outgoing.again {
-                parts = outgoing.parts_again();
+                parts = outgoing.parts_to_resend();
                 outgoing.again = now.plus_ms(self.config.election_ms);
             }
             parts.extend(outgoing.next_part(self.config.snapshot_part_bytes));
@@ -251,12 +251,12 @@ impl Member {
         let next = if part.mark.index <= self.machine.applied().0 {
             // The snapshot is already applied, but the leader does not know: the acknowledgement was lost, or this
             // member restarted before sending it.
-            if self.may_tell_raft() && self.node.raft.leader_id == from {
-                self.tell_raft(&part.mark);
+            if self.raft_accepts_snapshot() && self.node.raft.leader_id == from {
+                self.pass_to_raft(&part.mark);
             }
             part.bytes
         } else {
-            self.take_part(from, part)
+            self.receive_part(from, part)
         };
         out.sends.push(Envelope {
             to: from,
@@ -268,7 +268,7 @@ impl Member {
     }
 
     /// Adds a part to the incoming snapshot and returns the next expected offset.
-    fn take_part(&mut self, from: u64, part: &SnapshotPart) -> u64 {
+    fn receive_part(&mut self, from: u64, part: &SnapshotPart) -> u64 {
         let known = |incoming: &Incoming| {
             incoming.from == from
                 && incoming.transfer == part.transfer
@@ -346,13 +346,13 @@ impl Member {
                 });
                 Stage::Writing(machine)
             }
-            Stage::Durable(machine) if self.may_tell_raft() => {
+            Stage::Durable(machine) if self.raft_accepts_snapshot() => {
                 let mark = incoming.mark.clone();
                 self.transfers.incoming = Some(Incoming {
-                    stage: Stage::Told(machine),
+                    stage: Stage::PassedToRaft(machine),
                     ..incoming
                 });
-                if !self.tell_raft(&mark) {
+                if !self.pass_to_raft(&mark) {
                     // The log already contains that entry, or this member is not in the snapshot's configuration.
                     self.transfers.incoming = None;
                 }
@@ -364,14 +364,14 @@ impl Member {
     }
 
     /// Raft accepts a snapshot only as a follower with a known leader to respond to.
-    fn may_tell_raft(&self) -> bool {
+    fn raft_accepts_snapshot(&self) -> bool {
         let raft = &self.node.raft;
         raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID
     }
 
     /// Passes a durable snapshot's metadata to raft. Returns true if raft replaces its log with it. Either way, raft
     /// reports its match index to the leader.
-    fn tell_raft(&mut self, mark: &Mark) -> bool {
+    fn pass_to_raft(&mut self, mark: &Mark) -> bool {
         let mut snapshot = RaftSnapshot::default();
         let metadata = snapshot.mut_metadata();
         metadata.index = mark.index;
@@ -389,8 +389,8 @@ impl Member {
     /// Installs the already durable snapshot that raft has accepted.
     pub(crate) fn install(&mut self, snapshot: &RaftSnapshot, out: &mut Effects) {
         let index = snapshot.get_metadata().index;
-        let Some((machine, mark, bytes)) = self.transfers.take_told(index) else {
-            // Raft gets snapshots only from `tell_raft`.
+        let Some((machine, mark, bytes)) = self.transfers.take_accepted(index) else {
+            // Raft gets snapshots only from `pass_to_raft`.
             debug_assert!(
                 false,
                 "raft accepted a snapshot at index {index} that was never received"
@@ -401,7 +401,7 @@ impl Member {
         self.snapshots.received(index, bytes);
         self.machine = machine;
         self.voters = mark.voters;
-        self.former = Former::new(self.machine.removed().collect());
+        self.former = RemovedMembers::new(self.machine.removed().collect());
         // The snapshot may or may not include pending proposals, so their outcome is unknown.
         let mut lost = Vec::new();
         self.proposals.lose(|token| lost.push(token));

@@ -28,7 +28,7 @@ pub(crate) struct Finding {
 }
 
 /// Returns all findings, each member's most severe first.
-pub(crate) fn judge(
+pub(crate) fn find_diverged(
     reports: &BTreeMap<u64, CheckPoint>,
     voters: &BTreeSet<u64>,
 ) -> BTreeSet<Finding> {
@@ -137,7 +137,7 @@ mod tests {
     fn found(points: &[CheckPoint], voters: u64) -> Vec<(u64, Aspect)> {
         let reports = (1..).zip(points.iter().cloned()).collect();
         let voters = (1..=voters).collect();
-        let findings = judge(&reports, &voters);
+        let findings = find_diverged(&reports, &voters);
         findings
             .into_iter()
             .map(|it| (it.member, it.aspect))

@@ -23,7 +23,7 @@ impl Member {
 
     /// Moves pending responses of streams that have credit into `out`.
     pub(crate) fn feed_watchers(&mut self, now: Moment, out: &mut Effects) {
-        if self.checks.apart() {
+        if self.checks.refuses_clients() {
             out.end_streams |= std::mem::take(&mut self.watch_dirty);
             self.next_progress = now.plus_ms(self.config.progress_ms);
             return;

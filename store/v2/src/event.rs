@@ -8,9 +8,9 @@ use bytes::Bytes;
 use store_machine::reply::{Event, EventKind, KeyValue};
 use store_machine::request::{KeyRange, RangeEnd};
 
+use crate::expiration::Term;
 use crate::node::{Answer, Clock, Lives, Node};
 use crate::path::Path;
-use crate::term::Term;
 
 /// Length of the in-order key names that POST generates.
 const ORDERED_DIGITS: usize = 20;

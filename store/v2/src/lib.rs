@@ -1,5 +1,5 @@
 //! The keys API of etcd 2 as a view of the v3 keyspace. Uses no clock or sockets: the server executes the read
-//! (`look.rs`, `tree.rs`) and the conditional transaction (`write.rs`) that a request becomes.
+//! (`lookup.rs`, `tree.rs`) and the conditional transaction (`write.rs`) that a request becomes.
 //!
 //! The path `/a/b` is the key `/a/b`, and the index is the revision. Any path with keys below it is a directory. A
 //! directory created through v2 also has a marker key with a trailing slash (`/a/`), which no v2 path can name; the
@@ -7,24 +7,24 @@
 
 mod error;
 mod event;
-mod look;
-mod nameless;
+mod expiration;
+mod lookup;
 mod node;
 mod params;
 mod path;
 pub mod people;
-mod rights;
-mod term;
+mod permissions;
+mod raw_keys;
 mod tree;
 mod write;
 
 pub use error::{Code, Error};
 pub use event::{Scope, told};
-pub use look::{Look, foreign_leases};
-pub use nameless::Nameless;
+pub use expiration::Term;
+pub use lookup::{Look, foreign_leases};
 pub use node::{Answer, Lives, Node};
 pub use params::{Params, Verb};
 pub use path::Path;
-pub use term::Term;
+pub use raw_keys::Nameless;
 pub use tree::Listing;
 pub use write::{Plan, decide};

@@ -10,8 +10,8 @@ use serde_json::Value;
 use store_machine::reply::KeyValue;
 use store_machine::revision::LeaseId;
 
+use crate::expiration::Term;
 use crate::path::Path;
-use crate::term::Term;
 
 /// The remaining seconds of the v3 leases that were queried for a response.
 pub type Lives = BTreeMap<LeaseId, i64>;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use store_machine::auth::{Auth, AuthChange, ROOT, TOKEN_KEY_BYTES};
 
-use crate::rights::{self, Patterns};
+use crate::permissions::{self, Patterns};
 
 /// The role for requests without credentials.
 pub const GUEST: &str = "guest";
@@ -63,10 +63,10 @@ pub(crate) fn names(value: &Value) -> Option<Vec<String>> {
 fn parse(body: &[u8]) -> Result<Value, Denied> {
     let mut values = serde_json::Deserializer::from_slice(body).into_iter::<Value>();
     let value = values.next().and_then(Result::ok);
-    value.filter(Value::is_object).ok_or_else(no_json)
+    value.filter(Value::is_object).ok_or_else(invalid_json)
 }
 
-fn no_json() -> Denied {
+fn invalid_json() -> Denied {
     Denied::new(400, "Invalid JSON in request body.")
 }
 
@@ -85,11 +85,11 @@ impl UserRequest {
     /// Fails if the body is invalid or names a user other than `name`.
     pub fn parse(name: &str, body: &[u8]) -> Result<Self, Denied> {
         let value = parse(body)?;
-        let list = |field: &str| names(&value[field]).ok_or_else(no_json);
+        let list = |field: &str| names(&value[field]).ok_or_else(invalid_json);
         let text = |field: &str| match &value[field] {
             Value::Null => Ok(None),
             Value::String(text) => Ok(Some(text.clone())),
-            _ => Err(no_json()),
+            _ => Err(invalid_json()),
         };
         let request = Self {
             name: name.to_owned(),
@@ -231,7 +231,7 @@ fn shown(auth: &Auth, name: &str) -> Option<Value> {
     let names = user
         .roles
         .iter()
-        .filter_map(|role| rights::shown(auth, role));
+        .filter_map(|role| permissions::shown(auth, role));
     let roles: Vec<Value> = names.collect();
     let mut shown = json!({ "user": name });
     if !roles.is_empty() {
@@ -261,18 +261,18 @@ pub fn roles(auth: &Auth) -> Value {
     let names: BTreeSet<&str> = auth.roles().chain([ROOT]).collect();
     let roles = names
         .into_iter()
-        .filter_map(|name| rights::shown(auth, name));
+        .filter_map(|name| permissions::shown(auth, name));
     json!({ "roles": roles.collect::<Vec<_>>() })
 }
 
 pub fn role(auth: &Auth, name: &str) -> Result<Value, Denied> {
-    rights::shown(auth, name).ok_or_else(|| no_role(name))
+    permissions::shown(auth, name).ok_or_else(|| no_role(name))
 }
 
 /// Creates a role, or grants and revokes patterns on an existing one.
 pub fn put_role(auth: &Auth, name: &str, body: &[u8]) -> Result<Change, Denied> {
     let value = parse(body)?;
-    let patterns = |field: &str| Patterns::parse(&value[field]).ok_or_else(no_json);
+    let patterns = |field: &str| Patterns::parse(&value[field]).ok_or_else(invalid_json);
     let [all, grant, revoke] = ["permissions", "grant", "revoke"].map(patterns);
     let (all, grant, revoke) = (all?, grant?, revoke?);
     if value["role"] != name {
@@ -294,7 +294,7 @@ pub fn put_role(auth: &Auth, name: &str, body: &[u8]) -> Result<Change, Denied> 
             let mut changes = vec![AuthChange::RoleAdd {
                 name: name.to_owned(),
             }];
-            changes.extend(rights::changes(name, &[], &all, &revoke)?);
+            changes.extend(permissions::changes(name, &[], &all, &revoke)?);
             Ok(Change {
                 changes,
                 status: 201,
@@ -303,7 +303,7 @@ pub fn put_role(auth: &Auth, name: &str, body: &[u8]) -> Result<Change, Denied> 
         }
         None => Err(no_role(name)),
         Some(before) => {
-            let changes = rights::changes(name, before, &grant, &revoke)?;
+            let changes = permissions::changes(name, before, &grant, &revoke)?;
             if changes.is_empty() {
                 let line = "auth: Role not updated. Use grant/revoke to update the role.";
                 return Err(Denied::new(400, line));
@@ -357,7 +357,12 @@ pub fn enable(auth: &Auth, token_key: [u8; TOKEN_KEY_BYTES]) -> Result<Change, D
         );
         changes.push(AuthChange::RoleAdd { name });
         let all = Patterns::parse(&all).unwrap_or_default();
-        changes.extend(rights::changes(GUEST, &[], &all, &Patterns::default())?);
+        changes.extend(permissions::changes(
+            GUEST,
+            &[],
+            &all,
+            &Patterns::default(),
+        )?);
     }
     changes.push(AuthChange::Enable { token_key });
     Ok(Change::of(changes))

@@ -8,7 +8,7 @@ use store_machine::reply::{KeyValue, RangeReply};
 use store_machine::request::{KeyRange, RangeRequest};
 use store_machine::revision::{LeaseId, Revision};
 
-use crate::look::Look;
+use crate::lookup::Look;
 use crate::node::{Answer, Clock, Lives, Node};
 use crate::path::Path;
 
@@ -17,7 +17,7 @@ const PAGE_KEYS: u64 = 1000;
 
 /// The keys found at and below one path.
 #[derive(Debug, Default)]
-struct Entry {
+struct ListingNode {
     file: Option<KeyValue>,
     /// The first pair at or below the marker.
     first: Option<KeyValue>,
@@ -31,7 +31,7 @@ pub struct Listing {
     recursive: bool,
     /// The start key of the next page; `None` when done.
     next: Option<Bytes>,
-    root: Entry,
+    root: ListingNode,
 }
 
 impl Listing {
@@ -43,7 +43,7 @@ impl Listing {
             look,
             recursive,
             next,
-            root: Entry::default(),
+            root: ListingNode::default(),
         }
     }
 
@@ -123,12 +123,12 @@ impl Listing {
     pub fn done(self, lives: &Lives, now_ms: i64) -> Answer {
         let clock = Clock { now_ms, lives };
         let mut inherited = self.look.inherited();
-        let (path, seat) = (&self.look.path, &self.look.seat);
-        let mut node = match (&seat.first, &seat.file) {
+        let (path, stored) = (&self.look.path, &self.look.stored);
+        let mut node = match (&stored.first, &stored.file) {
             _ if path.is_root() => Node::root(),
             (Some(first), file) => {
                 let mut node = Node::of(path, first, true, &clock, &inherited);
-                inherited.extend(seat.marker().map(|marker| marker.lease));
+                inherited.extend(stored.marker().map(|marker| marker.lease));
                 node.value = file.as_ref().map(|file| file.value.clone());
                 node
             }
@@ -146,9 +146,9 @@ impl Listing {
     }
 }
 
-impl Entry {
+impl ListingNode {
     fn leases(&self, leases: &mut Vec<LeaseId>) {
-        leases.extend(crate::look::foreign_leases(
+        leases.extend(crate::lookup::foreign_leases(
             self.file.iter().chain(&self.first),
         ));
         self.below.values().for_each(|entry| entry.leases(leases));

@@ -9,11 +9,11 @@ use store_machine::request::{
 use store_machine::revision::LeaseId;
 
 use crate::error::{Code, Error};
-use crate::look::{Look, Seat, one};
+use crate::expiration::Term;
+use crate::lookup::{Look, PathKeys, one};
 use crate::node::{Answer, Clock, Lives, Node};
 use crate::params::{Params, Verb};
 use crate::path::Path;
-use crate::term::Term;
 
 /// A planned write.
 #[derive(Clone, Debug)]
@@ -69,25 +69,25 @@ impl Plan {
 
 /// Plans a write from the looked-up state, or returns the error that etcd 2 would.
 pub fn decide(params: &Params, look: &Look, lives: &Lives, now_ms: i64) -> Result<Plan, Error> {
-    let writing = Writing {
+    let planner = WritePlanner {
         params,
         look,
         clock: Clock { now_ms, lives },
     };
     if params.verb == Verb::Post {
-        return writing.create("create");
+        return planner.create("create");
     }
     if look.path.is_root() {
         return Err(look.refuse(Code::RootReadOnly, "/"));
     }
     let conditional = params.prev_index > 0 || params.prev_value.is_some();
     match (params.verb, params.prev_exist) {
-        (Verb::Delete, _) if conditional => writing.delete("compareAndDelete"),
-        (Verb::Delete, _) => writing.delete("delete"),
-        (_, Some(false)) => writing.create("create"),
-        (_, Some(true)) if !conditional => writing.update(),
-        (_, None) if !conditional => writing.create("set"),
-        _ => writing.swap(),
+        (Verb::Delete, _) if conditional => planner.delete("compareAndDelete"),
+        (Verb::Delete, _) => planner.delete("delete"),
+        (_, Some(false)) => planner.create("create"),
+        (_, Some(true)) if !conditional => planner.update(),
+        (_, None) if !conditional => planner.create("set"),
+        _ => planner.swap(),
     }
 }
 
@@ -104,22 +104,22 @@ impl Params {
     }
 }
 
-struct Writing<'a> {
+struct WritePlanner<'a> {
     params: &'a Params,
     look: &'a Look,
     clock: Clock<'a>,
 }
 
-impl Writing<'_> {
+impl WritePlanner<'_> {
     /// Plans a `create`, for which the node must not exist, or a `set`, which may replace a file.
     fn create(&self, action: &'static str) -> Result<Plan, Error> {
         let (params, look) = (self.params, self.look);
-        for (path, seat) in &look.ancestors {
-            if seat.file.is_some() && !seat.is_dir() {
+        for (path, stored) in &look.ancestors {
+            if stored.file.is_some() && !stored.is_dir() {
                 return Err(look.refuse(Code::NotDir, path.as_str()));
             }
         }
-        let there = look.seat.is_dir() || look.seat.file.is_some();
+        let there = look.stored.is_dir() || look.stored.file.is_some();
         if there && action == "create" {
             return Err(look.refuse(Code::NodeExists, look.path.as_str()));
         }
@@ -127,13 +127,13 @@ impl Writing<'_> {
             look.found()?;
             return Err(look.refuse(Code::KeyNotFound, look.path.as_str()));
         }
-        if look.seat.is_dir() {
+        if look.stored.is_dir() {
             return Err(look.refuse(Code::NotFile, look.path.as_str()));
         }
         let mut plan = self.plan(action, 0);
-        for (path, seat) in &look.ancestors {
-            plan.compare.push(unchanged(path.marker(), seat.marker()));
-            if seat.is_dir() {
+        for (path, stored) in &look.ancestors {
+            plan.compare.push(unchanged(path.marker(), stored.marker()));
+            if stored.is_dir() {
                 continue;
             }
             // Create the missing parent in the same revision, unless another client has written that key meanwhile.
@@ -158,7 +158,7 @@ impl Writing<'_> {
     fn update(&self) -> Result<Plan, Error> {
         let look = self.look;
         look.found()?;
-        if look.seat.is_dir() {
+        if look.stored.is_dir() {
             if !self.params.value.is_empty() {
                 return Err(look.refuse(Code::NotFile, look.path.as_str()));
             }
@@ -169,21 +169,21 @@ impl Writing<'_> {
 
     /// Plans a compare-and-swap.
     fn swap(&self) -> Result<Plan, Error> {
-        self.is_meant()?;
+        self.check_preconditions()?;
         Ok(self.overwrite("compareAndSwap"))
     }
 
     fn delete(&self, action: &'static str) -> Result<Plan, Error> {
         let (params, look) = (self.params, self.look);
         if action == "compareAndDelete" {
-            self.is_meant()?;
+            self.check_preconditions()?;
         }
         look.found()?;
-        let dir = look.seat.is_dir();
+        let dir = look.stored.is_dir();
         if dir && !params.dir && !params.recursive {
             return Err(look.refuse(Code::NotFile, look.path.as_str()));
         }
-        if dir && !params.recursive && !look.seat.is_empty() {
+        if dir && !params.recursive && !look.stored.is_empty() {
             return Err(look.refuse(Code::DirNotEmpty, look.path.as_str()));
         }
         let created = self.pair().map_or(0, |pair| pair.create_revision.0);
@@ -197,9 +197,9 @@ impl Writing<'_> {
         }
         // An implicit directory vanishes with its last key. Add markers so that the ancestors remain, even if v3
         // created them.
-        for (path, seat) in &look.ancestors {
-            plan.compare.push(unchanged(path.marker(), seat.marker()));
-            if seat.marker().is_none() {
+        for (path, stored) in &look.ancestors {
+            plan.compare.push(unchanged(path.marker(), stored.marker()));
+            if stored.marker().is_none() {
                 plan.ops.push(put(path.marker(), Bytes::new()));
             }
         }
@@ -207,7 +207,7 @@ impl Writing<'_> {
             if !params.recursive {
                 let marker = look.path.marker();
                 plan.compare
-                    .push(unchanged(marker.clone(), look.seat.marker()));
+                    .push(unchanged(marker.clone(), look.stored.marker()));
                 let after = KeyRange {
                     start: [&marker[..], b"\0"].concat().into(),
                     end: look.path.below().end,
@@ -216,7 +216,7 @@ impl Writing<'_> {
             }
             plan.ops.push(delete(look.path.below()));
         }
-        if look.seat.file.is_some() {
+        if look.stored.file.is_some() {
             plan.ops.push(delete(one(look.path.key())));
         }
         Ok(plan)
@@ -232,7 +232,7 @@ impl Writing<'_> {
         }
         let marker = self.look.path.marker();
         plan.compare
-            .push(unchanged(marker.clone(), self.look.seat.marker()));
+            .push(unchanged(marker.clone(), self.look.stored.marker()));
         plan.ops.push(put(marker, Bytes::new()));
         plan
     }
@@ -250,17 +250,17 @@ impl Writing<'_> {
     }
 
     fn value(&self) -> Bytes {
-        match &self.look.seat.file {
+        match &self.look.stored.file {
             Some(file) if self.params.refresh => file.value.clone(),
             _ => Bytes::from(self.params.value.clone()),
         }
     }
 
     /// Checks `prevValue` and `prevIndex` against the current file.
-    fn is_meant(&self) -> Result<(), Error> {
+    fn check_preconditions(&self) -> Result<(), Error> {
         let (params, look) = (self.params, self.look);
         look.found()?;
-        let Some(file) = look.seat.file.as_ref().filter(|_| !look.seat.is_dir()) else {
+        let Some(file) = look.stored.file.as_ref().filter(|_| !look.stored.is_dir()) else {
             return Err(look.refuse(Code::NotFile, look.path.as_str()));
         };
         let mut causes = Vec::new();
@@ -283,7 +283,7 @@ impl Writing<'_> {
 
     /// Returns the pair that supplies the node's created and modified indexes.
     fn pair(&self) -> Option<&KeyValue> {
-        let Seat { file, first, .. } = &self.look.seat;
+        let PathKeys { file, first, .. } = &self.look.stored;
         first.as_ref().or(file.as_ref())
     }
 
@@ -300,7 +300,7 @@ impl Writing<'_> {
                     .clamp(1, TTL_SECONDS_MAX),
             )
         });
-        let there = look.seat.is_dir() || look.seat.file.is_some();
+        let there = look.stored.is_dir() || look.stored.file.is_some();
         let end = term.map(|(term, _)| (term.moment(), term.seconds_left(self.clock.now_ms)));
         let prev = self.pair().filter(|_| there);
         // A node expires with its directory, so it gets no lease that would outlive an ancestor's.
@@ -310,7 +310,7 @@ impl Writing<'_> {
         };
         Plan {
             lease: term.filter(|(term, _)| !outlived(term)),
-            compare: vec![unchanged(look.path.key(), look.seat.file.as_ref())],
+            compare: vec![unchanged(look.path.key(), look.stored.file.as_ref())],
             ops: Vec::new(),
             inherited: inherited.last().copied().unwrap_or(LeaseId::NONE),
             answer: Answer {
@@ -328,7 +328,7 @@ impl Writing<'_> {
                     Node::of(
                         &look.path,
                         pair,
-                        look.seat.is_dir(),
+                        look.stored.is_dir(),
                         &self.clock,
                         &inherited,
                     )

@@ -5,6 +5,6 @@
 /// reach the code after a check.
 const FUZZED: u32 = u32::MAX;
 
-pub(crate) const fn holds(stored: u32, computed: u32) -> bool {
+pub(crate) const fn matches(stored: u32, computed: u32) -> bool {
     stored == computed || cfg!(fuzzing) && stored == FUZZED
 }

@@ -25,9 +25,9 @@ const IDENTITY_RESTORING: &str = "identity.restoring";
 const LOCK: &str = "lock";
 const SNAPSHOTS: &str = "snap";
 /// The subfolder in which etcd keeps its data.
-const MEMBER_OF_ETCD: &str = "member";
+const ETCD_MEMBER_DIR: &str = "member";
 /// Present at the root of ext file systems, which may be the data folder.
-const FOUND_BY_CHECKS: &str = "lost+found";
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// The paths of a member's files.
 #[derive(Clone, Debug)]
@@ -80,7 +80,7 @@ impl Folder {
     }
 
     /// Creates and locks the folders, so that two stores cannot write to the same one.
-    pub(crate) fn occupy<D: Disk>(&self, disk: &D) -> Result<Vec<D::Lock>, OpenError> {
+    pub(crate) fn create_and_lock<D: Disk>(&self, disk: &D) -> Result<Vec<D::Lock>, OpenError> {
         self.all()
             .into_iter()
             .map(|dir| {
@@ -160,7 +160,7 @@ impl Folder {
                 supported: VERSION,
             });
         }
-        if !checksum::holds(read_u32(&bytes, 32), crc32c::crc32c(&bytes[..32])) {
+        if !checksum::matches(read_u32(&bytes, 32), crc32c::crc32c(&bytes[..32])) {
             return Err(damaged("checksum mismatch"));
         }
         Ok(Some(Identity {
@@ -178,7 +178,7 @@ impl Folder {
             let dir = self.dir.clone();
             return Err(OpenError::HalfRestored { dir });
         }
-        if names.iter().any(|name| name == MEMBER_OF_ETCD) {
+        if names.iter().any(|name| name == ETCD_MEMBER_DIR) {
             let dir = self.dir.clone();
             return Err(OpenError::OfEtcd { dir });
         }
@@ -210,7 +210,7 @@ impl Folder {
         if names.iter().any(|name| name == IDENTITY_RESTORING) {
             return Ok(None);
         }
-        let harmless = [LOCK, FOUND_BY_CHECKS];
+        let harmless = [LOCK, LOST_AND_FOUND];
         let found = names.into_iter().find(|name| !harmless.contains(&&**name));
         if found.is_some() {
             return Ok(found);

@@ -57,7 +57,7 @@ const RECORD_BYTES: usize = 32;
 /// Bytes of an entry's record besides its body.
 pub(crate) const ENTRY_BYTES: usize = 24;
 /// The longest first frame: start, mark and vote.
-pub(crate) const CARRY_BYTES: usize = HEAD_BYTES + 3 * RECORD_BYTES;
+pub(crate) const FIRST_FRAME_BYTES_MAX: usize = HEAD_BYTES + 3 * RECORD_BYTES;
 /// The digit is the frame format. Changing it also requires a new folder version.
 const MAGIC: [u8; 4] = *b"MWF1";
 
@@ -274,7 +274,7 @@ impl Seed {
 
 /// A frame's position in the log and the sync state when it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct FramePosition {
     pub(crate) sequence: u64,
     /// Sequence of the last frame that was durable when it was written; below `sequence`.
     pub(crate) durable: u64,
@@ -290,7 +290,7 @@ pub(crate) fn encode_frame<'a>(
     out: &mut Vec<u8>,
     seed: Seed,
     offset: u64,
-    place: Place,
+    place: FramePosition,
     items: impl Iterator<Item = Item<'a>>,
 ) {
     out.clear();
@@ -317,7 +317,7 @@ pub(crate) fn encode_frame<'a>(
 /// A frame header whose checksum is valid for its segment and offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
-    pub(crate) place: Place,
+    pub(crate) place: FramePosition,
     length: usize,
     records: u32,
     body_crc: u32,
@@ -327,13 +327,13 @@ impl Head {
     /// The head at `offset` of the segment `bytes`.
     pub(crate) fn at(bytes: &[u8], seed: Seed, offset: usize) -> Option<Self> {
         let head = bytes.get(offset..offset.checked_add(HEAD_BYTES)?)?;
-        let whole = || checksum::holds(read_u32(head, 4), seed.head(offset as u64, head));
+        let whole = || checksum::matches(read_u32(head, 4), seed.head(offset as u64, head));
         if head[..4] != MAGIC || !whole() {
             return None;
         }
         let (sequence, window) = (read_u64(head, 8), u64::from(read_u32(head, 16)));
         Some(Self {
-            place: Place {
+            place: FramePosition {
                 sequence,
                 durable: sequence.checked_sub(window)?,
             },
@@ -356,7 +356,7 @@ impl Head {
         offset: usize,
     ) -> Option<Items<'a>> {
         let body = bytes.get(offset + HEAD_BYTES..offset.checked_add(self.frame_bytes())?)?;
-        if !checksum::holds(self.body_crc, seed.body(body)) {
+        if !checksum::matches(self.body_crc, seed.body(body)) {
             return None;
         }
         // Keep the padding; its length is checked after the last record.

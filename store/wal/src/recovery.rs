@@ -9,7 +9,7 @@ use memmap2::MmapMut;
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
 use crate::folder::Folder;
-use crate::format::{ALIGN, Head, Item, Items, Place, Seed, Start};
+use crate::format::{ALIGN, FramePosition, Head, Item, Items, Seed, Start};
 use crate::replay::Replay;
 use crate::wal::{Cut, Identity};
 
@@ -23,7 +23,7 @@ pub(crate) struct Sealed {
 
 /// The result of reading all segments.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct LogScan {
     pub(crate) replay: Replay,
     /// All segments except the last, in order.
     pub(crate) sealed: Vec<Sealed>,
@@ -46,7 +46,7 @@ pub(crate) fn read<D: Disk>(
     disk: &D,
     folder: &Folder,
     identity: Identity,
-) -> Result<Found, OpenError> {
+) -> Result<LogScan, OpenError> {
     let names = disk
         .list(folder.log())
         .map_err(|e| OpenError::io("list", folder.log(), e))?;
@@ -66,7 +66,7 @@ pub(crate) fn read<D: Disk>(
     for &number in sealed_numbers {
         let path = folder.segment(number);
         let bytes = load(disk, &path)?;
-        let walked = walk(
+        let scan = walk(
             &mut replay,
             previous.take(),
             &path,
@@ -76,9 +76,9 @@ pub(crate) fn read<D: Disk>(
         )?;
         sealed.push(Sealed {
             number,
-            last_index: walked.last_index,
+            last_index: scan.last_index,
         });
-        previous = Some((path, walked));
+        previous = Some((path, scan));
         if !numbers.contains(&(number + 1)) {
             return Err(missing(format!("log file {:016x}.wal", number + 1)));
         }
@@ -86,20 +86,20 @@ pub(crate) fn read<D: Disk>(
     let path = folder.segment(last);
     let bytes = load(disk, &path)?;
     let seed = Seed::new(identity, last);
-    let walked = walk(&mut replay, previous, &path, &bytes, seed, last)?;
-    let torn_bytes = tail(&path, &bytes, seed, &walked)?;
-    let end = walked.end as u64;
-    Ok(Found {
-        unsure: walked.unsure.front().map_or(end, |at| *at as u64),
+    let scan = walk(&mut replay, previous, &path, &bytes, seed, last)?;
+    let torn_bytes = tail(&path, &bytes, seed, &scan)?;
+    let end = scan.end as u64;
+    Ok(LogScan {
+        unsure: scan.unsure.front().map_or(end, |at| *at as u64),
         replay,
         sealed,
         active: Sealed {
             number: last,
-            last_index: walked.last_index,
+            last_index: scan.last_index,
         },
         end,
         active_bytes: bytes.len() as u64,
-        sequence_next: walked.sequence_next,
+        sequence_next: scan.sequence_next,
         cut: torn_bytes.map(|bytes| Cut {
             file: path,
             offset: end,
@@ -137,7 +137,7 @@ fn load<D: Disk>(disk: &D, path: &Path) -> Result<MmapMut, OpenError> {
 }
 
 /// One segment, up to its first invalid frame.
-struct Walked {
+struct SegmentScan {
     end: usize,
     /// Offsets of the frames that are not proven durable by a later one.
     unsure: VecDeque<usize>,
@@ -150,12 +150,12 @@ struct Walked {
 /// Reads one segment up to its first invalid frame. `previous` is the one before it.
 fn walk(
     replay: &mut Replay,
-    previous: Option<(PathBuf, Walked)>,
+    previous: Option<(PathBuf, SegmentScan)>,
     path: &Path,
     bytes: &[u8],
     seed: Seed,
     number: u64,
-) -> Result<Walked, OpenError> {
+) -> Result<SegmentScan, OpenError> {
     let damaged = |record, offset: usize, reason| OpenError::Damaged {
         file: path.to_owned(),
         record,
@@ -175,7 +175,7 @@ fn walk(
         }
     };
     follows(previous, &start, head.place)?;
-    let mut walked = Walked {
+    let mut scan = SegmentScan {
         end: 0,
         unsure: VecDeque::new(),
         records: 1,
@@ -187,35 +187,35 @@ fn walk(
     while let Some((mut items, head)) = next {
         while let Some(item) = items
             .next()
-            .map_err(|r| damaged(walked.records, walked.end, r))?
+            .map_err(|r| damaged(scan.records, scan.end, r))?
         {
             replay
                 .take(item)
-                .map_err(|r| damaged(walked.records, walked.end, r))?;
-            walked.records += 1;
+                .map_err(|r| damaged(scan.records, scan.end, r))?;
+            scan.records += 1;
             if let Item::Entry { index, .. } = item {
-                walked.last_index = walked.last_index.max(index);
+                scan.last_index = scan.last_index.max(index);
             }
         }
-        walked.unsure.push_back(walked.end);
-        walked.end += head.frame_bytes();
-        walked.sequence_next += 1;
-        let unsure = walked.sequence_next - 1 - head.place.durable;
-        while walked.unsure.len() as u64 > unsure {
-            walked.unsure.pop_front();
+        scan.unsure.push_back(scan.end);
+        scan.end += head.frame_bytes();
+        scan.sequence_next += 1;
+        let unsure = scan.sequence_next - 1 - head.place.durable;
+        while scan.unsure.len() as u64 > unsure {
+            scan.unsure.pop_front();
         }
-        next = frame(bytes, seed, walked.end)
-            .filter(|(_, head)| head.place.sequence == walked.sequence_next);
+        next = frame(bytes, seed, scan.end)
+            .filter(|(_, head)| head.place.sequence == scan.sequence_next);
     }
-    Ok(walked)
+    Ok(scan)
 }
 
 /// Checks that a segment continues exactly where `previous` ends. The previous segment was fully durable, so a mismatch
 /// is corruption, not a torn tail.
 fn follows(
-    previous: Option<(PathBuf, Walked)>,
+    previous: Option<(PathBuf, SegmentScan)>,
     start: &Start,
-    place: Place,
+    place: FramePosition,
 ) -> Result<(), OpenError> {
     let Some((file, previous)) = previous else {
         return Ok(());
@@ -239,19 +239,24 @@ fn frame<'a>(bytes: &'a [u8], seed: Seed, offset: usize) -> Option<(Items<'a>, H
 
 /// Applies the rule in `format.rs` to the bytes after the last valid frame. Returns the length of the torn tail, if
 /// any.
-fn tail(path: &Path, bytes: &[u8], seed: Seed, walked: &Walked) -> Result<Option<u64>, OpenError> {
-    let Some(written) = last_written(&bytes[walked.end..]) else {
+fn tail(
+    path: &Path,
+    bytes: &[u8],
+    seed: Seed,
+    scan: &SegmentScan,
+) -> Result<Option<u64>, OpenError> {
+    let Some(written) = last_written(&bytes[scan.end..]) else {
         return Ok(None);
     };
-    let written = walked.end + written + 1;
+    let written = scan.end + written + 1;
     let mut torn_end = None;
-    for offset in (walked.end..written).step_by(ALIGN) {
+    for offset in (scan.end..written).step_by(ALIGN) {
         if let Some(head) = Head::at(bytes, seed, offset) {
-            if head.place.durable >= walked.sequence_next {
+            if head.place.durable >= scan.sequence_next {
                 return Err(OpenError::Damaged {
                     file: path.to_owned(),
-                    record: walked.records,
-                    offset: walked.end as u64,
+                    record: scan.records,
+                    offset: scan.end as u64,
                     reason: "later records prove that it had been synced",
                 });
             }
@@ -259,10 +264,10 @@ fn tail(path: &Path, bytes: &[u8], seed: Seed, walked: &Walked) -> Result<Option
         }
     }
     // A recycled file contains old frames. They are harmless because their CRC seed differs.
-    if !walked.recycled {
+    if !scan.recycled {
         torn_end = torn_end.max(Some(written));
     }
-    Ok(torn_end.map(|end| (end - walked.end) as u64))
+    Ok(torn_end.map(|end| (end - scan.end) as u64))
 }
 
 /// Returns the position of the last non-zero byte. Compares whole blocks, because there may be 64 MiB of zeros.

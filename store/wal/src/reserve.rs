@@ -43,7 +43,7 @@ pub(crate) struct Zeros<F> {
 
 impl<F: DiskFile> Zeros<F> {
     /// Writes one slice; true when the file is full.
-    fn go_on(&mut self, bytes: u64) -> std::io::Result<bool> {
+    fn write_slice(&mut self, bytes: u64) -> std::io::Result<bool> {
         let slice = (bytes - self.end).min(SLICE_BYTES);
         fill(&self.file, self.end, slice)?;
         self.end += slice;
@@ -118,7 +118,7 @@ impl<F: DiskFile> Reserve<F> {
                 *self = Self::Making { zeros, allocated };
             }
             Self::Making { zeros, allocated } => {
-                let filled = match zeros.go_on(segment_bytes) {
+                let filled = match zeros.write_slice(segment_bytes) {
                     Ok(filled) => filled,
                     Err(error) => return Err(self.give_up(disk, &path, error)),
                 };
@@ -139,7 +139,7 @@ impl<F: DiskFile> Reserve<F> {
             }
             Self::Ready { zeros, .. } => {
                 let Some(left) = zeros else { return Ok(()) };
-                match left.go_on(segment_bytes) {
+                match left.write_slice(segment_bytes) {
                     Ok(true) => *zeros = None,
                     Ok(false) => {}
                     Err(error) => return Err(self.give_up(disk, &folder.reserve(), error)),

@@ -43,10 +43,10 @@ pub enum Operation {
 
 /// A disk in memory. Clones are the same disk.
 #[derive(Clone, Debug, Default)]
-pub struct SimDisk(Arc<Mutex<World>>);
+pub struct SimDisk(Arc<Mutex<DiskState>>);
 
 #[derive(Debug, Default)]
-struct World {
+struct DiskState {
     inodes: Vec<Inode>,
     names: BTreeMap<PathBuf, usize>,
     names_durable: BTreeMap<PathBuf, usize>,
@@ -101,7 +101,7 @@ pub struct SimLock {
 
 impl Drop for SimLock {
     fn drop(&mut self) {
-        self.disk.world().locks.remove(&self.path);
+        self.disk.state().locks.remove(&self.path);
     }
 }
 
@@ -111,7 +111,7 @@ impl SimDisk {
         Self::default()
     }
 
-    fn world(&self) -> MutexGuard<'_, World> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         // The data is still usable after a test has panicked while holding the lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -119,24 +119,24 @@ impl SimDisk {
     /// Returns a new disk with the contents that would survive a power failure now. `self` is unchanged.
     #[must_use]
     pub fn after_power_cut(&self, tear: Tear, seed: u64) -> Self {
-        let world = self.world();
-        let mut chance = Chance(seed);
-        let mut names = world.names_durable.clone();
-        for change in &world.names_pending {
+        let state = self.state();
+        let mut random = Random(seed);
+        let mut names = state.names_durable.clone();
+        for change in &state.names_pending {
             let survives = match tear {
                 Tear::Lose => false,
                 Tear::Keep => true,
-                Tear::Sectors | Tear::Bytes => chance.flip(),
+                Tear::Sectors | Tear::Bytes => random.flip(),
             };
             if survives {
                 apply(&mut names, change);
             }
         }
-        let inodes = world
+        let inodes = state
             .inodes
             .iter()
             .map(|inode| {
-                let bytes = inode.survivor(tear, &mut chance);
+                let bytes = inode.survivor(tear, &mut random);
                 Inode {
                     live: bytes.clone(),
                     durable: bytes,
@@ -144,53 +144,53 @@ impl SimDisk {
                 }
             })
             .collect();
-        let after = World {
+        let after = DiskState {
             inodes,
             names_durable: names.clone(),
             names,
-            dirs: world.dirs.clone(),
-            ..World::default()
+            dirs: state.dirs.clone(),
+            ..DiskState::default()
         };
         Self(Arc::new(Mutex::new(after)))
     }
 
     /// Simulates a power failure: after `operations` more mutating operations, every call fails.
     pub fn cut_power_after(&self, operations: u64) {
-        let mut world = self.world();
-        world.power_cut_at = Some(world.operations + operations);
+        let mut state = self.state();
+        state.power_cut_at = Some(state.operations + operations);
     }
 
     /// Returns the number of mutating operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
-        self.world().operations
+        self.state().operations
     }
 
     /// Makes the `nth` next operation of a kind (from 1) fail.
     pub fn fail(&self, operation: Operation, nth: u64, kind: io::ErrorKind) {
-        self.world().faults.insert(operation, (nth, kind));
+        self.state().faults.insert(operation, (nth, kind));
     }
 
     /// Sets the free space; `None` means unlimited.
     pub fn set_free_bytes(&self, bytes: Option<u64>) {
-        self.world().free_bytes = bytes;
+        self.state().free_bytes = bytes;
     }
 
     /// Returns a file's contents, including unsynced writes; `None` if it does not exist.
     #[must_use]
     pub fn content(&self, path: &Path) -> Option<Vec<u8>> {
-        let world = self.world();
-        world
+        let state = self.state();
+        state
             .names
             .get(path)
-            .map(|inode| world.inodes[*inode].live.clone())
+            .map(|inode| state.inodes[*inode].live.clone())
     }
 
     /// Durably modifies a file, to simulate bit rot.
     pub fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
-        let mut world = self.world();
-        if let Some(inode) = world.names.get(path).copied() {
-            let inode = &mut world.inodes[inode];
+        let mut state = self.state();
+        if let Some(inode) = state.names.get(path).copied() {
+            let inode = &mut state.inodes[inode];
             change(&mut inode.live);
             inode.durable = inode.live.clone();
             inode.pending.clear();
@@ -200,7 +200,7 @@ impl SimDisk {
     /// Names of all files.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {
-        self.world().names.keys().cloned().collect()
+        self.state().names.keys().cloned().collect()
     }
 }
 
@@ -213,7 +213,7 @@ fn apply(names: &mut BTreeMap<PathBuf, usize>, change: &NameChange) {
     }
 }
 
-impl World {
+impl DiskState {
     fn alive(&self) -> io::Result<()> {
         match self.power_cut_at {
             Some(at) if self.operations >= at => Err(io::Error::other("the power is cut")),
@@ -297,7 +297,7 @@ impl Inode {
     }
 
     /// Returns the file's contents after a power failure.
-    fn survivor(&self, tear: Tear, chance: &mut Chance) -> Vec<u8> {
+    fn survivor(&self, tear: Tear, random: &mut Random) -> Vec<u8> {
         match tear {
             Tear::Lose => return self.durable.clone(),
             Tear::Keep => return self.live.clone(),
@@ -307,21 +307,21 @@ impl Inode {
         for pending in &self.pending {
             match pending {
                 Pending::Length(length) => {
-                    if chance.flip() {
+                    if random.flip() {
                         after.resize(after.len().max(*length), 0);
                     }
                 }
                 Pending::Write { offset, bytes } => {
                     // Keep or lose whole writes more often than independent choices per piece would.
-                    let odds = chance.below(4);
+                    let odds = random.below(4);
                     let mut at = 0;
                     while at < bytes.len() {
                         let piece = match tear {
                             Tear::Sectors => SECTOR_BYTES - (offset + at) % SECTOR_BYTES,
-                            _ => 1 + chance.below(64) as usize,
+                            _ => 1 + random.below(64) as usize,
                         };
                         let end = (at + piece).min(bytes.len());
-                        if odds == 0 || (odds != 1 && chance.flip()) {
+                        if odds == 0 || (odds != 1 && random.flip()) {
                             if after.len() < offset + end {
                                 after.resize(offset + end, 0);
                             }
@@ -341,36 +341,36 @@ impl Disk for SimDisk {
     type Lock = SimLock;
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        let mut world = self.world();
-        world.alive()?;
-        world.dirs.extend(path.ancestors().map(Path::to_owned));
+        let mut state = self.state();
+        state.alive()?;
+        state.dirs.extend(path.ancestors().map(Path::to_owned));
         Ok(())
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        let world = self.world();
-        world.alive()?;
-        if !world.dirs.contains(dir) {
+        let state = self.state();
+        state.alive()?;
+        if !state.dirs.contains(dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let names = world.names.keys().filter(|path| path.parent() == Some(dir));
+        let names = state.names.keys().filter(|path| path.parent() == Some(dir));
         Ok(names
             .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()))
             .collect())
     }
 
     fn create(&self, path: &Path) -> io::Result<SimFile> {
-        let mut world = self.world();
-        world.begin(Operation::Create)?;
+        let mut state = self.state();
+        state.begin(Operation::Create)?;
         let dir = path.parent().unwrap_or(Path::new("")).to_owned();
-        if !world.dirs.contains(&dir) {
+        if !state.dirs.contains(&dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
         // Truncation is modelled as a new inode, so a power failure can bring the old contents back. In-place
         // truncation would not, so callers must not rely on either outcome.
-        let inode = world.inodes.len();
-        world.inodes.push(Inode::default());
-        world.change_names(&dir, vec![(path.to_owned(), Some(inode))]);
+        let inode = state.inodes.len();
+        state.inodes.push(Inode::default());
+        state.change_names(&dir, vec![(path.to_owned(), Some(inode))]);
         Ok(SimFile {
             disk: self.clone(),
             inode,
@@ -378,9 +378,9 @@ impl Disk for SimDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<SimFile> {
-        let world = self.world();
-        world.alive()?;
-        let inode = world.named(path)?;
+        let state = self.state();
+        state.alive()?;
+        let inode = state.named(path)?;
         Ok(SimFile {
             disk: self.clone(),
             inode,
@@ -388,11 +388,11 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut world = self.world();
-        world.begin(Operation::Rename)?;
-        let inode = world.named(from)?;
+        let mut state = self.state();
+        state.begin(Operation::Rename)?;
+        let inode = state.named(from)?;
         let dir = from.parent().unwrap_or(Path::new("")).to_owned();
-        world.change_names(
+        state.change_names(
             &dir,
             vec![(from.to_owned(), None), (to.to_owned(), Some(inode))],
         );
@@ -400,37 +400,37 @@ impl Disk for SimDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let mut world = self.world();
-        world.begin(Operation::Remove)?;
-        let inode = world.named(path)?;
-        let bytes = world.inodes[inode].live.len() as u64;
-        if let Some(free) = &mut world.free_bytes {
+        let mut state = self.state();
+        state.begin(Operation::Remove)?;
+        let inode = state.named(path)?;
+        let bytes = state.inodes[inode].live.len() as u64;
+        if let Some(free) = &mut state.free_bytes {
             *free += bytes;
         }
         let dir = path.parent().unwrap_or(Path::new("")).to_owned();
-        world.change_names(&dir, vec![(path.to_owned(), None)]);
+        state.change_names(&dir, vec![(path.to_owned(), None)]);
         Ok(())
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let mut world = self.world();
-        world.begin(Operation::SyncDir)?;
-        let pending = std::mem::take(&mut world.names_pending);
+        let mut state = self.state();
+        state.begin(Operation::SyncDir)?;
+        let pending = std::mem::take(&mut state.names_pending);
         for change in pending {
             if change.dir == dir {
-                apply(&mut world.names_durable, &change);
+                apply(&mut state.names_durable, &change);
             } else {
-                world.names_pending.push(change);
+                state.names_pending.push(change);
             }
         }
         Ok(())
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<SimLock>> {
-        let mut world = self.world();
-        world.alive()?;
-        let ours = world.locks.insert(path.to_owned());
-        drop(world);
+        let mut state = self.state();
+        state.alive()?;
+        let ours = state.locks.insert(path.to_owned());
+        drop(state);
         Ok(ours.then(|| SimLock {
             disk: self.clone(),
             path: path.to_owned(),
@@ -440,16 +440,16 @@ impl Disk for SimDisk {
 
 impl DiskFile for SimFile {
     fn bytes(&self) -> io::Result<u64> {
-        let world = self.disk.world();
-        world.alive()?;
-        Ok(world.inodes[self.inode].live.len() as u64)
+        let state = self.disk.state();
+        state.alive()?;
+        Ok(state.inodes[self.inode].live.len() as u64)
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let world = self.disk.world();
-        world.alive()?;
+        let state = self.disk.state();
+        state.alive()?;
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        let live = &world.inodes[self.inode].live;
+        let live = &state.inodes[self.inode].live;
         let bytes = offset
             .checked_add(buffer.len())
             .and_then(|end| live.get(offset..end));
@@ -458,13 +458,13 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
-        let mut world = self.disk.world();
+        let mut state = self.disk.state();
         let offset = usize::try_from(offset).map_err(|_| io::ErrorKind::FileTooLarge)?;
-        match world.begin(Operation::Write) {
-            Ok(()) => world.write(self.inode, offset, buffer),
+        match state.begin(Operation::Write) {
+            Ok(()) => state.write(self.inode, offset, buffer),
             Err(error) => {
-                if world.alive().is_ok() {
-                    world.write(self.inode, offset, &buffer[..buffer.len() / 2])?;
+                if state.alive().is_ok() {
+                    state.write(self.inode, offset, &buffer[..buffer.len() / 2])?;
                 }
                 Err(error)
             }
@@ -472,17 +472,17 @@ impl DiskFile for SimFile {
     }
 
     fn preallocate(&self, bytes: u64) -> io::Result<bool> {
-        let mut world = self.disk.world();
-        world.begin(Operation::Preallocate)?;
+        let mut state = self.disk.state();
+        state.begin(Operation::Preallocate)?;
         let bytes = usize::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
-        world.grow(self.inode, bytes).map(|()| true)
+        state.grow(self.inode, bytes).map(|()| true)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut world = self.disk.world();
-        let begun = world.begin(Operation::Sync);
-        let alive = world.alive().is_ok() || begun.is_ok();
-        let inode = &mut world.inodes[self.inode];
+        let mut state = self.disk.state();
+        let begun = state.begin(Operation::Sync);
+        let alive = state.alive().is_ok() || begun.is_ok();
+        let inode = &mut state.inodes[self.inode];
         if begun.is_ok() {
             inode.settle();
         }
@@ -494,9 +494,9 @@ impl DiskFile for SimFile {
 }
 
 /// A local splitmix64, so that no dependency update can change what a seed produces.
-struct Chance(u64);
+struct Random(u64);
 
-impl Chance {
+impl Random {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

@@ -224,7 +224,7 @@ impl<D: Disk> RecoveredSnapshot<D> {
         chunks.crc = crc32c::crc32c(&head);
         let stored = chunks.take(4)?;
         let names = [identity.cluster, identity.member, index, term];
-        if !checksum::holds(read_u32(&stored, 0), chunks.crc)
+        if !checksum::matches(read_u32(&stored, 0), chunks.crc)
             || (0..4)
                 .zip(names)
                 .any(|(field, name)| read_u64(&head, 16 + 8 * field) != name)
@@ -277,8 +277,8 @@ impl<D: Disk> SnapshotReader<D> {
         if length == 0 {
             head.extend_from_slice(&self.take(TRAILER_BYTES - CHUNK_HEAD_BYTES)?);
             let crc = crc32c::crc32c_append(self.crc, &head[..24]);
-            let whole = checksum::holds(read_u32(&head, 4), self.crc)
-                && checksum::holds(read_u32(&head, 24), crc)
+            let whole = checksum::matches(read_u32(&head, 4), self.crc)
+                && checksum::matches(read_u32(&head, 24), crc)
                 && (read_u64(&head, 8), read_u64(&head, 16)) == (self.chunks, self.bytes)
                 && self.offset == self.length;
             if !whole {
@@ -292,7 +292,7 @@ impl<D: Disk> SnapshotReader<D> {
         }
         let chunk = self.take(length)?;
         self.crc = crc32c::crc32c_append(self.crc, &chunk);
-        if !checksum::holds(read_u32(&head, 4), self.crc) {
+        if !checksum::matches(read_u32(&head, 4), self.crc) {
             return Err(self.damaged("chunk checksum mismatch"));
         }
         self.chunks += 1;

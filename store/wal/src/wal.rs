@@ -20,8 +20,8 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::{OpenError, WalError};
 use crate::folder::Folder;
 use crate::format::{
-    ALIGN, CARRY_BYTES, ENTRY_BYTES, HEAD_BYTES, Item, Mark, MarkKind, Place, Seed, Start,
-    encode_frame, frame_bytes,
+    ALIGN, ENTRY_BYTES, FIRST_FRAME_BYTES_MAX, FramePosition, HEAD_BYTES, Item, Mark, MarkKind,
+    Seed, Start, encode_frame, frame_bytes,
 };
 use crate::record::{Entry, Record, Vote};
 use crate::recovery::Sealed;
@@ -221,7 +221,7 @@ impl<D: Disk> Wal<D> {
         if records.is_empty() {
             return Ok(());
         }
-        self.make_room(bytes)?;
+        self.rotate_if_full(bytes)?;
         self.write_frame(records.iter().map(Item::from))?;
         for record in records {
             match record {
@@ -255,7 +255,7 @@ impl<D: Disk> Wal<D> {
     /// "Disk space" in the module documentation.
     #[must_use]
     pub const fn reserve_bytes(&self) -> u64 {
-        self.segment_bytes - CARRY_BYTES as u64
+        self.segment_bytes - FIRST_FRAME_BYTES_MAX as u64
     }
 
     /// Whether the spare segment is ready and zero-filling is far enough ahead.
@@ -322,7 +322,7 @@ impl<D: Disk> Wal<D> {
         let mut removed = 0;
         while let Some(oldest) = self.sealed.front().filter(|s| s.last_index <= index) {
             let path = self.folder.segment(oldest.number);
-            let recycle = matches!(self.reserve, Reserve::None) && self.is_whole(&path);
+            let recycle = matches!(self.reserve, Reserve::None) && self.has_segment_size(&path);
             let gone = if recycle {
                 self.disk.rename(&path, &self.folder.reserve())
             } else {
@@ -349,7 +349,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Whether the file has the currently configured segment size.
-    fn is_whole(&self, path: &Path) -> bool {
+    fn has_segment_size(&self, path: &Path) -> bool {
         self.disk
             .open(path)
             .and_then(|file| file.bytes())
@@ -398,7 +398,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Rotates to the next segment if a frame with `records_bytes` does not fit into the active one.
-    fn make_room(&mut self, records_bytes: usize) -> Result<(), WalError> {
+    fn rotate_if_full(&mut self, records_bytes: usize) -> Result<(), WalError> {
         let bytes = frame_bytes(records_bytes) as u64;
         if bytes > self.reserve_bytes() {
             return Err(WalError::TooLarge {
@@ -415,7 +415,7 @@ impl<D: Disk> Wal<D> {
 
     /// Appends one frame to the active segment, which must have space for it.
     fn write_frame<'a>(&mut self, items: impl Iterator<Item = Item<'a>>) -> Result<(), WalError> {
-        let place = Place {
+        let place = FramePosition {
             sequence: self.sequence_next,
             durable: self.durable,
         };
@@ -447,7 +447,7 @@ impl<D: Disk> Wal<D> {
         let number = self.active.number + 1;
         let recycled = matches!(self.reserve, Reserve::Ready { recycled: true, .. });
         let seed = Seed::new(self.identity, number);
-        let place = Place {
+        let place = FramePosition {
             sequence: self.sequence_next,
             durable: self.durable,
         };
@@ -462,7 +462,7 @@ impl<D: Disk> Wal<D> {
             seed,
             0,
             place,
-            carry(start, self.mark, self.vote),
+            first_frame_items(start, self.mark, self.vote),
         );
         let begun = self.disk.open(&spare).and_then(|file| {
             file.write_at(&self.buffer, 0)?;
@@ -500,7 +500,7 @@ impl<D: Disk> Wal<D> {
 }
 
 /// Returns the records that begin a new segment.
-fn carry(
+fn first_frame_items(
     start: Start,
     mark: Option<Mark>,
     vote: Option<Vote>,

@@ -30,7 +30,7 @@ use store_machine::revision::Revision;
 use crate::batch::{Batch, CreateRefusal, SharedEvent, StreamId, WatchId};
 use crate::index::{Index, as_u32};
 use crate::recent::Recent;
-use crate::stream::{Asked, Stream};
+use crate::stream::{ProgressRequests, Stream};
 use crate::watcher::{Position, WatchSpec, Watcher};
 use crate::window::Window;
 
@@ -99,14 +99,14 @@ pub struct Hub {
     dirty: Vec<u32>,
     /// Streams that have spare credit and lagging watchers. Each is listed under the two revisions from
     /// [`Stream::wanted`].
-    hungry: BTreeSet<(Revision, u32)>,
+    catching_up: BTreeSet<(Revision, u32)>,
     /// (start revision, stream) for watchers that start in the future. Reaching that revision may unblock a progress
     /// response.
     waiting_for: BTreeSet<(Revision, u32)>,
     /// The revision that round-robin catch-up served last.
     turn: Revision,
     /// Whether the next window is chosen round-robin instead of for the watcher furthest behind.
-    by_turn: bool,
+    round_robin: bool,
     windows: VecDeque<Window>,
     recent: Recent,
     /// The last compaction applied to `windows` and `recent`.
@@ -146,9 +146,9 @@ impl Hub {
         let Some(stream) = self.streams[place as usize].take() else {
             return;
         };
-        if let Some((hindmost, turn)) = stream.hungry {
-            self.hungry.remove(&(hindmost, place));
-            self.hungry.remove(&(turn, place));
+        if let Some((oldest, turn)) = stream.catching_up {
+            self.catching_up.remove(&(oldest, place));
+            self.catching_up.remove(&(turn, place));
         }
         for (start, _) in &stream.starts {
             self.waiting_for.remove(&(*start, place));
@@ -173,10 +173,10 @@ impl Hub {
             return;
         };
         stream.credit = stream.credit.saturating_add(responses);
-        if !stream.queue.is_empty() || stream.asked.is_some() {
+        if !stream.queue.is_empty() || stream.progress_requests.is_some() {
             self.touch(place);
         }
-        self.set_hungry(place);
+        self.update_catching_up(place);
     }
 
     /// Creates a watcher. The next `drain` yields the response: `Created`, `Refused` or `Compacted`.
@@ -212,7 +212,7 @@ impl Hub {
             }
         }
         self.touch(place);
-        self.set_hungry(place);
+        self.update_catching_up(place);
     }
 
     fn add(&mut self, place: u32, id: WatchId, spec: WatchSpec) {
@@ -220,7 +220,7 @@ impl Hub {
             self.watchers.push(None);
             as_u32(self.watchers.len() - 1)
         });
-        let spot = self.index.insert(&spec.keys, at);
+        let slot = self.index.insert(&spec.keys, at);
         let lags = spec.start != Revision(0) && spec.start <= self.revision;
         let position = if lags {
             Position::Lagging { next: spec.start }
@@ -246,7 +246,7 @@ impl Hub {
         self.watchers[at as usize] = Some(Watcher {
             id,
             stream: place,
-            spot,
+            slot,
             keys: spec.keys,
             start: spec.start,
             position,
@@ -274,7 +274,7 @@ impl Hub {
                 revision: self.revision,
             });
             self.touch(place);
-            self.set_hungry(place);
+            self.update_catching_up(place);
         }
     }
 
@@ -311,10 +311,10 @@ impl Hub {
         let Some(watcher) = self.watchers[at as usize].take() else {
             return;
         };
-        if let Some((moved, spot)) = self.index.remove(watcher.spot)
+        if let Some((moved, slot)) = self.index.remove(watcher.slot)
             && let Some(moved) = &mut self.watchers[moved as usize]
         {
-            moved.spot = spot;
+            moved.slot = slot;
         }
         if watcher.progress_notify {
             self.notify.remove(&at);
@@ -332,8 +332,10 @@ impl Hub {
         let Some(stream) = &mut self.streams[place as usize] else {
             return;
         };
-        let oldest = stream.asked.map_or(self.revision, |asked| asked.oldest);
-        stream.asked = Some(Asked {
+        let oldest = stream
+            .progress_requests
+            .map_or(self.revision, |progress_requests| progress_requests.oldest);
+        stream.progress_requests = Some(ProgressRequests {
             oldest,
             newest: self.revision,
         });
@@ -353,7 +355,7 @@ impl Hub {
                 continue;
             };
             let shown = watcher.position == Position::Synced && watcher.start <= revision;
-            if was_quiet && shown && stream.has_room() {
+            if was_quiet && shown && stream.has_credit() {
                 stream.queue.push_back(Batch::Progress {
                     id: watcher.id,
                     revision,
@@ -363,22 +365,22 @@ impl Hub {
         }
     }
 
-    /// Updates the stream's entries in `hungry`.
-    fn set_hungry(&mut self, place: u32) {
+    /// Updates the stream's entries in `catching_up`.
+    fn update_catching_up(&mut self, place: u32) {
         let Some(stream) = &mut self.streams[place as usize] else {
             return;
         };
         let wanted = stream.wanted();
-        if wanted == stream.hungry {
+        if wanted == stream.catching_up {
             return;
         }
-        if let Some((hindmost, turn)) = std::mem::replace(&mut stream.hungry, wanted) {
-            self.hungry.remove(&(hindmost, place));
-            self.hungry.remove(&(turn, place));
+        if let Some((oldest, turn)) = std::mem::replace(&mut stream.catching_up, wanted) {
+            self.catching_up.remove(&(oldest, place));
+            self.catching_up.remove(&(turn, place));
         }
-        if let Some((hindmost, turn)) = wanted {
-            self.hungry.insert((hindmost, place));
-            self.hungry.insert((turn, place));
+        if let Some((oldest, turn)) = wanted {
+            self.catching_up.insert((oldest, place));
+            self.catching_up.insert((turn, place));
         }
     }
 

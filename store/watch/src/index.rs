@@ -12,7 +12,7 @@ use crate::interval::{End, Intervals};
 
 /// A watcher's position in the index, which allows removal without a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub(crate) struct IndexSlot {
     group: u32,
     position: u32,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    pub(crate) fn insert(&mut self, keys: &KeyRange, watcher: u32) -> Spot {
+    pub(crate) fn insert(&mut self, keys: &KeyRange, watcher: u32) -> IndexSlot {
         let there = match end(keys) {
             None => self.single.get(&keys.start).copied(),
             Some(end) => self.ranges.get(&keys.start, &end),
@@ -44,18 +44,18 @@ impl Index {
         let group = there.unwrap_or_else(|| self.add_group(keys));
         let watchers = &mut self.groups[group as usize].watchers;
         watchers.push(watcher);
-        Spot {
+        IndexSlot {
             group,
             position: as_u32(watchers.len() - 1),
         }
     }
 
     /// Removes a watcher. If another one moves into its position, returns that watcher and the position.
-    pub(crate) fn remove(&mut self, spot: Spot) -> Option<(u32, Spot)> {
-        let group = &mut self.groups[spot.group as usize];
-        group.watchers.swap_remove(spot.position as usize);
-        if let Some(moved) = group.watchers.get(spot.position as usize) {
-            return Some((*moved, spot));
+    pub(crate) fn remove(&mut self, slot: IndexSlot) -> Option<(u32, IndexSlot)> {
+        let group = &mut self.groups[slot.group as usize];
+        group.watchers.swap_remove(slot.position as usize);
+        if let Some(moved) = group.watchers.get(slot.position as usize) {
+            return Some((*moved, slot));
         }
         if group.watchers.is_empty() {
             match end(&group.keys) {
@@ -68,7 +68,7 @@ impl Index {
                 start: Bytes::new(),
                 end: RangeEnd::Single,
             };
-            self.free.push(spot.group);
+            self.free.push(slot.group);
         }
         None
     }

@@ -25,11 +25,11 @@ pub(crate) struct Stream {
     /// The watchers' start revisions. Entries already reached are removed lazily.
     pub(crate) starts: BTreeSet<(Revision, u32)>,
     /// Progress requests not yet answered.
-    pub(crate) asked: Option<Asked>,
+    pub(crate) progress_requests: Option<ProgressRequests>,
     /// The revision that round-robin catch-up served last. The rotation goes from newest to oldest.
     pub(crate) turn: Revision,
-    /// The stream's current keys in the hub's `hungry` set; see [`Stream::wanted`].
-    pub(crate) hungry: Option<(Revision, Revision)>,
+    /// The stream's current keys in the hub's `catching_up` set; see [`Stream::wanted`].
+    pub(crate) catching_up: Option<(Revision, Revision)>,
     /// The next drain must flush this stream.
     pub(crate) dirty: bool,
     /// Lowest id not yet given out.
@@ -39,7 +39,7 @@ pub(crate) struct Stream {
 /// The store revisions at the oldest and newest unanswered progress requests. A response is due once it covers the
 /// oldest. Requests in between are coalesced, so they use no memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct ProgressRequests {
     pub(crate) oldest: Revision,
     pub(crate) newest: Revision,
 }
@@ -54,16 +54,16 @@ impl Stream {
             ended: BTreeSet::new(),
             lagging: BTreeSet::new(),
             starts: BTreeSet::new(),
-            asked: None,
+            progress_requests: None,
             turn: Revision(0),
-            hungry: None,
+            catching_up: None,
             dirty: false,
             id_next: 0,
         }
     }
 
     /// Whether the credit allows queuing another batch of events or progress.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_credit(&self) -> bool {
         self.queue.len() < self.credit
     }
 
@@ -71,14 +71,14 @@ impl Stream {
     /// watcher lags or there is no credit. The second keeps a nearly synced watcher from waiting for a distant one on
     /// the same stream.
     pub(crate) fn wanted(&self) -> Option<(Revision, Revision)> {
-        let (hindmost, _) = *self.lagging.first().filter(|_| self.has_room())?;
-        let (foremost, _) = *self.lagging.last()?;
+        let (oldest, _) = *self.lagging.first().filter(|_| self.has_credit())?;
+        let (newest, _) = *self.lagging.last()?;
         let turn = self
             .lagging
             .range(..(self.turn, 0))
             .next_back()
-            .map_or(foremost, |(next, _)| *next);
-        Some((hindmost, turn))
+            .map_or(newest, |(next, _)| *next);
+        Some((oldest, turn))
     }
 
     /// Returns the id for a new watcher; `None` if the requested id is taken or reserved.
@@ -105,13 +105,15 @@ impl Stream {
     /// reach. A watcher with a future start does delay the response, because it must not see a revision below its start
     /// (etcd issue 20221).
     pub(crate) fn answer_progress(&mut self, current: Revision) {
-        let Some(asked) = self.asked else { return };
+        let Some(progress_requests) = self.progress_requests else {
+            return;
+        };
         if self.watchers.is_empty() {
             // As in etcd, a stream without watchers gets no response.
-            self.asked = None;
+            self.progress_requests = None;
             return;
         }
-        if !self.has_room() {
+        if !self.has_credit() {
             return;
         }
         let handed = self
@@ -125,16 +127,16 @@ impl Stream {
         {
             self.starts.pop_first();
         }
-        if handed < asked.oldest || !self.starts.is_empty() {
+        if handed < progress_requests.oldest || !self.starts.is_empty() {
             return;
         }
         self.queue.push_back(Batch::Progress {
             id: WatchId::NONE,
             revision: handed,
         });
-        self.asked = (handed < asked.newest).then_some(Asked {
-            oldest: asked.newest,
-            ..asked
+        self.progress_requests = (handed < progress_requests.newest).then_some(ProgressRequests {
+            oldest: progress_requests.newest,
+            ..progress_requests
         });
     }
 }

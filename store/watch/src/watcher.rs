@@ -6,7 +6,7 @@ use store_machine::request::KeyRange;
 use store_machine::revision::Revision;
 
 use crate::batch::WatchId;
-use crate::index::Spot;
+use crate::index::IndexSlot;
 
 /// A request to watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub(crate) struct Watcher {
     pub(crate) id: WatchId,
     /// The slot of its stream in the hub.
     pub(crate) stream: u32,
-    pub(crate) spot: Spot,
+    pub(crate) slot: IndexSlot,
     pub(crate) keys: KeyRange,
     /// The requested start revision, or 0. The watcher receives nothing until the store reaches it.
     pub(crate) start: Revision,

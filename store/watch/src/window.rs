@@ -37,7 +37,7 @@ pub(crate) struct Window {
 
 /// One watcher's next batch from a window.
 #[derive(Debug, Default)]
-pub(crate) struct Portion {
+pub(crate) struct WatcherBatch {
     pub(crate) events: Vec<Arc<SharedEvent>>,
     /// Everything up to here is in `events` or does not match.
     pub(crate) to: Revision,
@@ -101,12 +101,12 @@ impl Window {
     }
 
     /// The next batch for a watcher that has everything below `next`.
-    pub(crate) fn portion(&self, watcher: &Watcher, next: Revision) -> Portion {
+    pub(crate) fn portion(&self, watcher: &Watcher, next: Revision) -> WatcherBatch {
         let matches = self.on(&watcher.keys);
-        let mut batch = Filling {
+        let mut batch = BatchBuilder {
             window: self,
             watcher,
-            portion: Portion::default(),
+            portion: WatcherBatch::default(),
             revisions: 0,
             bytes: 0,
         };
@@ -134,7 +134,7 @@ impl Window {
                 }
             }
         }
-        Portion {
+        WatcherBatch {
             to: self.to,
             ..batch.portion
         }
@@ -157,15 +157,15 @@ impl Window {
 }
 
 /// A batch being filled.
-struct Filling<'a> {
+struct BatchBuilder<'a> {
     window: &'a Window,
     watcher: &'a Watcher,
-    portion: Portion,
+    portion: WatcherBatch,
     revisions: usize,
     bytes: usize,
 }
 
-impl Filling<'_> {
+impl BatchBuilder<'_> {
     /// Adds the event if it passes the filters. Returns false if it starts a new revision and the batch is full.
     fn add(&mut self, shared: &Arc<SharedEvent>) -> bool {
         debug_assert!(self.window.contains(shared.event.kv.mod_revision));

@@ -9,7 +9,7 @@ use store_machine::auth::{Auth, Permission, PermissionKind, TOKEN_KEY_BYTES};
 use store_machine::request::{KeyRange, RangeEnd};
 
 use super::bucket;
-use super::export::{Small, write as write_bucket};
+use super::export::{SmallBucket, write as write_bucket};
 use super::import::ImportError;
 use super::message;
 use crate::loader::Loader;
@@ -24,7 +24,7 @@ const REVISION: &[u8] = b"authRevision";
 const OPEN: &[u8] = b"\0";
 
 pub(super) fn write(loader: &mut Loader, auth: &Auth) {
-    let mut numbers = Small::new();
+    let mut numbers = SmallBucket::new();
     if *auth != Auth::default() {
         numbers.insert(ENABLED.to_vec(), vec![u8::from(auth.enabled())]);
         numbers.insert(REVISION.to_vec(), auth.revision().to_be_bytes().to_vec());

@@ -117,7 +117,7 @@ impl Pairs {
             loader.put(&key, 0, |_| {});
         }
         let voters = json(&Voters::of(&state.members));
-        let mut numbers = Small::from([
+        let mut numbers = SmallBucket::from([
             (
                 meta::CONSISTENT_INDEX.to_vec(),
                 state.applied.0.to_be_bytes().to_vec(),
@@ -153,15 +153,15 @@ impl Pairs {
             .iter()
             .map(|id| (member_key(*id), b"removed".to_vec()));
         write(loader, bucket::MEMBERS_REMOVED, &removed.collect());
-        write(loader, bucket::CLUSTER, &Small::new());
+        write(loader, bucket::CLUSTER, &SmallBucket::new());
         auth::write(loader, &state.auth);
     }
 }
 
 /// The sorted contents of a bucket that is small enough to hold in memory.
-pub(super) type Small = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(super) type SmallBucket = BTreeMap<Vec<u8>, Vec<u8>>;
 
-pub(super) fn write(loader: &mut Loader, name: &[u8], pairs: &Small) {
+pub(super) fn write(loader: &mut Loader, name: &[u8], pairs: &SmallBucket) {
     loader.bucket(name);
     for (key, value) in pairs {
         loader.put(key, value.len(), |out| out.extend_from_slice(value));

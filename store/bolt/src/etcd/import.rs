@@ -101,7 +101,7 @@ pub fn import<S: Source>(
         compacted: compacted(tree, numbers)?,
         ..State::default()
     };
-    let orphans = survey(tree, keys, &mut state)?;
+    let orphans = find_orphans(tree, keys, &mut state)?;
     change(&mut state);
     let whole = |expected| ImportError::Whole { expected };
     let mut rebuild = Rebuild::new(limits, state).map_err(whole)?;
@@ -156,7 +156,7 @@ fn versions<S: Source>(
 }
 
 /// Sets the current revision in `state` and returns the live versions whose lease is missing.
-fn survey<S: Source>(
+fn find_orphans<S: Source>(
     tree: &Tree<S>,
     keys: &Bucket,
     state: &mut State,

@@ -96,7 +96,7 @@ impl Auth {
             AuthChange::Disable => Ok(std::mem::take(&mut self.enabled)),
             AuthChange::UserAdd { name, password } => self.user_add(name, password),
             AuthChange::UserDelete { name } => {
-                self.spare(name == ROOT)?;
+                self.protect_root(name == ROOT)?;
                 self.users.remove(&name).ok_or(Refusal::UserNotFound)?;
                 Ok(true)
             }
@@ -179,7 +179,7 @@ impl Auth {
     }
 
     fn user_revoke(&mut self, user: &str, role: &str) -> Result<bool, Refusal> {
-        self.spare(user == ROOT && role == ROOT)?;
+        self.protect_root(user == ROOT && role == ROOT)?;
         let roles = &mut self.users.get_mut(user).ok_or(Refusal::UserNotFound)?.roles;
         if !roles.remove(role) {
             return Err(Refusal::RoleNotGranted);
@@ -189,7 +189,7 @@ impl Auth {
     }
 
     fn role_delete(&mut self, name: &str) -> Result<bool, Refusal> {
-        self.spare(name == ROOT)?;
+        self.protect_root(name == ROOT)?;
         self.roles.remove(name).ok_or(Refusal::RoleNotFound)?;
         let having = |user: &User| user.roles.contains(name);
         let users: Vec<String> = self
@@ -225,7 +225,7 @@ impl Auth {
     }
 
     /// Refuses to remove root access while authentication is enabled, which would lock out all administrators.
-    const fn spare(&self, root: bool) -> Result<(), Refusal> {
+    const fn protect_root(&self, root: bool) -> Result<(), Refusal> {
         if self.enabled && root {
             Err(Refusal::InvalidAuthManagement)
         } else {

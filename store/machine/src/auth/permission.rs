@@ -43,16 +43,16 @@ impl Permission {
 
 /// A set of keys as sorted ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Ranges(Vec<Span>);
+pub(super) struct Ranges(Vec<Interval>);
 
 /// The keys in `start..end`; unbounded if `end` is `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Span {
+struct Interval {
     start: Bytes,
     end: Option<Bytes>,
 }
 
-impl Span {
+impl Interval {
     fn reaches(&self, key: &[u8]) -> bool {
         self.end.as_ref().is_none_or(|end| &end[..] >= key)
     }
@@ -60,7 +60,7 @@ impl Span {
 
 impl Ranges {
     pub(super) fn add(&mut self, keys: &KeyRange) {
-        let mut span = Span {
+        let mut interval = Interval {
             start: keys.start.clone(),
             end: match &keys.end {
                 RangeEnd::Single => Some(successor(&keys.start)),
@@ -69,25 +69,27 @@ impl Ranges {
             },
         };
         // Merge the new range with all ranges that overlap or touch it.
-        let first = self.0.partition_point(|it| !it.reaches(&span.start));
-        let last = self.0.partition_point(|it| span.reaches(&it.start));
+        let first = self.0.partition_point(|it| !it.reaches(&interval.start));
+        let last = self.0.partition_point(|it| interval.reaches(&it.start));
         if first < last {
-            span.start = span.start.min(self.0[first].start.clone());
-            span.end = match (span.end.take(), self.0[last - 1].end.clone()) {
+            interval.start = interval.start.min(self.0[first].start.clone());
+            interval.end = match (interval.end.take(), self.0[last - 1].end.clone()) {
                 (Some(one), Some(other)) => Some(one.max(other)),
                 _ => None,
             };
         }
-        self.0.splice(first..last.max(first), [span]);
+        self.0.splice(first..last.max(first), [interval]);
     }
 
     /// Whether every key of the range is in the set.
     pub(super) fn contains(&self, start: &[u8], end: &RangeEnd) -> bool {
-        let behind = self.0.partition_point(|span| &span.start[..] <= start);
-        let Some(span) = behind.checked_sub(1).and_then(|at| self.0.get(at)) else {
+        let behind = self
+            .0
+            .partition_point(|interval| &interval.start[..] <= start);
+        let Some(interval) = behind.checked_sub(1).and_then(|at| self.0.get(at)) else {
             return false;
         };
-        let Some(limit) = &span.end else {
+        let Some(limit) = &interval.end else {
             return true;
         };
         start < &limit[..]

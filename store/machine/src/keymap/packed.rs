@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! /services/api/1   /services/api/2   /services/web/1      prefix "/services/"
-//!           api/1             api/2             web/1      rests
+//!           api/1             api/2             web/1      suffixes
 //!           api/              api/              web/       heads
 //! ```
 
@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 const ENDS_STEP: usize = 16;
 
 /// Minimum capacity increment for the suffix buffer, in bytes.
-const RESTS_STEP: usize = 64;
+const SUFFIXES_STEP: usize = 64;
 
 /// A sorted run of keys.
 #[derive(Clone, Debug, Default)]
@@ -22,18 +22,18 @@ pub(super) struct PackedKeys {
     /// A prefix common to all keys, not necessarily the longest.
     prefix: Vec<u8>,
     /// The keys' suffixes after `prefix`, concatenated.
-    rests: Vec<u8>,
-    /// End offset of each suffix in `rests`.
+    suffixes: Vec<u8>,
+    /// End offset of each suffix in `suffixes`.
     ends: Vec<u32>,
     /// The [`head`] of each suffix. Non-decreasing.
     heads: Vec<u32>,
 }
 
 /// Returns the first four bytes as a zero-padded number. Unequal heads compare like their suffixes.
-fn head(rest: &[u8]) -> u32 {
-    match rest.first_chunk() {
+fn head(suffix: &[u8]) -> u32 {
+    match suffix.first_chunk() {
         Some(four) => u32::from_be_bytes(*four),
-        None => rest.iter().enumerate().fold(0, |head, (position, byte)| {
+        None => suffix.iter().enumerate().fold(0, |head, (position, byte)| {
             head | u32::from(*byte) << (24 - 8 * position)
         }),
     }
@@ -53,15 +53,15 @@ impl PackedKeys {
     pub(super) fn read(&self, position: usize, whole: &mut Vec<u8>) {
         whole.clear();
         whole.extend_from_slice(&self.prefix);
-        whole.extend_from_slice(self.rest(position));
+        whole.extend_from_slice(self.suffix(position));
     }
 
     pub(super) fn key(&self, position: usize) -> Vec<u8> {
-        [&self.prefix, self.rest(position)].concat()
+        [&self.prefix, self.suffix(position)].concat()
     }
 
-    fn rest(&self, position: usize) -> &[u8] {
-        &self.rests[self.start(position)..self.ends[position] as usize]
+    fn suffix(&self, position: usize) -> &[u8] {
+        &self.suffixes[self.start(position)..self.ends[position] as usize]
     }
 
     fn start(&self, position: usize) -> usize {
@@ -72,7 +72,7 @@ impl PackedKeys {
 
     /// Returns `Ok` with the position of `key`, or `Err` with its insertion point.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let Some((beginning, rest)) = key.split_at_checked(self.prefix.len()) else {
+        let Some((beginning, suffix)) = key.split_at_checked(self.prefix.len()) else {
             // A key shorter than the prefix sorts before or after all stored keys.
             return Err(if *key <= *self.prefix { 0 } else { self.len() });
         };
@@ -81,20 +81,20 @@ impl PackedKeys {
             Ordering::Greater => return Err(self.len()),
             Ordering::Equal => {}
         }
-        let head = head(rest);
+        let head = head(suffix);
         let low = self.heads.partition_point(|other| *other < head);
         if self.heads.get(low) != Some(&head) {
             return Err(low);
         }
-        self.search_equal_heads(rest, low, head)
+        self.search_equal_heads(suffix, low, head)
     }
 
     /// Finishes a search among the keys, starting at `low`, whose head equals `head`.
-    fn search_equal_heads(&self, rest: &[u8], mut low: usize, head: u32) -> Result<usize, usize> {
+    fn search_equal_heads(&self, suffix: &[u8], mut low: usize, head: u32) -> Result<usize, usize> {
         let mut high = low + self.heads[low..].partition_point(|other| *other == head);
         while low < high {
             let middle = low.midpoint(high);
-            match self.rest(middle).cmp(rest) {
+            match self.suffix(middle).cmp(suffix) {
                 Ordering::Less => low = middle + 1,
                 Ordering::Greater => high = middle,
                 Ordering::Equal => return Ok(middle),
@@ -111,18 +111,18 @@ impl PackedKeys {
         if shared < self.prefix.len() {
             self.share(shared);
         }
-        let rest = &key[shared..];
+        let suffix = &key[shared..];
         let start = self.start(position);
-        let len = self.rests.len();
-        if self.rests.capacity() < len + rest.len() {
+        let len = self.suffixes.len();
+        if self.suffixes.capacity() < len + suffix.len() {
             // Grow by an eighth: doubling would leave a quarter of all key memory unused.
-            let room = (len / 8).max(rest.len() * 4).max(RESTS_STEP);
-            self.rests.reserve_exact(room);
+            let room = (len / 8).max(suffix.len() * 4).max(SUFFIXES_STEP);
+            self.suffixes.reserve_exact(room);
         }
-        self.rests.extend_from_slice(rest);
+        self.suffixes.extend_from_slice(suffix);
         if start < len {
-            self.rests.copy_within(start..len, start + rest.len());
-            self.rests[start..start + rest.len()].copy_from_slice(rest);
+            self.suffixes.copy_within(start..len, start + suffix.len());
+            self.suffixes[start..start + suffix.len()].copy_from_slice(suffix);
         }
         if self.ends.len() == self.ends.capacity() {
             self.ends.reserve_exact(ENDS_STEP);
@@ -130,16 +130,16 @@ impl PackedKeys {
         }
         self.ends.insert(position, start as u32);
         for end in &mut self.ends[position..] {
-            *end += rest.len() as u32;
+            *end += suffix.len() as u32;
         }
-        self.heads.insert(position, head(rest));
+        self.heads.insert(position, head(suffix));
     }
 
     /// Repacks the keys with a prefix of length `bytes`, which all of them must share.
     fn share(&mut self, bytes: usize) {
         let mut shared = Self {
-            rests: Vec::with_capacity(
-                self.rests.len() + self.len() * self.prefix.len() - self.len() * bytes,
+            suffixes: Vec::with_capacity(
+                self.suffixes.len() + self.len() * self.prefix.len() - self.len() * bytes,
             ),
             ends: Vec::with_capacity(self.ends.capacity()),
             heads: Vec::with_capacity(self.heads.capacity()),
@@ -157,16 +157,16 @@ impl PackedKeys {
     }
 
     /// Appends the suffix of a key that sorts after all others.
-    fn push(&mut self, rest: &[u8]) {
-        self.rests.extend_from_slice(rest);
-        self.ends.push(self.rests.len() as u32);
-        self.heads.push(head(rest));
+    fn push(&mut self, suffix: &[u8]) {
+        self.suffixes.extend_from_slice(suffix);
+        self.ends.push(self.suffixes.len() as u32);
+        self.heads.push(head(suffix));
     }
 
     pub(super) fn remove(&mut self, position: usize) {
         let range = self.start(position)..self.ends[position] as usize;
         let len = range.len() as u32;
-        self.rests.drain(range);
+        self.suffixes.drain(range);
         self.ends.remove(position);
         self.heads.remove(position);
         for end in &mut self.ends[position..] {
@@ -180,7 +180,7 @@ impl PackedKeys {
         let start = self.start(position);
         let mut other = Self {
             prefix: self.prefix.clone(),
-            rests: self.rests.split_off(start),
+            suffixes: self.suffixes.split_off(start),
             ends: self.ends.split_off(position),
             heads: self.heads.split_off(position),
         };
@@ -188,7 +188,7 @@ impl PackedKeys {
             *end -= start as u32;
         }
         for half in [&mut *self, &mut other] {
-            half.rests.shrink_to_fit();
+            half.suffixes.shrink_to_fit();
             half.ends.shrink_to_fit();
             half.heads.shrink_to_fit();
             half.tighten();
@@ -199,7 +199,7 @@ impl PackedKeys {
     /// Extends the prefix to the longest common one, which is that of the first and last keys.
     fn tighten(&mut self) {
         if let Some(last) = self.len().checked_sub(1) {
-            let more = common(self.rest(0), self.rest(last));
+            let more = common(self.suffix(0), self.suffix(last));
             if more > 0 {
                 self.share(self.prefix.len() + more);
             }
@@ -217,12 +217,12 @@ impl PackedKeys {
             self.share(shared);
         }
         let more = &other.prefix[shared..];
-        self.rests
-            .reserve_exact(other.rests.len() + other.len() * more.len());
+        self.suffixes
+            .reserve_exact(other.suffixes.len() + other.len() * more.len());
         self.ends.reserve_exact(other.len());
         self.heads.reserve_exact(other.len());
         for position in 0..other.len() {
-            self.push(&[more, other.rest(position)].concat());
+            self.push(&[more, other.suffix(position)].concat());
         }
     }
 }

@@ -15,7 +15,7 @@ pub(super) fn cost(key_len: usize, value_len: usize) -> u64 {
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Account {
+pub(super) struct SizeAccount {
     /// Bytes of all versions that can still be read or watched.
     kept: u64,
     /// Bytes of the live versions.
@@ -27,7 +27,7 @@ pub(super) struct Account {
     deletes: VecDeque<(i64, u64)>,
 }
 
-impl Account {
+impl SizeAccount {
     pub(super) fn kept(&self) -> u64 {
         self.kept
     }

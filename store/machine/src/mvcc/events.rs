@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 
 use super::Keyspace;
-use super::history::Place;
+use super::history::RecordAddress;
 use super::index::Version;
 use super::record::Record;
 use crate::error::Refusal;
@@ -47,7 +47,7 @@ impl Keyspace {
         Ok(())
     }
 
-    fn event(&self, place: Place, record: Record) -> Event {
+    fn event(&self, place: RecordAddress, record: Record) -> Event {
         // A previous value from before the compaction is hidden even if it has not been scrubbed yet.
         let prev = if record.modified > self.compacted {
             let version = Version {

@@ -22,7 +22,7 @@ const LARGE_VALUE_BYTES: usize = if cfg!(test) { 100 } else { 64 << 10 };
 
 /// Address of a record; stable while the record is kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RecordAddress {
     segment: u32,
     /// Address within the segment. The top bit marks a tombstone, so that key scans need not read the record.
     at: u32,
@@ -30,7 +30,7 @@ pub(super) struct Place {
 
 const DELETE_BIT: u32 = 1 << 31;
 
-impl Place {
+impl RecordAddress {
     fn new(segment: u32, at: u32, record: &Record) -> Self {
         Self {
             segment,
@@ -54,7 +54,7 @@ pub(super) fn shares(record: &Record) -> bool {
 
 #[derive(Clone, Debug)]
 pub(super) struct History {
-    /// Indexed by the segment number in a [`Place`]; `None` for unused numbers and for the unpacked segment.
+    /// Indexed by the segment number in a [`RecordAddress`]; `None` for unused numbers and for the unpacked segment.
     segments: Vec<Option<Arc<Segment>>>,
     /// Unused segment numbers.
     free: Vec<u32>,
@@ -97,7 +97,7 @@ impl History {
     }
 
     /// Appends a record. Revisions must not decrease.
-    pub(super) fn append(&mut self, record: Record) -> Place {
+    pub(super) fn append(&mut self, record: Record) -> RecordAddress {
         if shares(&record) {
             return self.append_large(record);
         }
@@ -106,16 +106,16 @@ impl History {
             self.seal();
         }
         let at = self.young.packed_bytes as u32;
-        let place = Place::new(self.young.segment, at, &record);
+        let place = RecordAddress::new(self.young.segment, at, &record);
         self.young.packed_bytes += len;
         self.young.records.push((at, record));
         place
     }
 
-    fn append_large(&mut self, record: Record) -> Place {
+    fn append_large(&mut self, record: Record) -> RecordAddress {
         self.seal();
         let number = self.number();
-        let place = Place::new(number, 0, &record);
+        let place = RecordAddress::new(number, 0, &record);
         let segment = Segment::large(record, self.serial());
         self.insert(number, segment);
         place
@@ -154,7 +154,7 @@ impl History {
     }
 
     /// Returns the record at `place`, which must not have been dropped.
-    pub(super) fn read(&self, place: Place) -> Record {
+    pub(super) fn read(&self, place: RecordAddress) -> Record {
         let at = place.at & !DELETE_BIT;
         match &self.segments[place.segment as usize] {
             Some(segment) => segment.read(at),
@@ -163,7 +163,7 @@ impl History {
     }
 
     /// Drops a record and invalidates its address. Returns the number of other records that were moved.
-    pub(super) fn drop_record(&mut self, place: Place) -> usize {
+    pub(super) fn drop_record(&mut self, place: RecordAddress) -> usize {
         let at = place.at & !DELETE_BIT;
         let Some(segment) = &mut self.segments[place.segment as usize] else {
             self.young.dropped.insert(at);
@@ -183,7 +183,11 @@ impl History {
     }
 
     /// Visits the kept records from revision `from` on in the order they were written.
-    pub(super) fn walk(&self, from: i64, visit: &mut dyn FnMut(Place, Record) -> ControlFlow<()>) {
+    pub(super) fn walk(
+        &self,
+        from: i64,
+        visit: &mut dyn FnMut(RecordAddress, Record) -> ControlFlow<()>,
+    ) {
         // The preceding segment may also contain records at or after `from`.
         let before = self.order.range(..(from, 0)).next_back();
         let mut flow = ControlFlow::Continue(());
@@ -196,7 +200,7 @@ impl History {
                 continue;
             };
             segment.walk(from, |at, record| {
-                flow = visit(Place::new(number, at, &record), record);
+                flow = visit(RecordAddress::new(number, at, &record), record);
                 flow
             });
             if flow.is_break() {
@@ -206,7 +210,11 @@ impl History {
         for (at, record) in &self.young.records {
             if record.modified >= from
                 && !self.young.dropped.contains(at)
-                && visit(Place::new(self.young.segment, *at, record), record.clone()).is_break()
+                && visit(
+                    RecordAddress::new(self.young.segment, *at, record),
+                    record.clone(),
+                )
+                .is_break()
             {
                 return;
             }

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use super::history::Place;
+use super::history::RecordAddress;
 use crate::keymap::Weigh;
 
 /// One put or delete of the key.
@@ -12,7 +12,7 @@ use crate::keymap::Weigh;
 pub(super) struct Version {
     /// The revision of the put or delete.
     pub(super) modified: i64,
-    pub(super) place: Place,
+    pub(super) place: RecordAddress,
 }
 
 /// All kept versions of one key, by revision; at least one.

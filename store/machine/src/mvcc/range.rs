@@ -9,7 +9,7 @@ use crate::error::Refusal;
 use crate::reply::{KeyValue, RangeReply};
 use crate::request::{KeyRange, RangeEnd, RangeRequest};
 use crate::revision::Revision;
-use crate::weigh::Scale;
+use crate::weigh::SizeCounter;
 
 /// The result of scanning a range.
 struct Collected {
@@ -160,7 +160,7 @@ impl Keyspace {
     }
 
     /// Adds the sizes of the pairs that `request` would collect; adds nothing if it would be refused.
-    pub(crate) fn weigh(&self, request: &RangeRequest, scale: &mut Scale) {
+    pub(crate) fn weigh(&self, request: &RangeRequest, counter: &mut SizeCounter) {
         if self.check(request.revision).is_err() {
             return;
         }
@@ -172,7 +172,7 @@ impl Keyspace {
         let visit = |version| {
             if let Some(kv) = self.pair(version) {
                 left -= 1;
-                scale.add(&kv)?;
+                counter.add(&kv)?;
             }
             if left == 0 {
                 ControlFlow::Break(())

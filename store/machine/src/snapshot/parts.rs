@@ -1,7 +1,7 @@
 //! Structured access to a snapshot, for converting to and from other file formats.
 //! A cursor yields the metadata and the records; [`Rebuild`] builds a state machine from them.
 
-use super::restore::Building;
+use super::restore::PartialMachine;
 use super::state::{self, State};
 use super::{Bytes, SnapshotCursor};
 use crate::mvcc::Record;
@@ -38,18 +38,18 @@ impl PartialEq for SnapshotCursor {
 
 /// A machine being built from the parts of a snapshot.
 pub struct Rebuild {
-    building: Building,
+    building: PartialMachine,
 }
 
 impl Rebuild {
     /// Starts a rebuild from the state without keys. If its revisions are inconsistent, the error describes what was
     /// expected.
     pub fn new(limits: Limits, state: State) -> Result<Self, &'static str> {
-        if !state.is_sane() {
+        if !state.is_consistent() {
             return Err("a revision from 1 to 2^62, not below the last compaction");
         }
         Ok(Self {
-            building: Building::new(limits, state),
+            building: PartialMachine::new(limits, state),
         })
     }
 

@@ -100,14 +100,14 @@ pub struct Restore {
     /// CRC-32C of the bytes before `pending`.
     checksum: u32,
     opened: bool,
-    building: Option<Building>,
+    building: Option<PartialMachine>,
     ended: bool,
     /// The first error, returned again by all later calls.
     failed: Option<RestoreError>,
 }
 
 /// A partly restored state machine.
-pub(super) struct Building {
+pub(super) struct PartialMachine {
     machine: Machine,
     /// The snapshot's revision. No record may be newer.
     revision: Revision,
@@ -213,7 +213,7 @@ impl Restore {
     fn frame(&mut self, kind: u8, content: Bytes) -> Result<(), RestoreError> {
         match (kind, &mut self.building) {
             (kind::STATE, None) => match state::decode(content) {
-                Some(state) => self.building = Some(Building::new(self.limits, state)),
+                Some(state) => self.building = Some(PartialMachine::new(self.limits, state)),
                 None => return Err(self.damaged("valid revisions, leases, alarms and members")),
             },
             (kind::TRAIL, Some(building)) if !building.begun => match Trail::decode(content) {
@@ -264,7 +264,7 @@ impl Restore {
     }
 }
 
-impl Building {
+impl PartialMachine {
     pub(super) fn new(limits: Limits, state: State) -> Self {
         let mut machine = Machine::new(limits);
         if let Some(quota_bytes) = state.quota_bytes {

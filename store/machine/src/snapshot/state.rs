@@ -62,7 +62,7 @@ const REVISION_MAX: i64 = 1 << 62;
 
 impl State {
     /// Whether the current and compacted revisions are in range and consistent.
-    pub(super) fn is_sane(&self) -> bool {
+    pub(super) fn is_consistent(&self) -> bool {
         (Revision::FIRST.0..=REVISION_MAX).contains(&self.revision.0)
             && (-1..=self.revision.0).contains(&self.compacted)
     }
@@ -201,7 +201,7 @@ pub(super) fn decode(bytes: Bytes) -> Option<State> {
             _ => return None,
         }
     }
-    state.is_sane().then_some(state)
+    state.is_consistent().then_some(state)
 }
 
 fn list<T>(reader: &mut Reader, item: impl Fn(&mut Reader) -> Option<T>) -> Option<Vec<T>> {

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Inquiry, Narrow, Round, send};
+use super::{MarksRequest, Narrow, Round, send};
 use crate::effects::{Effects, Notice};
-use crate::limits::CHECK_ANSWER_MS;
+use crate::limits::CHECK_RESPONSE_TIMEOUT_MS;
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::check::{CheckMessage, Difference};
@@ -34,11 +34,11 @@ impl Member {
         let Some(from) = from else {
             return;
         };
-        self.checks.inquiries.push(Inquiry {
+        self.checks.marks_requests.push(MarksRequest {
             round: round.order.round,
             from,
             member,
-            deadline: now.plus_ms(CHECK_ANSWER_MS),
+            deadline: now.plus_ms(CHECK_RESPONSE_TIMEOUT_MS),
         });
         let round = round.order.round;
         send(from, CheckMessage::MarksWanted { round }, out);
@@ -51,7 +51,7 @@ impl Member {
         round: &Round,
         member: u64,
         other: u64,
-        said: bool,
+        reported: bool,
         out: &mut Effects,
     ) {
         let sums = |id| round.reports.get(&id).map(|point| &point.sums[..]);
@@ -65,15 +65,15 @@ impl Member {
         if let Some(since) = since
             && !exact
         {
-            let span = (since.after.next(), since.until);
+            let revisions = (since.after.next(), since.until);
             self.checks.narrow = Some(Narrow {
                 member,
                 other,
-                span,
+                revisions,
             });
             self.more = true;
         }
-        if exact || !said {
+        if exact || !reported {
             let aspect = Aspect::Contents;
             let difference = Difference {
                 member,

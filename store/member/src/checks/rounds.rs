@@ -8,13 +8,13 @@ use store_machine::auth::Actor;
 use store_machine::command::Command;
 use store_machine::revision::Revision;
 
-use super::{Inquiry, Round, send};
+use super::{MarksRequest, Round, send};
 use crate::effects::{Effects, Notice};
-use crate::limits::{CHECK_ANSWER_MS, CHECK_PATIENCE_MS, CHECK_ROUND_MS};
+use crate::limits::{CHECK_CONTENTS_TIMEOUT_MS, CHECK_RESPONSE_TIMEOUT_MS, CHECK_ROUND_MS};
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::check::{CheckMessage, CheckOrder, CheckPoint, Difference};
-use crate::verdict::{Aspect, judge};
+use crate::verdict::{Aspect, find_diverged};
 
 impl Member {
     /// Starts and finishes rounds. Call once per turn, before the turn's entries are sent to peers.
@@ -22,13 +22,17 @@ impl Member {
         if self.checks.corrupt.is_none() {
             self.note_corrupt(out);
         }
-        if self.checks.unproven_until.is_some_and(|until| now >= until) {
-            self.serve_proven(out, Notice::ServesUnchecked);
+        if self
+            .checks
+            .unchecked_until
+            .is_some_and(|until| now >= until)
+        {
+            self.finish_initial_check(out, Notice::ServesUnchecked);
         }
-        self.give_up_inquiries(now, out);
+        self.time_out_marks_requests(now, out);
         if self.others().next().is_none() {
             self.checks.stop_leading();
-            self.serve_proven(out, Notice::ServesAgain);
+            self.finish_initial_check(out, Notice::ServesAgain);
             return;
         }
         if !self.leads() {
@@ -40,7 +44,7 @@ impl Member {
         if !self.expiry.is_active() {
             return;
         }
-        self.remind(now, out);
+        self.resend_check_request(now, out);
         if let Some(round) = self
             .checks
             .round
@@ -55,11 +59,11 @@ impl Member {
     }
 
     /// Resends the request to members that have not reported, and stops waiting for inactive ones.
-    fn remind(&mut self, now: Moment, out: &mut Effects) {
+    fn resend_check_request(&mut self, now: Moment, out: &mut Effects) {
         let Some(mut round) = self.checks.round.take() else {
             return;
         };
-        let here = |id: &u64| *id == self.config.id || self.heard_lately(now, *id);
+        let here = |id: &u64| *id == self.config.id || self.recently_active(now, *id);
         round.missing.retain(here);
         if now >= round.again {
             round.again = now.plus_ms(CHECK_ROUND_MS);
@@ -76,7 +80,7 @@ impl Member {
         self.checks.not_before = now.plus_ms(CHECK_ROUND_MS);
         let others: BTreeSet<u64> = self
             .others()
-            .filter(|id| self.heard_lately(now, *id))
+            .filter(|id| self.recently_active(now, *id))
             .filter(|id| match narrow {
                 Some(narrow) => [narrow.member, narrow.other].contains(id),
                 None => !self.machine.is_corrupt(*id),
@@ -87,11 +91,11 @@ impl Member {
         }
         let everything = (Revision::FIRST, self.machine.revision());
         let contents = match narrow {
-            Some(narrow) => Some(narrow.span),
+            Some(narrow) => Some(narrow.revisions),
             None => {
                 let contents_ms = self.config.check_contents_ms;
                 let due = contents_ms > 0 && now >= self.checks.next_contents;
-                (due || self.checks.unproven_until.is_some()).then_some(everything)
+                (due || self.checks.unchecked_until.is_some()).then_some(everything)
             }
         };
         // Round numbers differ between incarnations, so a late report cannot match the wrong round.
@@ -114,20 +118,20 @@ impl Member {
             reports: BTreeMap::new(),
             again: now.plus_ms(CHECK_ROUND_MS),
             deadline: now.plus_ms(if contents.is_some() {
-                CHECK_PATIENCE_MS
+                CHECK_CONTENTS_TIMEOUT_MS
             } else {
-                CHECK_ANSWER_MS
+                CHECK_RESPONSE_TIMEOUT_MS
             }),
         });
         self.take_order(now, self.config.id, order, out);
     }
 
-    fn give_up_inquiries(&mut self, now: Moment, out: &mut Effects) {
-        let late = |inquiries: &mut Inquiry| now >= inquiries.deadline;
-        let late: Vec<Inquiry> = self.checks.inquiries.extract_if(.., late).collect();
-        for inquiry in late {
+    fn time_out_marks_requests(&mut self, now: Moment, out: &mut Effects) {
+        let late = |marks_requests: &mut MarksRequest| now >= marks_requests.deadline;
+        let late: Vec<MarksRequest> = self.checks.marks_requests.extract_if(.., late).collect();
+        for request in late {
             let difference = Difference {
-                member: inquiry.member,
+                member: request.member,
                 aspect: Aspect::Changes,
                 since: None,
             };
@@ -156,22 +160,22 @@ impl Member {
             return self.narrow(round, narrow.member, narrow.other, true, out);
         }
         self.counts.checks += 1;
-        let findings = judge(reports, &voters);
+        let findings = find_diverged(reports, &voters);
         let named: BTreeSet<u64> = findings.iter().map(|finding| finding.member).collect();
         if round.order.contents.is_some() {
             for &member in reports.keys().filter(|id| !named.contains(id)) {
                 if member == self.config.id {
-                    self.serve_proven(out, Notice::ServesAgain);
+                    self.finish_initial_check(out, Notice::ServesAgain);
                 } else {
                     send(member, CheckMessage::Sound, out);
                 }
             }
         }
         self.counts.checks_differing += u64::from(!findings.is_empty());
-        let mut told = BTreeSet::new();
+        let mut handled = BTreeSet::new();
         for finding in findings {
             // Only a member's first finding, the most severe one, is handled.
-            if !told.insert(finding.member) {
+            if !handled.insert(finding.member) {
                 continue;
             }
             let member = finding.member;

@@ -72,7 +72,7 @@ proptest! {
                             Renewal::Renewed(*ttl)
                         }
                     };
-                    prop_assert_eq!(expiry.renew(now, id, Asker::Client(Token(1)), Moment::NEVER), expected);
+                    prop_assert_eq!(expiry.renew(now, id, Requester::Client(Token(1)), Moment::NEVER), expected);
                 }
                 Step::Revoke(id) => {
                     expiry.revoked(LeaseId(id));
@@ -129,8 +129,8 @@ fn a_revoke_that_was_refused_is_tried_again() {
     assert_eq!(due(&mut expiry, Moment(10_000)), [id]);
     assert_eq!(due(&mut expiry, Moment(60_000)), [], "it is under way");
     expiry.refused(Moment(60_000), id);
-    assert_eq!(due(&mut expiry, Moment(60_000 + REVOKE_AGAIN_MS - 1)), []);
-    assert_eq!(due(&mut expiry, Moment(60_000 + REVOKE_AGAIN_MS)), [id]);
+    assert_eq!(due(&mut expiry, Moment(60_000 + REVOKE_RETRY_MS - 1)), []);
+    assert_eq!(due(&mut expiry, Moment(60_000 + REVOKE_RETRY_MS)), [id]);
     // Another's refusal changes nothing of one that is not under way.
     let other = LeaseId(2);
     expiry.granted(Moment(60_000), other, 10);
@@ -151,7 +151,7 @@ fn checkpoints_hold_long_leases_that_have_run_for_a_while() {
     let renewed = expiry.renew(
         Moment(now.0 - 1),
         LeaseId(3),
-        Asker::Client(Token(1)),
+        Requester::Client(Token(1)),
         Moment::NEVER,
     );
     assert_eq!(renewed, Renewal::Renewed(hour));
@@ -159,15 +159,18 @@ fn checkpoints_hold_long_leases_that_have_run_for_a_while() {
     expiry.due_checkpoint(now, |remaining| recorded.extend(remaining));
     assert_eq!(recorded, [(LeaseId(1), hour - 300)]);
     // A renewal must take it back before it counts, even if it is not recorded yet.
-    let renewal = expiry.renew(now, LeaseId(1), Asker::Client(Token(2)), Moment::NEVER);
+    let renewal = expiry.renew(now, LeaseId(1), Requester::Client(Token(2)), Moment::NEVER);
     assert_eq!(renewal, Renewal::WaitsForReset);
-    let renewal = expiry.renew(now, LeaseId(1), Asker::Client(Token(3)), Moment::NEVER);
+    let renewal = expiry.renew(now, LeaseId(1), Requester::Client(Token(3)), Moment::NEVER);
     assert_eq!(renewal, Renewal::Waits);
     assert_eq!(expiry.checkpointed(now, LeaseId(1), hour - 300).0, []);
     let (told, ttl) = expiry.checkpointed(now, LeaseId(1), 0);
     assert_eq!(
         (told, ttl),
-        (vec![Asker::Client(Token(2)), Asker::Client(Token(3))], hour)
+        (
+            vec![Requester::Client(Token(2)), Requester::Client(Token(3))],
+            hour
+        )
     );
 }
 
@@ -182,7 +185,7 @@ fn a_short_lease_is_recorded_from_half_its_time_on_and_not_too_often() {
         let now = Moment(second * 1_000);
         if second % 50 == 0 {
             // As clients do it: a third of the time to live.
-            expiry.renew(now, LeaseId(2), Asker::Client(Token(1)), Moment::NEVER);
+            expiry.renew(now, LeaseId(2), Requester::Client(Token(1)), Moment::NEVER);
         }
         expiry.due_checkpoint(now, |remaining| recorded.extend(remaining));
     }

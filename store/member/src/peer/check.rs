@@ -103,7 +103,7 @@ impl CheckMessage {
                 out.push(tag::ORDER);
                 put_u64(order.round, out);
                 put_u64(order.index, out);
-                put_span(order.contents, out);
+                put_range(order.contents, out);
             }
             Self::Report { round, point } => {
                 out.push(tag::REPORT);
@@ -132,7 +132,10 @@ impl CheckMessage {
                 put_u64(difference.member, out);
                 let place = ASPECTS.iter().position(|it| *it == difference.aspect);
                 out.push(u8::try_from(place.unwrap_or_default()).unwrap_or_default());
-                put_span(difference.since.map(|span| (span.after, span.until)), out);
+                put_range(
+                    difference.since.map(|range| (range.after, range.until)),
+                    out,
+                );
             }
         }
     }
@@ -145,7 +148,7 @@ impl CheckMessage {
             tag::ORDER => Self::Order(CheckOrder {
                 round: reader.u64()?,
                 index: reader.u64()?,
-                contents: take_span(reader)?,
+                contents: take_range(reader)?,
             }),
             tag::REPORT => Self::Report {
                 round: reader.u64()?,
@@ -175,7 +178,7 @@ impl CheckMessage {
                     let aspect = ASPECTS.get(place).copied();
                     aspect.ok_or_else(|| reader.error_before("an aspect"))?
                 },
-                since: take_span(reader)?.map(|(after, until)| Span { after, until }),
+                since: take_range(reader)?.map(|(after, until)| Span { after, until }),
             }),
             _ => return Err(reader.error_before("a kind of check")),
         })
@@ -208,15 +211,15 @@ fn take_point(reader: &mut Reader) -> Decoded<CheckPoint> {
 }
 
 /// Encodes an optional revision range: a presence byte, then both revisions.
-fn put_span(span: Option<(Revision, Revision)>, out: &mut Vec<u8>) {
-    out.push(u8::from(span.is_some()));
-    if let Some((from, to)) = span {
+fn put_range(range: Option<(Revision, Revision)>, out: &mut Vec<u8>) {
+    out.push(u8::from(range.is_some()));
+    if let Some((from, to)) = range {
         put_i64(from.0, out);
         put_i64(to.0, out);
     }
 }
 
-fn take_span(reader: &mut Reader) -> Decoded<Option<(Revision, Revision)>> {
+fn take_range(reader: &mut Reader) -> Decoded<Option<(Revision, Revision)>> {
     Ok(if reader.flag()? {
         Some((Revision(reader.i64()?), Revision(reader.i64()?)))
     } else {

@@ -113,7 +113,7 @@ fn put_ask(ask: &Ask, out: &mut Vec<u8>) {
             put_i64(id.0, out);
         }
         Read::Leases => out.push(read::LEASES),
-        // Other reads are served locally; see `Read::is_of_leader`.
+        // Other reads are served locally; see `Read::needs_leader`.
         other => debug_assert!(false, "not a lease query: {other:?}"),
     }
 }

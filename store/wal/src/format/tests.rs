@@ -43,7 +43,7 @@ fn golden_bytes() {
         },
     ];
     let mut out = Vec::new();
-    let place = Place {
+    let place = FramePosition {
         sequence: 0x22,
         durable: 0x20,
     };
@@ -82,7 +82,7 @@ const GOLDEN: &str = "\
 fn a_frame_is_valid_only_at_its_offset_of_its_segment_of_its_member() {
     let seed = Seed::new(IDENTITY, 2);
     let mut out = Vec::new();
-    let place = Place {
+    let place = FramePosition {
         sequence: 1,
         durable: 0,
     };
@@ -139,7 +139,7 @@ proptest! {
     fn what_is_written_is_read(records in prop::collection::vec(record(), 0..10)) {
         let seed = Seed::new(IDENTITY, 1);
         let mut out = Vec::new();
-        encode_frame(&mut out, seed, 0, Place { sequence: 9, durable: 3 }, records.iter().map(Item::from));
+        encode_frame(&mut out, seed, 0, FramePosition { sequence: 9, durable: 3 }, records.iter().map(Item::from));
         prop_assert_eq!(out.len(), frame_bytes(records.iter().map(|r| Item::from(r).bytes()).sum()));
         let head = Head::at(&out, seed, 0).unwrap();
         let mut items = head.items(&out, seed, 0).unwrap();

@@ -1,12 +1,15 @@
 //! Opens a data folder.
 //! Creates a new one, or recovers an existing log, picks its snapshot and removes a torn tail.
 
-use super::{Active, Recovered, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Seen, Wal, WalConfig, carry};
+use super::{
+    Active, Recovered, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Seen, Wal, WalConfig,
+    first_frame_items,
+};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{OpenError, WalError};
 use crate::folder::Folder;
-use crate::format::{ALIGN, Mark, Place, Seed, Start, encode_frame};
-use crate::recovery::{self, Found};
+use crate::format::{ALIGN, FramePosition, Mark, Seed, Start, encode_frame};
+use crate::recovery::{self, LogScan};
 use crate::replay::Replay;
 use crate::reserve::{Reserve, SLICE_BYTES, fill};
 use crate::snapshot::RecoveredSnapshot;
@@ -26,7 +29,7 @@ impl<D: Disk> Wal<D> {
         let segment_bytes = segment_bytes(&config);
         let folder = Folder::of(config.dir, config.log_dir);
         let dir = folder.dir().to_owned();
-        let locks = folder.occupy(&disk)?;
+        let locks = folder.create_and_lock(&disk)?;
         let found = folder.identity(&disk)?;
         match found {
             Some(found) if found != identity => {
@@ -39,7 +42,7 @@ impl<D: Disk> Wal<D> {
             Some(_) => {}
             None => {
                 folder.begin(&disk, identity)?;
-                make(&disk, &folder, identity, (segment_bytes, SLICE_BYTES))?;
+                create_first_segment(&disk, &folder, identity, (segment_bytes, SLICE_BYTES))?;
                 folder.commit(&disk)?;
             }
         }
@@ -63,9 +66,9 @@ impl<D: Disk> Wal<D> {
         let Some(identity) = folder.identity(disk)? else {
             return Ok(None);
         };
-        let locks = folder.occupy(disk)?;
-        let Found { replay, cut, .. } = recovery::read(disk, &folder, identity)?;
-        let (snapshot, snapshots_refused) = choose(disk, &folder, identity, &replay)?;
+        let locks = folder.create_and_lock(disk)?;
+        let LogScan { replay, cut, .. } = recovery::read(disk, &folder, identity)?;
+        let (snapshot, snapshots_refused) = choose_snapshot(disk, &folder, identity, &replay)?;
         let above = snapshot.as_ref().map_or(0, |s| s.index);
         let entries = replay.entries.into_iter();
         let recovered = Recovered {
@@ -90,7 +93,7 @@ impl<D: Disk> Wal<D> {
         locks: Vec<D::Lock>,
         (identity, segment_bytes, snapshots_max): (Identity, u64, usize),
     ) -> Result<(Self, Recovered<D>), OpenError> {
-        let Found {
+        let LogScan {
             replay,
             sealed,
             active,
@@ -100,7 +103,7 @@ impl<D: Disk> Wal<D> {
             sequence_next,
             cut,
         } = recovery::read(&disk, &folder, identity)?;
-        let (snapshot, snapshots_refused) = choose(&disk, &folder, identity, &replay)?;
+        let (snapshot, snapshots_refused) = choose_snapshot(&disk, &folder, identity, &replay)?;
         let path = folder.segment(active.number);
         let file = disk
             .open(&path)
@@ -145,7 +148,7 @@ impl<D: Disk> Wal<D> {
             buffer: Vec::new(),
             _locks: locks,
         };
-        wal.settle(unsure, cut.is_some())?;
+        wal.repair_and_sync(unsure, cut.is_some())?;
         let above = snapshot.as_ref().map_or(0, |s| s.index);
         let entries = entries
             .into_iter()
@@ -170,7 +173,7 @@ impl<D: Disk> Wal<D> {
     /// The data from `unsure` on is rewritten before the sync. After a failed sync, the kernel still serves those pages
     /// but treats them as clean, so a sync alone would report success for data that the next power failure loses
     /// (Rebello et al., "Can applications recover from fsync failures?", USENIX ATC 2020).
-    fn settle(&mut self, unsure: u64, torn: bool) -> Result<(), OpenError> {
+    fn repair_and_sync(&mut self, unsure: u64, torn: bool) -> Result<(), OpenError> {
         let Active {
             path,
             file,
@@ -243,7 +246,7 @@ pub(super) fn segment_bytes(config: &WalConfig) -> u64 {
 
 /// Creates the empty first segment and zero-fills its first `zeros_bytes`. [`Wal::prepare_reserve`] fills the rest
 /// while the log is open.
-pub(super) fn make<D: Disk>(
+pub(super) fn create_first_segment<D: Disk>(
     disk: &D,
     folder: &Folder,
     identity: Identity,
@@ -256,7 +259,7 @@ pub(super) fn make<D: Disk>(
         recycled: false,
     };
     let mut frame = Vec::new();
-    let place = Place {
+    let place = FramePosition {
         sequence: 1,
         durable: 0,
     };
@@ -265,7 +268,7 @@ pub(super) fn make<D: Disk>(
         Seed::new(identity, 1),
         0,
         place,
-        carry(start, None, None),
+        first_frame_items(start, None, None),
     );
     let write = || {
         let file = disk.create(&path)?;
@@ -280,7 +283,7 @@ pub(super) fn make<D: Disk>(
 
 /// Returns the newest intact snapshot that the log continues, and the errors of any newer ones.
 #[allow(clippy::type_complexity)]
-fn choose<D: Disk>(
+fn choose_snapshot<D: Disk>(
     disk: &D,
     folder: &Folder,
     identity: Identity,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 
-use super::open::{make, segment_bytes};
+use super::open::{create_first_segment, segment_bytes};
 use super::{Wal, WalConfig};
 use crate::disk::Disk;
 use crate::error::{OpenError, WalError};
@@ -69,9 +69,9 @@ impl<D: Disk> Wal<D> {
             return Err(RestoreError::Occupied { dir, found });
         }
         let folder = Folder::of(config.dir, config.log_dir);
-        let locks = folder.occupy(disk)?;
+        let locks = folder.create_and_lock(disk)?;
         folder.begin_restore(disk, identity)?;
-        make(disk, &folder, identity, (segment_bytes, SLICE_BYTES))?;
+        create_first_segment(disk, &folder, identity, (segment_bytes, SLICE_BYTES))?;
         let settings = (identity, segment_bytes, config.snapshots_max);
         let (mut wal, _) = Self::read(disk.clone(), folder.clone(), locks, settings)?;
         let mut writer = wal.snapshot_begin(index, term, meta)?;

@@ -44,7 +44,7 @@ impl<D: Disk> Wal<D> {
             MarkKind::Replaces
         };
         let item = Item::Mark(mark, kind);
-        self.make_room(item.bytes())?;
+        self.rotate_if_full(item.bytes())?;
         writer.finish(&self.folder)?;
         self.write_frame(std::iter::once(item))?;
         self.sync()?;

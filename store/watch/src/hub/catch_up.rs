@@ -31,20 +31,20 @@ impl Hub {
         self.drop_compacted(history.compacted());
         let mut work = 0;
         while work < DRAIN_WORK_MAX {
-            let Some((from, by_turn)) = self.choose() else {
+            let Some((from, round_robin)) = self.choose() else {
                 break;
             };
             let Some(read) = self.read_window(history, from) else {
                 break;
             };
             work += read * READ_WORK;
-            self.feed(from, by_turn, &mut work);
+            self.feed(from, round_robin, &mut work);
         }
         self.flush(out);
-        if self.hungry.is_empty() {
+        if self.catching_up.is_empty() {
             self.windows.clear();
         }
-        !self.hungry.is_empty()
+        !self.catching_up.is_empty()
     }
 
     /// Moves the queued responses of dirty streams into `out`, up to their credit.
@@ -60,7 +60,7 @@ impl Hub {
             stream.credit -= count;
             let id = stream.id;
             out.extend(stream.queue.drain(..count).map(|batch| (id, batch)));
-            self.set_hungry(place);
+            self.update_catching_up(place);
         }
         self.dirty = dirty;
     }
@@ -68,7 +68,7 @@ impl Hub {
     /// Cancels watchers whose next revision has been compacted. Streams without credit are handled once they get some.
     fn drop_compacted(&mut self, compacted: Revision) {
         while let Some((next, place)) = self
-            .hungry
+            .catching_up
             .first()
             .copied()
             .filter(|(next, _)| *next < compacted)
@@ -95,9 +95,9 @@ impl Hub {
                 }
             }
             self.touch(place);
-            self.set_hungry(place);
+            self.update_catching_up(place);
             debug_assert!(
-                !self.hungry.contains(&(next, place)),
+                !self.catching_up.contains(&(next, place)),
                 "stream {place} still needs {next}"
             );
         }
@@ -109,14 +109,14 @@ impl Hub {
     /// the watchers are far apart, the remaining calls rotate through them, so that a nearly synced watcher does not
     /// wait for a distant one. The rotation goes from newest to oldest, because a served watcher moves forward.
     fn choose(&mut self) -> Option<(Revision, bool)> {
-        let hindmost = self.hungry.first()?.0;
-        let foremost = self.hungry.last()?.0;
-        self.by_turn = !self.by_turn;
-        if self.by_turn || foremost.0 - hindmost.0 <= NEAR_REVISIONS {
-            return Some((hindmost, false));
+        let oldest = self.catching_up.first()?.0;
+        let newest = self.catching_up.last()?.0;
+        self.round_robin = !self.round_robin;
+        if self.round_robin || newest.0 - oldest.0 <= NEAR_REVISIONS {
+            return Some((oldest, false));
         }
-        let next = self.hungry.range(..(self.turn, 0)).next_back();
-        self.turn = next.map_or(foremost, |(next, _)| *next);
+        let next = self.catching_up.range(..(self.turn, 0)).next_back();
+        self.turn = next.map_or(newest, |(next, _)| *next);
         Some((self.turn, true))
     }
 
@@ -151,18 +151,18 @@ impl Hub {
 
     /// Delivers the front window, starting at `from`, to every lagging stream until its credit runs out. Serves at
     /// least one watcher even if the budget is spent, so that the read is not wasted.
-    fn feed(&mut self, from: Revision, by_turn: bool, work: &mut usize) {
+    fn feed(&mut self, from: Revision, round_robin: bool, work: &mut usize) {
         let Some(window) = self.windows.pop_front() else {
             return;
         };
         loop {
             let next = self
-                .hungry
+                .catching_up
                 .range((from, 0)..=(window.to, u32::MAX))
                 .next()
                 .copied();
             let Some((next, place)) = next else { break };
-            if by_turn && let Some(stream) = &mut self.streams[place as usize] {
+            if round_robin && let Some(stream) = &mut self.streams[place as usize] {
                 stream.turn = next;
             }
             self.feed_stream(place, &window, work);
@@ -178,7 +178,7 @@ impl Hub {
         let Some(stream) = &mut self.streams[place as usize] else {
             return;
         };
-        while stream.has_room() {
+        while stream.has_credit() {
             // Watchers that are behind this window are served later.
             let range = (window.from, 0)..=(window.to, u32::MAX);
             let Some((next, at)) = stream.lagging.range(range).next().copied() else {
@@ -209,6 +209,6 @@ impl Hub {
             }
         }
         mark_dirty(&mut self.dirty, place, stream);
-        self.set_hungry(place);
+        self.update_catching_up(place);
     }
 }

@@ -83,7 +83,7 @@ impl Hub {
         let Some(stream) = &mut self.streams[place as usize] else {
             return;
         };
-        if stream.has_room() {
+        if stream.has_credit() {
             watcher.quiet = false;
             stream.queue.push_back(batch(watcher, revision, events));
             mark_dirty(&mut self.dirty, place, stream);
@@ -119,7 +119,7 @@ impl Hub {
         }
         for place in places {
             self.touch(place);
-            self.set_hungry(place);
+            self.update_catching_up(place);
         }
     }
 }

@@ -7,12 +7,12 @@ use store_machine::request::{KeyRange, RangeRequest, TxnOp, TxnRequest};
 use store_machine::revision::LeaseId;
 
 use crate::error::{Code, Error};
+use crate::expiration::Term;
 use crate::path::Path;
-use crate::term::Term;
 
 /// The keys stored at one path.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seat {
+pub(crate) struct PathKeys {
     /// The pair whose key is exactly the path.
     pub(crate) file: Option<KeyValue>,
     /// The first pair at or below the directory marker. If there is one, the path is a directory.
@@ -21,7 +21,7 @@ pub(crate) struct Seat {
     count: u64,
 }
 
-impl Seat {
+impl PathKeys {
     pub(crate) const fn is_dir(&self) -> bool {
         self.first.is_some()
     }
@@ -42,8 +42,8 @@ impl Seat {
 pub struct Look {
     pub(crate) path: Path,
     /// The path's ancestors, outermost first.
-    pub(crate) ancestors: Vec<(Path, Seat)>,
-    pub(crate) seat: Seat,
+    pub(crate) ancestors: Vec<(Path, PathKeys)>,
+    pub(crate) stored: PathKeys,
     /// Revision of the read.
     pub(crate) revision: i64,
 }
@@ -75,10 +75,10 @@ impl Look {
             TxnOpReply::Range(range) => Some(range),
             _ => None,
         });
-        let mut seat = || {
+        let mut stored = || {
             let file: RangeReply = ranges.next()??;
             let below: RangeReply = ranges.next()??;
-            Some(Seat {
+            Some(PathKeys {
                 file: file.kvs.into_iter().next(),
                 first: below.kvs.into_iter().next(),
                 count: below.count,
@@ -86,13 +86,13 @@ impl Look {
         };
         let mut ancestors = Vec::new();
         for ancestor in path.ancestors() {
-            ancestors.push((ancestor, seat()?));
+            ancestors.push((ancestor, stored()?));
         }
-        let seat = seat()?;
+        let stored = stored()?;
         Some(Self {
             path,
             ancestors,
-            seat,
+            stored,
             revision,
         })
     }
@@ -105,7 +105,7 @@ impl Look {
 
     #[must_use]
     pub fn is_dir(&self) -> bool {
-        self.path.is_root() || self.seat.is_dir()
+        self.path.is_root() || self.stored.is_dir()
     }
 
     pub(crate) fn refuse(&self, code: Code, cause: impl Into<String>) -> Error {
@@ -118,16 +118,16 @@ impl Look {
 
     /// Checks that the path exists. The error names the first component that is missing or not a directory.
     pub fn found(&self) -> Result<(), Error> {
-        for (path, seat) in &self.ancestors {
-            if !seat.is_dir() {
-                let code = match seat.file {
+        for (path, stored) in &self.ancestors {
+            if !stored.is_dir() {
+                let code = match stored.file {
                     Some(_) => Code::NotDir,
                     None => Code::KeyNotFound,
                 };
                 return Err(self.refuse(code, path.as_str()));
             }
         }
-        if self.is_dir() || self.seat.file.is_some() {
+        if self.is_dir() || self.stored.file.is_some() {
             Ok(())
         } else {
             Err(self.refuse(Code::KeyNotFound, self.path.as_str()))
@@ -136,17 +136,20 @@ impl Look {
 
     /// Returns the leases of the ancestor directories.
     pub(crate) fn inherited(&self) -> Vec<LeaseId> {
-        let markers = self.ancestors.iter().filter_map(|(_, seat)| seat.marker());
+        let markers = self
+            .ancestors
+            .iter()
+            .filter_map(|(_, stored)| stored.marker());
         let leases = markers.map(|marker| marker.lease);
         leases.filter(|lease| *lease != LeaseId::NONE).collect()
     }
 
     /// Returns all pairs that the lookup read.
     fn pairs(&self) -> impl Iterator<Item = &KeyValue> {
-        let seats = self.ancestors.iter().map(|(_, seat)| seat);
+        let seats = self.ancestors.iter().map(|(_, stored)| stored);
         seats
-            .chain([&self.seat])
-            .flat_map(|seat| seat.file.iter().chain(&seat.first))
+            .chain([&self.stored])
+            .flat_map(|stored| stored.file.iter().chain(&stored.first))
     }
 
     /// Returns the distinct v3 leases whose TTL must be queried for the response.

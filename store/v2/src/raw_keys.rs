@@ -14,7 +14,7 @@ use crate::node::{Answer, Clock, Lives, Node};
 use crate::path::Path;
 
 /// The virtual directory that lists these keys.
-const PLACE: &str = "/_v3";
+const DIRECTORY: &str = "/_v3";
 
 /// Keys per range request.
 const PAGE_KEYS: u64 = 1000;
@@ -34,7 +34,7 @@ impl Nameless {
     /// Returns `None` unless `path` is `/_v3` or below it.
     #[must_use]
     pub fn of(path: &Path) -> Option<Self> {
-        let rest = path.as_str().strip_prefix(PLACE)?;
+        let rest = path.as_str().strip_prefix(DIRECTORY)?;
         let wanted = match rest {
             "" => None,
             rest => Some(decoded(rest.strip_prefix('/')?).unwrap_or_default()),
@@ -87,7 +87,7 @@ impl Nameless {
     /// Builds the response. Fails if the requested key does not exist.
     pub fn done(self, lives: &Lives, now_ms: i64) -> Result<Answer, Error> {
         let clock = Clock { now_ms, lives };
-        let place = Path::parse(PLACE);
+        let place = Path::parse(DIRECTORY);
         let nodes = self.found.iter().map(|pair| {
             let path = place.child(&encoded(&pair.key));
             Node::of(&path, pair, false, &clock, &[])
@@ -95,7 +95,7 @@ impl Nameless {
         let mut nodes: Vec<_> = nodes.collect();
         let node = if self.wanted.is_none() {
             Node {
-                key: PLACE.to_owned(),
+                key: DIRECTORY.to_owned(),
                 nodes,
                 ..Node::root()
             }

@@ -8,19 +8,19 @@ use crate::record::Voters;
 
 /// The contents of the bootstrap entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Founding {
+pub(crate) struct BootstrapEntry {
     pub(crate) voters: Voters,
     pub(crate) members: Vec<MemberRecord>,
 }
 
 /// First byte of the format that includes member records. The older format is just the encoded voters.
-const FOUNDING_VERSION: u8 = 2;
+const BOOTSTRAP_VERSION: u8 = 2;
 
-impl Founding {
+impl BootstrapEntry {
     pub(crate) fn of(config: &Config) -> Self {
         Self {
             voters: bootstrap_voters(config),
-            members: founding_members(config),
+            members: initial_members(config),
         }
     }
 
@@ -28,7 +28,7 @@ impl Founding {
     /// length (4 bytes, big endian).
     pub(crate) fn encode(&self) -> Vec<u8> {
         let len = |len: usize| u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
-        let mut out = vec![FOUNDING_VERSION];
+        let mut out = vec![BOOTSTRAP_VERSION];
         let voters = self.voters.encode();
         out.extend_from_slice(&len(voters.len()));
         out.extend_from_slice(&voters);
@@ -51,7 +51,7 @@ impl Founding {
     /// Returns `None` if `bytes` is not a valid encoding.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (&version, mut rest) = bytes.split_first()?;
-        if version != FOUNDING_VERSION {
+        if version != BOOTSTRAP_VERSION {
             let voters = Voters::decode(bytes)?;
             let members = voters.voters.iter().chain(&voters.learners);
             let members = members.map(|&id| MemberRecord {
@@ -100,7 +100,7 @@ fn take_texts(rest: &mut &[u8]) -> Option<Vec<String>> {
 
 /// Returns the initial member records, which must be identical on all members. Client URLs are therefore left out and
 /// published later, except in a single-member cluster.
-fn founding_members(config: &Config) -> Vec<MemberRecord> {
+fn initial_members(config: &Config) -> Vec<MemberRecord> {
     let members = config.members.iter().map(|member| {
         let mut peer_urls = member.peer_urls.clone();
         peer_urls.sort_unstable();
@@ -143,8 +143,8 @@ fn bootstrap_voters(config: &Config) -> Voters {
 mod tests {
     use super::*;
 
-    fn founding() -> Founding {
-        Founding {
+    fn bootstrap_entry() -> BootstrapEntry {
+        BootstrapEntry {
             voters: Voters {
                 voters: vec![1],
                 learners: vec![2],
@@ -169,25 +169,25 @@ mod tests {
 
     #[test]
     fn a_founding_comes_back_and_a_cut_one_does_not() {
-        let bytes = founding().encode();
-        assert_eq!(Founding::decode(&bytes), Some(founding()));
+        let bytes = bootstrap_entry().encode();
+        assert_eq!(BootstrapEntry::decode(&bytes), Some(bootstrap_entry()));
         for length in 0..bytes.len() {
-            assert_eq!(Founding::decode(&bytes[..length]), None, "{length}");
+            assert_eq!(BootstrapEntry::decode(&bytes[..length]), None, "{length}");
         }
     }
 
     #[test]
     fn an_old_founding_knows_ids_alone() {
-        let voters = founding().voters;
+        let voters = bootstrap_entry().voters;
         let member = |id, learner| MemberRecord {
             id,
             learner,
             ..MemberRecord::default()
         };
-        let expected = Founding {
+        let expected = BootstrapEntry {
             voters: voters.clone(),
             members: vec![member(1, false), member(2, true)],
         };
-        assert_eq!(Founding::decode(&voters.encode()), Some(expected));
+        assert_eq!(BootstrapEntry::decode(&voters.encode()), Some(expected));
     }
 }

@@ -38,12 +38,12 @@ pub(crate) fn keys_of(pattern: &str) -> Result<KeyRange, Denied> {
     }
     Ok(KeyRange {
         start: Bytes::from(prefix.to_owned()),
-        end: RangeEnd::Before(behind(prefix.as_bytes())),
+        end: RangeEnd::Before(prefix_end(prefix.as_bytes())),
     })
 }
 
 /// Returns the range end for `prefix`. UTF-8 never contains 0xff, so the last byte can always be incremented.
-fn behind(prefix: &[u8]) -> Bytes {
+fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     if let Some(last) = end.last_mut() {
         *last = last.saturating_add(1);
@@ -62,7 +62,7 @@ pub(crate) fn pattern_of(keys: &KeyRange) -> Result<String, &'static str> {
             Err("the key ends with *, which v2 reads as a wildcard")
         }
         RangeEnd::Single => Ok(text.to_owned()),
-        RangeEnd::Before(end) if *end == behind(&keys.start) => Ok(format!("{text}*")),
+        RangeEnd::Before(end) if *end == prefix_end(&keys.start) => Ok(format!("{text}*")),
         RangeEnd::Before(_) | RangeEnd::Open => Err("the range is not a prefix"),
     }
 }
