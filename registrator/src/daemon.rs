@@ -1,4 +1,5 @@
 //! The running agent: its loop, and what it reports about itself.
+//! `run.rs` is the loop; the other files serve its status.
 
 pub(crate) mod api;
 pub(crate) mod file_sd;

@@ -1,4 +1,5 @@
 //! [pure] From a container and its labels to the records that it should have.
+//! Start at `desired.rs`, which combines the other modules.
 
 pub mod address;
 pub mod check;

@@ -3,6 +3,7 @@
 //! store and no clock.
 
 mod draft;
+mod entries;
 mod skip_reason;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +11,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use registrator_catalog::layout::{Entry, Layout};
+use registrator_catalog::layout::Layout;
 use registrator_catalog::overrides::Overrides;
 use registrator_catalog::record::{Record, State};
 use registrator_catalog::route::lock::Owners;
@@ -21,11 +22,12 @@ use crate::rules::check::{Check, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Port, Run};
 use crate::rules::gate::Gate;
 use crate::rules::labels::{Labels, PortLabels};
-use crate::rules::own_layout::{self, OwnLayout};
+use crate::rules::own_layout::OwnLayout;
 use crate::rules::routes::{Allowed, Claims, Offered};
 use crate::rules::scheme::{Scheme, Source};
 use crate::rules::template::{Filter, TemplateContext};
 use draft::Draft;
+use entries::{SelectedLayouts, layouts, write};
 pub use skip_reason::SkipReason;
 
 /// Settings that apply to all containers of one agent.
@@ -379,44 +381,6 @@ fn left_out(settings: &PortLabels, admission: &Admission) -> Option<String> {
         .then(|| "it has no service name, which --explicit requires".to_owned())
 }
 
-/// The layouts a container is written in.
-struct SelectedLayouts<'a> {
-    layouts: Vec<&'a Layout>,
-    own: &'a [OwnLayout],
-}
-
-/// The agent's layouts, or those among them that a label chose.
-fn layouts<'a>(
-    rules: &'a Rules,
-    scheme: &Scheme,
-    warnings: &mut Vec<String>,
-) -> SelectedLayouts<'a> {
-    let Some(names) = &scheme.layouts else {
-        return SelectedLayouts {
-            layouts: rules.layouts.iter().collect(),
-            own: &rules.own_layouts,
-        };
-    };
-    for name in names {
-        let own = name == own_layout::NAME && !rules.own_layouts.is_empty();
-        if !own && !rules.layouts.iter().any(|layout| layout.name() == name) {
-            warnings.push(format!(
-                "label muster.layout: the agent does not write {name}"
-            ));
-        }
-    }
-    let named = |wanted: &str| names.iter().any(|name| name == wanted);
-    let chosen = rules.layouts.iter().filter(|layout| named(layout.name()));
-    SelectedLayouts {
-        layouts: chosen.collect(),
-        own: if named(own_layout::NAME) {
-            &rules.own_layouts
-        } else {
-            &[]
-        },
-    }
-}
-
 /// Why the container cannot serve at all, if so.
 fn not_serving(container: &Container) -> Option<String> {
     match (container.run, &container.network_mode) {
@@ -539,74 +503,6 @@ fn endpoints_of(
         }
     }
     Ok(found)
-}
-
-/// Adds the record's entries to `wanted`. Returns their keys, and warnings from layouts that could not store the
-/// record. Fails if no layout can store it or another port has the same key.
-fn write(
-    record: &Record,
-    chosen: &SelectedLayouts<'_>,
-    wanted: &mut BTreeMap<String, String>,
-) -> Result<(Vec<String>, Vec<String>), SkipReason> {
-    let count = chosen.layouts.len() + chosen.own.len();
-    let mut entries = Vec::with_capacity(count);
-    let mut faults = Vec::new();
-    let mut left_out = Vec::new();
-    for layout in &chosen.layouts {
-        let found = layout.entries(record).map_err(|error| error.to_string());
-        match found.and_then(bounded) {
-            Ok(found) => {
-                entries.extend(found);
-                left_out.extend(layout.left_out(record));
-            }
-            Err(why) if count == 1 => return Err(SkipReason::Invalid(why)),
-            Err(why) => faults.push(format!("not written under {}: {why}", layout.root())),
-        }
-    }
-    for layout in chosen.own {
-        match layout.entry(record).and_then(bounded) {
-            Ok(found) => entries.extend(found),
-            Err(why) => faults.push(format!("not written under {}: {why}", layout.root())),
-        }
-    }
-    if faults.len() == count {
-        faults.extend(
-            (count == 0)
-                .then(|| "its label muster.layout selects none of the agent's layouts".to_owned()),
-        );
-        return Err(SkipReason::Invalid(faults.join("; ")));
-    }
-    if entries.is_empty() && record.state == State::Up && record.weight > 0 {
-        faults.push(format!("no layout supports {}", record.proto));
-        return Err(SkipReason::Excluded(faults.join("; ")));
-    }
-    if let Some(taken) = entries.iter().find(|entry| wanted.contains_key(&entry.key)) {
-        return Err(SkipReason::Excluded(format!(
-            "another port of this container has the key {}",
-            taken.key
-        )));
-    }
-    let keys = entries.iter().map(|entry| entry.key.clone()).collect();
-    wanted.extend(entries.into_iter().map(|entry| (entry.key, entry.value)));
-    faults.append(&mut left_out);
-    Ok((keys, faults))
-}
-
-/// 128 KiB: the values of ten ports fit into one etcd request (1.5 MiB), and each fits Consul's limit of 512 KiB.
-const VALUE_BYTES_MAX: usize = 128 << 10;
-
-/// Rejects values above [`VALUE_BYTES_MAX`].
-fn bounded<E>(entries: E) -> Result<E, String>
-where
-    for<'a> &'a E: IntoIterator<Item = &'a Entry>,
-{
-    let longest = (&entries).into_iter().map(|entry| entry.value.len()).max();
-    match longest {
-        Some(bytes) if bytes > VALUE_BYTES_MAX => Err(format!(
-            "its value would have {bytes} bytes, more than {VALUE_BYTES_MAX}"
-        )),
-        _ => Ok(entries),
-    }
 }
 
 #[cfg(test)]

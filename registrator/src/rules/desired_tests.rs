@@ -9,6 +9,7 @@ use registrator_catalog::layout::Kind;
 use registrator_catalog::record::Proto;
 
 use super::draft::default_name;
+use super::entries::VALUE_BYTES_MAX;
 use super::*;
 use crate::rules::container::{Binding, Network};
 

@@ -80,13 +80,13 @@ fn own_labels() {
             &["muster.route=a.test, b.test:99999"],
             &[
                 "80 a.test",
-                "label muster.route: \" b.test:99999\" has a port…",
+                "label muster.route: \" b.test:99999\" must not have a port…",
             ],
         ),
         (
             &["muster.route=a.test/x;return 200"],
             &[
-                "label muster.route: \"a.test/x;return 200\" has a path that cannot be routed: it holds ';'",
+                "label muster.route: \"a.test/x;return 200\" has a path that cannot be routed: it contains ';'",
             ],
         ),
         (
@@ -213,7 +213,7 @@ fn variables_of_nginx_proxy() {
         ),
         (
             &["VIRTUAL_HOST=~^(a|b)\\.test$", "VIRTUAL_PORT=80"],
-            &["no route from VIRTUAL_HOST: \"~^(a|b)\\\\.test$\" holds a pattern…"],
+            &["no route from VIRTUAL_HOST: \"~^(a|b)\\\\.test$\" has an unsupported pattern…"],
         ),
         (
             &["VIRTUAL_HOST=a.test", "VIRTUAL_PORT=70000"],
@@ -226,7 +226,7 @@ fn variables_of_nginx_proxy() {
         (
             &["VIRTUAL_HOST=a.test", "VIRTUAL_PATH=/a\n}"],
             &[
-                "no route from VIRTUAL_HOST: \"a.test\" has a path that cannot be routed: it holds '\\n'",
+                "no route from VIRTUAL_HOST: \"a.test\" has a path that cannot be routed: it contains '\\n'",
             ],
         ),
         (
@@ -303,7 +303,7 @@ fn routers_of_traefik() {
         (
             "Host(`a.test`) && PathPrefix(`/{id:[0-9]+}`)",
             &[
-                "no route from traefik.http.routers.web.rule: it has a path that cannot be routed: it holds '{'",
+                "no route from traefik.http.routers.web.rule: it has a path that cannot be routed: it contains '{'",
             ],
         ),
         (
@@ -461,7 +461,7 @@ fn sites_of_caddy() {
         (&["caddy.email=me@a.test", "caddy=", "caddy_1=(piece)"], &[]),
         (
             &["caddy=a.test:8443", "caddy.reverse_proxy={{upstreams}}"],
-            &["no route from caddy: \"a.test:8443\" has a port…"],
+            &["no route from caddy: \"a.test:8443\" must not have a port…"],
         ),
     ] {
         check(settings, want);

@@ -168,7 +168,7 @@ fn upstream_s_command_line() {
         ("-ttl 10 -ttl-refresh 10 etcd://h", "ttl-refresh"),
         ("-ttl-refresh 10 etcd://h", "ttl-refresh"),
         ("-deregister never etcd://h", "always or on-success"),
-        ("skydns2://h", "is no DNS name"),
+        ("skydns2://h", "is not a DNS name"),
         ("consul://h --layout native", "a fixed layout"),
         ("-internal=maybe etcd://h", "--internal"),
         ("--family ipv5", "ipv4, ipv6"),

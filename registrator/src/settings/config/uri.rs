@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn what_is_refused_says_why() {
         for (text, part) in [
-            ("skydns2://h1:2379", "is no DNS name"),
+            ("skydns2://h1:2379", "is not a DNS name"),
             ("redis://h1", "of a known kind"),
             ("coredns://h1/elsewhere", "with CoreDNS' own path"),
             ("zookeeper-tls://h1", "put a tunnel in front of it"),

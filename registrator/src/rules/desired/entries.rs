@@ -1,0 +1,117 @@
+//! Selects a container's layouts and turns its records into keys and values.
+//! A layout that cannot store a record does not keep it out of the others.
+
+use std::collections::BTreeMap;
+
+use registrator_catalog::layout::{Entry, Layout};
+use registrator_catalog::record::{Record, State};
+
+use super::{Rules, SkipReason};
+use crate::rules::own_layout::{self, OwnLayout};
+use crate::rules::scheme::Scheme;
+
+/// The layouts a container is written in.
+pub(super) struct SelectedLayouts<'a> {
+    layouts: Vec<&'a Layout>,
+    own: &'a [OwnLayout],
+}
+
+/// The agent's layouts, or those among them that a label chose.
+pub(super) fn layouts<'a>(
+    rules: &'a Rules,
+    scheme: &Scheme,
+    warnings: &mut Vec<String>,
+) -> SelectedLayouts<'a> {
+    let Some(names) = &scheme.layouts else {
+        return SelectedLayouts {
+            layouts: rules.layouts.iter().collect(),
+            own: &rules.own_layouts,
+        };
+    };
+    for name in names {
+        let own = name == own_layout::NAME && !rules.own_layouts.is_empty();
+        if !own && !rules.layouts.iter().any(|layout| layout.name() == name) {
+            warnings.push(format!(
+                "label muster.layout: the agent does not write {name}"
+            ));
+        }
+    }
+    let named = |wanted: &str| names.iter().any(|name| name == wanted);
+    let chosen = rules.layouts.iter().filter(|layout| named(layout.name()));
+    SelectedLayouts {
+        layouts: chosen.collect(),
+        own: if named(own_layout::NAME) {
+            &rules.own_layouts
+        } else {
+            &[]
+        },
+    }
+}
+
+/// Adds the record's entries to `wanted`. Returns their keys, and warnings from layouts that could not store the
+/// record. Fails if no layout can store it or another port has the same key.
+pub(super) fn write(
+    record: &Record,
+    chosen: &SelectedLayouts<'_>,
+    wanted: &mut BTreeMap<String, String>,
+) -> Result<(Vec<String>, Vec<String>), SkipReason> {
+    let count = chosen.layouts.len() + chosen.own.len();
+    let mut entries = Vec::with_capacity(count);
+    let mut faults = Vec::new();
+    let mut left_out = Vec::new();
+    for layout in &chosen.layouts {
+        let found = layout.entries(record).map_err(|error| error.to_string());
+        match found.and_then(bounded) {
+            Ok(found) => {
+                entries.extend(found);
+                left_out.extend(layout.left_out(record));
+            }
+            Err(why) if count == 1 => return Err(SkipReason::Invalid(why)),
+            Err(why) => faults.push(format!("not written under {}: {why}", layout.root())),
+        }
+    }
+    for layout in chosen.own {
+        match layout.entry(record).and_then(bounded) {
+            Ok(found) => entries.extend(found),
+            Err(why) => faults.push(format!("not written under {}: {why}", layout.root())),
+        }
+    }
+    if faults.len() == count {
+        faults.extend(
+            (count == 0)
+                .then(|| "its label muster.layout selects none of the agent's layouts".to_owned()),
+        );
+        return Err(SkipReason::Invalid(faults.join("; ")));
+    }
+    if entries.is_empty() && record.state == State::Up && record.weight > 0 {
+        faults.push(format!("no layout supports {}", record.proto));
+        return Err(SkipReason::Excluded(faults.join("; ")));
+    }
+    if let Some(taken) = entries.iter().find(|entry| wanted.contains_key(&entry.key)) {
+        return Err(SkipReason::Excluded(format!(
+            "another port of this container has the key {}",
+            taken.key
+        )));
+    }
+    let keys = entries.iter().map(|entry| entry.key.clone()).collect();
+    wanted.extend(entries.into_iter().map(|entry| (entry.key, entry.value)));
+    faults.append(&mut left_out);
+    Ok((keys, faults))
+}
+
+/// 128 KiB: the values of ten ports fit into one etcd request (1.5 MiB), and each fits Consul's limit of 512 KiB.
+pub(super) const VALUE_BYTES_MAX: usize = 128 << 10;
+
+/// Rejects values above [`VALUE_BYTES_MAX`].
+fn bounded<E>(entries: E) -> Result<E, String>
+where
+    for<'a> &'a E: IntoIterator<Item = &'a Entry>,
+{
+    let longest = (&entries).into_iter().map(|entry| entry.value.len()).max();
+    match longest {
+        Some(bytes) if bytes > VALUE_BYTES_MAX => Err(format!(
+            "its value would have {bytes} bytes, more than {VALUE_BYTES_MAX}"
+        )),
+        _ => Ok(entries),
+    }
+}
