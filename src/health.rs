@@ -18,7 +18,7 @@ const STORE_DEFAULT: &str = "http://localhost:2379";
 /// Every component returns 200 here when it is healthy.
 const PATH: &str = "/readyz";
 /// 4 KiB: enough for a status line, a few headers and an error message.
-const ANSWER_BYTES_MAX: u64 = 4096;
+const RESPONSE_BYTES_MAX: u64 = 4096;
 
 /// `muster health`
 #[derive(Debug, clap::Args)]
@@ -44,7 +44,7 @@ pub(crate) struct Args {
 
 /// A component to check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Found {
+struct Component {
     part: String,
     /// `None` if the component has no status address. It is then healthy as long as it runs.
     url: Option<String>,
@@ -53,11 +53,11 @@ struct Found {
 impl Args {
     /// Checks each component and prints the result. Fails if there is nothing to check.
     pub(crate) fn run(&self) -> Result<ExitCode, Failure> {
-        let given = self.urls.iter().map(|url| Found {
+        let given = self.urls.iter().map(|url| Component {
             part: url.clone(),
             url: Some(url.clone()),
         });
-        let mut all: Vec<Found> = given.collect();
+        let mut all: Vec<Component> = given.collect();
         if all.is_empty() {
             all = running();
         }
@@ -66,22 +66,22 @@ impl Args {
                 "only processes of this executable in this container are found; pass a URL to check others",
             ));
         }
-        let patience = Duration::from_millis(self.timeout_ms.max(1));
-        let mut well = true;
+        let timeout = Duration::from_millis(self.timeout_ms.max(1));
+        let mut healthy = true;
         for one in all {
             let Some(url) = one.url else {
                 println!("{}: runs", one.part);
                 continue;
             };
-            match ask(&url, patience) {
+            match probe(&url, timeout) {
                 Ok(()) => println!("{}: ok at {url}", one.part),
                 Err(reason) => {
-                    well = false;
+                    healthy = false;
                     println!("{}: {reason} at {url}", one.part);
                 }
             }
         }
-        Ok(if well {
+        Ok(if healthy {
             ExitCode::SUCCESS
         } else {
             ExitCode::FAILURE
@@ -90,7 +90,7 @@ impl Args {
 }
 
 /// Finds processes with the same executable and the same mount namespace, that is, in this container.
-fn running() -> Vec<Found> {
+fn running() -> Vec<Component> {
     let own = Path::new("/proc/self");
     let (Ok(program), Ok(mounts)) = (own.join("exe").read_link(), mounts(own)) else {
         return Vec::new();
@@ -108,9 +108,9 @@ fn running() -> Vec<Found> {
         if !same || self::mounts(&folder).ok()? != mounts {
             return None;
         }
-        let words = list(&std::fs::read(folder.join("cmdline")).ok()?);
+        let args = list(&std::fs::read(folder.join("cmdline")).ok()?);
         let environment = list(&std::fs::read(folder.join("environ")).unwrap_or_default());
-        place(words, &environment)
+        identify(args, &environment)
     });
     found.collect()
 }
@@ -121,64 +121,62 @@ fn mounts(folder: &Path) -> std::io::Result<std::path::PathBuf> {
 
 /// Splits a list of NUL-terminated strings.
 fn list(bytes: &[u8]) -> Vec<OsString> {
-    let words = bytes
+    let args = bytes
         .strip_suffix(b"\0")
         .unwrap_or(bytes)
         .split(|byte| *byte == 0);
-    words
-        .map(|word| OsString::from_vec(word.to_vec()))
-        .collect()
+    args.map(|word| OsString::from_vec(word.to_vec())).collect()
 }
 
 /// Derives a process's component and status URL from its arguments and environment.
-fn place(words: Vec<OsString>, environment: &[OsString]) -> Option<Found> {
-    let words = name::spelled_out(words);
-    let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
+fn identify(args: Vec<OsString>, environment: &[OsString]) -> Option<Component> {
+    let args = name::spelled_out(args);
+    let args: Vec<&str> = args.iter().filter_map(|word| word.to_str()).collect();
     let variable = |name: &str| {
         let mut all = environment
             .iter()
             .filter_map(|pair| pair.to_str()?.split_once('='));
         all.find(|(key, _)| *key == name).map(|(_, value)| value)
     };
-    let part = *words.get(1)?;
+    let part = *args.get(1)?;
     let url = match part {
         "store" => {
-            let said = flag(&words, "listen-metrics-urls")
+            let text = flag(&args, "listen-metrics-urls")
                 .or_else(|| variable("ETCD_LISTEN_METRICS_URLS"))
-                .or_else(|| flag(&words, "listen-client-urls"))
+                .or_else(|| flag(&args, "listen-client-urls"))
                 .or_else(|| variable("ETCD_LISTEN_CLIENT_URLS"))
                 .unwrap_or(STORE_DEFAULT);
-            Some(askable(said))
+            Some(probe_url(text))
         }
         "up" => {
             // With `--endpoints` there is no embedded store to check.
-            let elsewhere = flag(&words, "endpoints").is_some();
-            let said = flag(&words, "listen-client-urls").unwrap_or(STORE_DEFAULT);
-            (!elsewhere).then(|| askable(said))
+            let elsewhere = flag(&args, "endpoints").is_some();
+            let text = flag(&args, "listen-client-urls").unwrap_or(STORE_DEFAULT);
+            (!elsewhere).then(|| probe_url(text))
         }
-        "registrator" => flag(&words, "listen").map(askable),
-        "confd" => flag(&words, "listen")
-            .or_else(|| flag(&words, "metrics-addr"))
+        "registrator" => flag(&args, "listen").map(probe_url),
+        "confd" => flag(&args, "listen")
+            .or_else(|| flag(&args, "metrics-addr"))
             .or_else(|| variable("CONFD_LISTEN"))
             .or_else(|| variable("CONFD_METRICS_ADDR"))
-            .filter(|said| !said.is_empty())
-            .map(askable),
-        "dns" => flag(&words, "status-listen")
+            .filter(|text| !text.is_empty())
+            .map(probe_url),
+        "dns" => flag(&args, "status-listen")
             .or_else(|| variable("MUSTER_DNS_STATUS_LISTEN"))
-            .map(askable),
+            .map(probe_url),
         "pause" | "gateway" | "grpc-proxy" => None,
         // A client command, not a server.
         _ => return None,
     };
-    Some(Found {
+    Some(Component {
         part: part.to_owned(),
         url,
     })
 }
 
 /// The value of `-name` or `--name`, given as the next argument or after `=`.
-fn flag<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
-    let mut rest = words.iter();
+fn flag<'a>(args: &[&'a str], name: &str) -> Option<&'a str> {
+    let mut rest = args.iter();
     while let Some(word) = rest.next() {
         let bare = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
         match bare.and_then(|bare| bare.strip_prefix(name)) {
@@ -191,7 +189,7 @@ fn flag<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
 }
 
 /// Picks a URL, preferring plain HTTP, and replaces a wildcard address with loopback.
-fn askable(urls: &str) -> String {
+fn probe_url(urls: &str) -> String {
     let mut all = urls.split(',').map(str::trim);
     let clear = all.clone().find(|url| !url.starts_with("https:"));
     let url = clear.or_else(|| all.next()).unwrap_or_default();
@@ -204,7 +202,7 @@ fn askable(urls: &str) -> String {
 }
 
 /// Sends one request. For HTTPS it only checks the TCP connection, because it has no client certificate.
-fn ask(url: &str, patience: Duration) -> Result<(), String> {
+fn probe(url: &str, timeout: Duration) -> Result<(), String> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let (host, path) = match rest.find('/') {
         Some(at) if rest.len() > at + 1 => rest.split_at(at),
@@ -217,7 +215,7 @@ fn ask(url: &str, patience: Duration) -> Result<(), String> {
     let addresses = host.to_socket_addrs().map_err(|cause| cause.to_string())?;
     let mut refusal = "no address".to_owned();
     for address in addresses {
-        let mut stream = match TcpStream::connect_timeout(&address, patience) {
+        let mut stream = match TcpStream::connect_timeout(&address, timeout) {
             Ok(stream) => stream,
             Err(cause) => {
                 refusal = cause.to_string();
@@ -227,17 +225,17 @@ fn ask(url: &str, patience: Duration) -> Result<(), String> {
         if scheme == "https" {
             return Ok(());
         }
-        let told = (|| {
-            stream.set_read_timeout(Some(patience))?;
-            stream.set_write_timeout(Some(patience))?;
+        let result = (|| {
+            stream.set_read_timeout(Some(timeout))?;
+            stream.set_write_timeout(Some(timeout))?;
             let request =
                 format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
             stream.write_all(request.as_bytes())?;
             let mut answer = Vec::new();
-            stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
+            stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer)?;
             Ok(String::from_utf8_lossy(&answer).into_owned())
         })();
-        return match told {
+        return match result {
             Ok(answer) => verdict(&answer),
             Err(cause) => Err(std::io::Error::to_string(&cause)),
         };
@@ -252,8 +250,8 @@ fn verdict(answer: &str) -> Result<(), String> {
     if status == "200" {
         return Ok(());
     }
-    let said: Vec<&str> = body.split_whitespace().collect();
-    Err(format!("{status} {}", said.join(" ")).trim_end().to_owned())
+    let text: Vec<&str> = body.split_whitespace().collect();
+    Err(format!("{status} {}", text.join(" ")).trim_end().to_owned())
 }
 
 #[cfg(test)]
@@ -261,16 +259,16 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
 
-    fn found(words: &[&str], environment: &[&str]) -> Option<(String, Option<String>)> {
-        let words = words.iter().map(OsString::from).collect();
+    fn found(args: &[&str], environment: &[&str]) -> Option<(String, Option<String>)> {
+        let args = args.iter().map(OsString::from).collect();
         let environment: Vec<OsString> = environment.iter().map(OsString::from).collect();
-        place(words, &environment).map(|found| (found.part, found.url))
+        identify(args, &environment).map(|found| (found.part, found.url))
     }
 
     #[test]
     fn where_a_part_is_asked_stands_in_its_words() {
         let url = |url: &str| Some(url.to_owned());
-        for (words, environment, part, expected) in [
+        for (args, environment, part, expected) in [
             (
                 &["muster", "store"][..],
                 &[][..],
@@ -330,18 +328,18 @@ mod tests {
             (&["muster", "pause"], &[], "pause", None),
         ] {
             assert_eq!(
-                found(words, environment),
+                found(args, environment),
                 Some((part.to_owned(), expected)),
-                "{words:?}"
+                "{args:?}"
             );
         }
-        for words in [
+        for args in [
             &["muster", "health"][..],
             &["etcdctl", "get", "a"],
             &["muster"],
             &[],
         ] {
-            assert_eq!(found(words, &[]), None, "{words:?}");
+            assert_eq!(found(args, &[]), None, "{args:?}");
         }
     }
 
@@ -361,15 +359,15 @@ mod tests {
 
     #[test]
     fn whoever_does_not_answer_is_not_well() {
-        let patience = Duration::from_millis(200);
+        let timeout = Duration::from_millis(200);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         // Accepted by the kernel, and nothing more.
-        assert!(ask(&format!("http://{address}/x"), patience).is_err());
-        assert_eq!(ask(&format!("https://{address}"), patience), Ok(()));
-        assert!(ask(&format!("unix://{address}"), patience).is_err());
+        assert!(probe(&format!("http://{address}/x"), timeout).is_err());
+        assert_eq!(probe(&format!("https://{address}"), timeout), Ok(()));
+        assert!(probe(&format!("unix://{address}"), timeout).is_err());
         drop(listener);
-        let refused = ask(&format!("{address}"), patience).unwrap_err();
+        let refused = probe(&format!("{address}"), timeout).unwrap_err();
         assert!(refused.contains("refused"), "{refused}");
     }
 }

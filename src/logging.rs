@@ -92,7 +92,7 @@ impl Logging {
         let with_colours = file.is_none() && colours();
         let lines = tracing_subscriber::fmt()
             .with_env_filter(filter)
-            .with_writer(move || Places(file.clone()));
+            .with_writer(move || LogWriter(file.clone()));
         if self.json == Some(true) {
             lines.json().flatten_event(true).init();
         } else {
@@ -108,9 +108,9 @@ impl Logging {
 }
 
 /// Writes to standard error and to the log file, if there is one.
-struct Places(Option<Arc<File>>);
+struct LogWriter(Option<Arc<File>>);
 
-impl Write for Places {
+impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         if let Some(file) = &self.0 {
             // Keep writing to standard error when the disk is full.

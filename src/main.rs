@@ -1,6 +1,7 @@
 //! The `muster` executable: selects the command, sets up logging and dispatches.
 //! Each component is a separate crate; `up.rs` runs them together.
 
+mod broken_pipe;
 mod explain;
 mod failure;
 mod health;
@@ -8,7 +9,6 @@ mod logging;
 mod manual;
 mod name;
 mod pause;
-mod reader;
 mod reference;
 mod up;
 
@@ -59,37 +59,37 @@ enum Command {
     Explain(Box<explain::Args>),
     /// Read, write and administer a store; takes etcdctl's commands and flags
     #[command(disable_help_flag = true)]
-    Ctl(CtlWords),
+    Ctl(RawArgs),
     /// Inspect and restore snapshots; takes etcdutl's commands and flags
     #[command(disable_help_flag = true)]
-    Utl(CtlWords),
+    Utl(RawArgs),
     /// Forward connections to the members of a cluster (`gateway start`); takes etcd's flags
     #[command(disable_help_flag = true)]
-    Gateway(CtlWords),
+    Gateway(RawArgs),
     /// Serve clients on behalf of a cluster (`grpc-proxy start`); takes etcd's flags
     #[command(disable_help_flag = true)]
-    GrpcProxy(CtlWords),
+    GrpcProxy(RawArgs),
     /// Diagnose a store and its machine, and suggest fixes
     #[command(disable_help_flag = true)]
-    Doctor(CtlWords),
+    Doctor(RawArgs),
     /// Check whether a rolling upgrade to this version is possible (`upgrade --check`)
     #[command(disable_help_flag = true)]
-    Upgrade(CtlWords),
+    Upgrade(RawArgs),
     /// List services and their instances, with health and age
     #[command(disable_help_flag = true)]
-    Services(CtlWords),
+    Services(RawArgs),
     /// List the host names and paths that are routed to services
     #[command(disable_help_flag = true)]
-    Routes(CtlWords),
+    Routes(RawArgs),
     /// List running registrators and confds, with their progress and failing files
     #[command(disable_help_flag = true)]
-    Agents(CtlWords),
+    Agents(RawArgs),
     /// Summarise the store: members, leader, space, history, alarms, expiring leases
     #[command(disable_help_flag = true)]
-    Status(CtlWords),
+    Status(RawArgs),
     /// Serve a live web page of the store, services and agents on this machine
     #[command(disable_help_flag = true)]
-    Ui(CtlWords),
+    Ui(RawArgs),
     /// Check the muster processes that run here; for container health checks
     Health(health::Args),
     /// Hold PID and network namespaces for other containers to join, until stopped
@@ -113,15 +113,15 @@ struct StoreFlags {
 
 /// Arguments for a command that has its own parser, because its flags may come before or after its subcommands.
 #[derive(Debug, clap::Args)]
-struct CtlWords {
+struct RawArgs {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
     words: Vec<OsString>,
 }
 
 fn main() -> ExitCode {
-    reader::may_leave();
+    broken_pipe::install_hook();
     if is_registrator() {
-        in_small_pages();
+        disable_huge_pages();
     }
     let words: Vec<OsString> = std::env::args_os().collect();
     let guise = name::guise(&words);
@@ -156,14 +156,14 @@ fn is_registrator() -> bool {
 /// Disables transparent huge pages. The allocator requests them, which suits the store but wastes memory in a
 /// registrator of a few megabytes. Two pages (4 MiB) are already allocated before `main`, so the process executes
 /// itself again: the setting survives `exec` (prctl(2), `PR_SET_THP_DISABLE`) and the pages do not.
-fn in_small_pages() {
+fn disable_huge_pages() {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     // A kernel without that setting has nothing to switch off.
     if let Ok(false) = rustix::thread::transparent_huge_pages_are_disabled()
         && rustix::thread::disable_transparent_huge_pages(true).is_ok()
     {
-        let mut again = std::process::Command::new(ITSELF);
+        let mut again = std::process::Command::new(SELF_EXE);
         again.arg0(name).args(words);
         if std::env::var_os(PURGE_DELAY).is_none() {
             again.env(PURGE_DELAY, "0");
@@ -184,7 +184,7 @@ fn in_small_pages() {
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 
 /// The running executable, even if its file has been replaced (proc(5)).
-const ITSELF: &str = "/proc/self/exe";
+const SELF_EXE: &str = "/proc/self/exe";
 
 fn run(
     command: Command,
@@ -279,7 +279,7 @@ fn runtime() -> Result<Runtime, Failure> {
 
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     let matches = Cli::command()
-        .help_template(BEGIN)
+        .help_template(HELP_TEMPLATE)
         .after_help(after_help())
         .mut_subcommands(store_ctl::without_empty_variables)
         .try_get_matches_from(words)?;
@@ -287,7 +287,7 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
 }
 
 /// clap's help template, with a quick start before the list of commands.
-const BEGIN: &str = "\
+const HELP_TEMPLATE: &str = "\
 {about-with-newline}
 {usage-heading} {usage}
 

@@ -10,7 +10,7 @@ use clap::{CommandFactory as _, Subcommand as _};
 use clap_complete::Shell;
 
 use crate::failure::Failure;
-use crate::name::NAMES;
+use crate::name::ALIASES;
 
 /// The program's own name, as opposed to its aliases.
 pub(crate) const OWN: &str = "muster";
@@ -72,7 +72,7 @@ impl Man {
         }
         let (tree, rest) = match self.words.split_first() {
             Some((name, rest))
-                if NAMES.iter().any(|(other, _)| other == name) && !is_ours(name) =>
+                if ALIASES.iter().any(|(other, _)| other == name) && !is_ours(name) =>
             {
                 (called(name), rest)
             }
@@ -99,7 +99,7 @@ fn is_ours(name: &str) -> bool {
 }
 
 fn unknown(name: &str) -> Failure {
-    let names: Vec<&str> = NAMES.iter().map(|(name, _)| *name).collect();
+    let names: Vec<&str> = ALIASES.iter().map(|(name, _)| *name).collect();
     Failure::usage(format!("unknown program name {name}"))
         .hint(format!("known: {OWN}, {}", names.join(", ")))
 }
@@ -115,7 +115,7 @@ pub(crate) fn printed(text: &[u8]) -> Result<ExitCode, Failure> {
 }
 
 /// Registrator subcommands that are also top-level commands, see `name.rs`.
-pub(crate) const SHORT: [(&str, &str); 2] = [
+pub(crate) const SHORTCUTS: [(&str, &str); 2] = [
     ("drain", "Take services or a host out of traffic"),
     ("undrain", "Return drained services or a host to traffic"),
 ];
@@ -147,9 +147,9 @@ pub(crate) fn called(name: &str) -> Option<clap::Command> {
         let short = |tree: clap::Command, (name, about): (&'static str, &'static str)| {
             tree.subcommands(registrator::declared_verb(name).map(|verb| verb.about(about)))
         };
-        return Some(SHORT.iter().copied().fold(tree, short));
+        return Some(SHORTCUTS.iter().copied().fold(tree, short));
     }
-    let (name, part) = NAMES.iter().find(|(other, _)| *other == name)?;
+    let (name, part) = ALIASES.iter().find(|(other, _)| *other == name)?;
     let tree = match declared(part) {
         Some(tree) => tree,
         None => crate::Cli::command().find_subcommand(part)?.clone(),
@@ -215,7 +215,7 @@ fn full_name(command: &clap::Command) -> String {
 
 /// Writes all pages of muster and its aliases.
 fn written(folder: &Path) -> std::io::Result<ExitCode> {
-    let names = std::iter::once(OWN).chain(NAMES.iter().map(|(name, _)| *name));
+    let names = std::iter::once(OWN).chain(ALIASES.iter().map(|(name, _)| *name));
     for mut tree in names.filter_map(called) {
         tree.build();
         let mut waiting = vec![&tree];

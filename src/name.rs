@@ -8,7 +8,7 @@ use std::path::Path;
 use store_server::lifecycle::program::Guise;
 
 /// muster's aliases and their subcommands.
-pub(crate) const NAMES: &[(&str, &str)] = &[
+pub(crate) const ALIASES: &[(&str, &str)] = &[
     ("etcd", "store"),
     ("etcdctl", "ctl"),
     ("etcdutl", "utl"),
@@ -37,12 +37,12 @@ const PARTS: &[&str] = &[
 ];
 
 /// etcd's subcommands.
-const OF_ETCD: &[&str] = &["gateway", "grpc-proxy"];
+const ETCD_SUBCOMMANDS: &[&str] = &["gateway", "grpc-proxy"];
 
 /// Inserts the subcommand for an alias, expands shortcuts, and rewrites `help <command>` to `<command> --help`.
 pub(crate) fn spelled_out(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let called = called(&arguments);
-    if let Some((_, subcommand)) = NAMES.iter().find(|(name, _)| Some(*name) == called) {
+    if let Some((_, subcommand)) = ALIASES.iter().find(|(name, _)| Some(*name) == called) {
         arguments.insert(1, OsString::from(subcommand));
         // The store prints its etcd version; the other aliases print muster's version.
         let asks = *subcommand != "store" && arguments.len() == 3;
@@ -60,7 +60,7 @@ pub(crate) fn spelled_out(mut arguments: Vec<OsString>) -> Vec<OsString> {
     if arguments.get(1).is_some_and(|word| word == "store")
         && arguments
             .get(2)
-            .is_some_and(|word| OF_ETCD.iter().any(|part| word == *part))
+            .is_some_and(|word| ETCD_SUBCOMMANDS.iter().any(|part| word == *part))
     {
         arguments.remove(1);
     }

@@ -9,8 +9,8 @@ use clap::{Arg, ArgAction};
 use store_utl::Exit;
 
 use crate::failure::{Failure, STATUSES};
-use crate::manual::{self, OWN, SHORT};
-use crate::name::NAMES;
+use crate::manual::{self, OWN, SHORTCUTS};
+use crate::name::ALIASES;
 
 /// Environment variables that are read outside clap, with the command that reads each.
 const VARIABLES: [(&str, &str); 10] = [
@@ -30,7 +30,7 @@ const VARIABLES: [(&str, &str); 10] = [
 const STORE: &str = "muster store";
 
 /// Flags that every command takes, see `logging.rs`.
-const EVERYWHERE: [&str; 3] = ["--log-level=debug", "--log-format=json", "--log-file=x"];
+const LOG_FLAGS: [&str; 3] = ["--log-level=debug", "--log-format=json", "--log-file=x"];
 
 /// Candidate values for flags that do not list their possible values.
 const EXAMPLES: [&str; 10] = [
@@ -89,13 +89,13 @@ impl Reference {
 /// Every entry, by kind and then in the order of its source.
 fn entries() -> Vec<(&'static str, String)> {
     let mut all: Vec<(&'static str, String)> = Vec::new();
-    for (name, part) in NAMES {
+    for (name, part) in ALIASES {
         all.push(("name", format!("{name} = muster {part}")));
     }
-    for (verb, _) in SHORT {
+    for (verb, _) in SHORTCUTS {
         all.push(("name", format!("muster {verb} = muster registrator {verb}")));
     }
-    for flag in EVERYWHERE {
+    for flag in LOG_FLAGS {
         all.push(("flag", format!("muster … {flag}")));
     }
     if let Some(tree) = manual::called(OWN) {
@@ -199,11 +199,11 @@ fn declared(mut tree: clap::Command, name: &str, all: &mut Vec<(&'static str, St
         }
         let globals = command.get_arguments().filter(|arg| arg.is_global_set());
         let globals: Vec<clap::Id> = globals.map(|arg| arg.get_id().clone()).collect();
-        let is_told = |part: &&clap::Command| {
+        let is_listed = |part: &&clap::Command| {
             let name = part.get_name();
-            name != "help" && !(path == OWN && SHORT.iter().any(|(verb, _)| *verb == name))
+            name != "help" && !(path == OWN && SHORTCUTS.iter().any(|(verb, _)| *verb == name))
         };
-        let parts: Vec<&clap::Command> = command.get_subcommands().filter(is_told).collect();
+        let parts: Vec<&clap::Command> = command.get_subcommands().filter(is_listed).collect();
         // `waiting` is a stack, so push in reverse.
         for part in parts.into_iter().rev() {
             for word in std::iter::once(part.get_name()).chain(part.get_all_aliases()) {
@@ -249,7 +249,7 @@ fn example(command: &clap::Command, arg: &Arg, long: &str) -> Option<String> {
         return None;
     }
     // Log flags are parsed before clap runs, see `logging.rs`.
-    if let Some(value) = EVERYWHERE
+    if let Some(value) = LOG_FLAGS
         .iter()
         .find_map(|flag| flag.strip_prefix(&format!("--{long}=")))
     {

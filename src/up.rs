@@ -19,9 +19,9 @@ use crate::up::settings::Settings;
 
 /// 3 s: a component that is not ready by then is waiting for the engine or a remote store, and the status block shows
 /// which.
-const READY: Duration = Duration::from_secs(3);
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
 /// 100 ms: batches related changes without a noticeable delay.
-const SETTLE: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Runs until SIGTERM or Ctrl-C, then drains; a second signal forces the exit. If a component fails to start, the
 /// others are stopped.
@@ -39,10 +39,10 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
         () = show(&mut parts, began) => {}
         () = signals.next() => {}
     }
-    say("stopping (once more to force)");
+    print_line("stopping (once more to force)");
     tokio::select! {
         () = parts.stop() => {
-            say("stopped");
+            print_line("stopped");
             Ok(ExitCode::SUCCESS)
         }
         // Cancelling the stop cuts clients and commands short; that is what a second signal asks for.
@@ -50,45 +50,45 @@ pub(crate) async fn run(args: &Args) -> Result<ExitCode, Failure> {
     }
 }
 
-/// Prints the status block once all components are ready or [`READY`] has passed, then prints changes forever.
+/// Prints the status block once all components are ready or [`READY_TIMEOUT`] has passed, then prints changes forever.
 async fn show(parts: &mut Parts, began: Instant) {
     let mut shown = loop {
         let board = parts.board().await;
-        if parts.ready() || began.elapsed() > READY {
+        if parts.ready() || began.elapsed() > READY_TIMEOUT {
             break board;
         }
         parts.changed().await;
     };
     let seconds = began.elapsed().as_secs_f64();
-    say(&format!(
+    print_line(&format!(
         "muster is up ({}, in {seconds:.1} s); Ctrl-C stops it\n{shown}",
         env!("CARGO_PKG_VERSION")
     ));
     // A terminal gets the whole block again; a pipe or log gets one line per change.
-    let for_people = std::io::stdout().is_terminal();
+    let is_terminal = std::io::stdout().is_terminal();
     loop {
         parts.changed().await;
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(DEBOUNCE).await;
         let now = parts.board().await;
         if now != shown {
-            if for_people {
-                say(&format!("\n{now}"));
+            if is_terminal {
+                print_line(&format!("\n{now}"));
             } else {
-                told(&shown, &now);
+                print_changes(&shown, &now);
             }
             shown = now;
         }
     }
 }
 
-fn told(before: &Board, now: &Board) {
+fn print_changes(before: &Board, now: &Board) {
     for line in changes(before, now) {
-        say(&line);
+        print_line(&line);
     }
 }
 
 /// Prints to stdout, ignoring a closed pipe.
-fn say(text: &str) {
+fn print_line(text: &str) {
     let mut out = std::io::stdout();
     let _ = writeln!(out, "{}", text.trim_end());
     let _ = out.flush();
@@ -102,12 +102,12 @@ struct Signals {
 
 impl Signals {
     fn new() -> Result<Self, Failure> {
-        let hear = |kind| {
+        let listen = |kind| {
             signal(kind).map_err(|cause| Failure::new(format!("listen for signals: {cause}")))
         };
         Ok(Self {
-            interrupt: hear(SignalKind::interrupt())?,
-            terminate: hear(SignalKind::terminate())?,
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
         })
     }
 

@@ -44,8 +44,8 @@ pub async fn serve<A>(listener: TcpListener, answer: impl Fn(&str) -> A + Clone 
 where
     A: Future<Output = Response> + Send + 'static,
 {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(place) = places.clone().acquire_owned().await {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Ok(permit) = permits.clone().acquire_owned().await {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
@@ -78,7 +78,7 @@ where
             if let Err(error) = served.await {
                 tracing::debug!(%error, "status connection ended");
             }
-            drop(place);
+            drop(permit);
         });
     }
 }

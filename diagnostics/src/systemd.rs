@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Interval;
 
 /// systemd's documentation recommends two pings per watchdog timeout.
-const SIGNS_PER_PATIENCE: u32 = 2;
+const PINGS_PER_TIMEOUT: u32 = 2;
 
 /// Runs until dropped. `line` summarises a status; `answers` checks that the agent's loop still responds.
 pub async fn keep<S, A: Future<Output = bool>>(
@@ -16,37 +16,37 @@ pub async fn keep<S, A: Future<Output = bool>>(
     line: fn(&S) -> String,
     answers: impl Fn() -> A,
 ) {
-    tell(&[NotifyState::Ready]);
-    let mut signs = sd_notify::watchdog_enabled()
-        .map(|patience| tokio::time::interval(patience / SIGNS_PER_PATIENCE));
-    let mut said = String::new();
+    notify(&[NotifyState::Ready]);
+    let mut pings = sd_notify::watchdog_enabled()
+        .map(|timeout| tokio::time::interval(timeout / PINGS_PER_TIMEOUT));
+    let mut last_line = String::new();
     loop {
         let line = line(&status.borrow_and_update());
-        if line != said {
-            tell(&[NotifyState::Status(&line)]);
-            said = line;
+        if line != last_line {
+            notify(&[NotifyState::Status(&line)]);
+            last_line = line;
         }
         tokio::select! {
             // Cancel-safe: a newer status stays pending until it is read.
             Ok(()) = status.changed() => {}
             // Cancel-safe: no tick is consumed.
-            () = due(&mut signs) => if answers().await {
-                tell(&[NotifyState::Watchdog]);
+            () = due(&mut pings) => if answers().await {
+                notify(&[NotifyState::Watchdog]);
             }
         }
     }
 }
 
-fn tell(state: &[NotifyState<'_>]) {
+fn notify(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::debug!(%error, "failed to notify systemd");
     }
 }
 
 /// Waits until the next watchdog ping is due; forever if there is no watchdog.
-async fn due(signs: &mut Option<Interval>) {
-    match signs {
-        Some(signs) => _ = signs.tick().await,
+async fn due(pings: &mut Option<Interval>) {
+    match pings {
+        Some(pings) => _ = pings.tick().await,
         None => std::future::pending().await,
     }
 }

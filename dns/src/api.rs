@@ -7,29 +7,33 @@ use diagnostics::http::{self, JSON, METRICS, Response, StatusCode, TEXT, respons
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::desk::Desk;
+use crate::handler::Handler;
 use crate::metrics::metrics;
 use crate::status::Status;
 
 pub(crate) const ROUTES: [&str; 5] = ["/healthz", "/livez", "/readyz", "/metrics", "/status"];
 
 /// Serves forever. Cancel-safe.
-pub(crate) async fn serve(listener: TcpListener, desk: Arc<Desk>, status: watch::Receiver<Status>) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    handler: Arc<Handler>,
+    status: watch::Receiver<Status>,
+) {
     http::serve(listener, move |path| {
-        std::future::ready(answer(path, &desk, &status))
+        std::future::ready(answer(path, &handler, &status))
     })
     .await;
 }
 
-fn answer(path: &str, desk: &Desk, status: &watch::Receiver<Status>) -> Response {
+fn answer(path: &str, handler: &Handler, status: &watch::Receiver<Status>) -> Response {
     match path {
         "/livez" => response(StatusCode::OK, TEXT, "ok\n".to_owned()),
-        "/readyz" | "/healthz" if desk.is_ready() => {
+        "/readyz" | "/healthz" if handler.is_ready() => {
             response(StatusCode::OK, TEXT, "ok\n".to_owned())
         }
         "/readyz" | "/healthz" => {
             let status = status.borrow();
-            let why = match (&status.store.error, desk.freshness.age()) {
+            let why = match (&status.store.error, handler.freshness.age()) {
                 (Some(error), _) => error.as_str(),
                 (None, None) => "the store has not been read yet",
                 (None, Some(_)) => "the store has been unreachable for longer than --stale-max",
@@ -37,7 +41,7 @@ fn answer(path: &str, desk: &Desk, status: &watch::Receiver<Status>) -> Response
             response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n"))
         }
         "/metrics" => {
-            let page = metrics(&status.borrow(), &desk.counts, desk.freshness.age());
+            let page = metrics(&status.borrow(), &handler.counts, handler.freshness.age());
             response(StatusCode::OK, METRICS, page)
         }
         "/status" => {

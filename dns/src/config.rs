@@ -80,7 +80,7 @@ impl Config {
         let registry = &args.registry;
         let listen = match &args.listen {
             None => vec![SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), PORT_DEFAULT)],
-            Some(text) => places(text, "listen")?,
+            Some(text) => addresses(text, "listen")?,
         };
         let (mut allow, mut allow_local) = (Vec::new(), args.allow.is_none());
         for part in parts(args.allow.as_deref().unwrap_or_default()) {
@@ -91,12 +91,16 @@ impl Config {
             }
         }
         if allow.is_empty() && !allow_local {
-            return Err(wrong("allow", "", "networks such as 10.0.0.0/8, or local"));
+            return Err(invalid(
+                "allow",
+                "",
+                "networks such as 10.0.0.0/8, or local",
+            ));
         }
         let forward = match args.forward.as_deref() {
             None | Some("host") => Some(Servers::OfHost),
             Some("off") => None,
-            Some(text) => Some(Servers::Named(places(text, "forward")?)),
+            Some(text) => Some(Servers::Named(addresses(text, "forward")?)),
         };
         let ttl = duration(args.ttl.as_deref(), "ttl")?.unwrap_or(TTL_DEFAULT);
         let whole = ttl.subsec_nanos() == 0 && ttl <= TTL_MAX;
@@ -108,7 +112,7 @@ impl Config {
                 false => text.to_owned(),
             };
             text.parse()
-                .map_err(|_| wrong("status-listen", &text, want))
+                .map_err(|_| invalid("status-listen", &text, want))
         });
         Ok(Self {
             settings: Settings {
@@ -122,7 +126,7 @@ impl Config {
                 zone: args.zone.clone(),
                 ttl: ttl.ok_or_else(|| {
                     let text = args.ttl.as_deref().unwrap_or_default();
-                    wrong("ttl", text, "whole seconds from 0s to 1h")
+                    invalid("ttl", text, "whole seconds from 0s to 1h")
                 })?,
             },
             listen,
@@ -137,7 +141,7 @@ impl Config {
     }
 }
 
-fn wrong(name: &'static str, text: &str, want: &'static str) -> ConfigError {
+fn invalid(name: &'static str, text: &str, want: &'static str) -> ConfigError {
     ConfigError::Value {
         name,
         text: text.to_owned(),
@@ -154,19 +158,19 @@ fn domains(text: &str) -> Result<Vec<Name>, ConfigError> {
     let domain = |part: &str| -> Result<Name, ConfigError> {
         let name = Name::from_utf8(part).ok().filter(|name| !name.is_root());
         let mut name =
-            name.ok_or_else(|| wrong("domain", part, "a domain such as muster.internal"))?;
+            name.ok_or_else(|| invalid("domain", part, "a domain such as muster.internal"))?;
         name.set_fqdn(true);
         Ok(name.to_lowercase())
     };
     let all: Vec<Name> = parts(text).map(domain).collect::<Result<_, _>>()?;
     match all.is_empty() {
-        true => Err(wrong("domain", text, "a domain such as muster.internal")),
+        true => Err(invalid("domain", text, "a domain such as muster.internal")),
         false => Ok(all),
     }
 }
 
 /// Parses a list of addresses. The default port is 53.
-fn places(text: &str, name: &'static str) -> Result<Vec<SocketAddr>, ConfigError> {
+fn addresses(text: &str, name: &'static str) -> Result<Vec<SocketAddr>, ConfigError> {
     let place = |part: &str| {
         let bare = part.trim_start_matches('[').trim_end_matches(']');
         let address = bare.parse::<IpAddr>();
@@ -174,11 +178,11 @@ fn places(text: &str, name: &'static str) -> Result<Vec<SocketAddr>, ConfigError
         let want = "addresses such as 172.17.0.1 or 127.0.0.1:5353";
         place
             .or_else(|_| part.parse())
-            .map_err(|_| wrong(name, part, want))
+            .map_err(|_| invalid(name, part, want))
     };
     let all: Vec<SocketAddr> = parts(text).map(place).collect::<Result<_, _>>()?;
     match all.is_empty() {
-        true => Err(wrong(name, text, "addresses such as 127.0.0.1:5353")),
+        true => Err(invalid(name, text, "addresses such as 127.0.0.1:5353")),
         false => Ok(all),
     }
 }
@@ -189,12 +193,13 @@ fn network(text: &str) -> Result<IpNet, ConfigError> {
     let want = "networks such as 10.0.0.0/8, or local";
     network
         .or_else(|_| address())
-        .map_err(|_| wrong("allow", text, want))
+        .map_err(|_| invalid("allow", text, want))
 }
 
 fn duration(text: Option<&str>, name: &'static str) -> Result<Option<Duration>, ConfigError> {
-    let read =
-        |text| store_duration::setting(text).ok_or_else(|| wrong(name, text, "a time such as 30s"));
+    let read = |text| {
+        store_duration::setting(text).ok_or_else(|| invalid(name, text, "a time such as 30s"))
+    };
     text.map(read).transpose()
 }
 
@@ -209,7 +214,7 @@ fn store(args: &RegistryArgs) -> Result<Options, ConfigError> {
     let mut store = Options::new(Endpoint::parse_list(endpoints)?);
     // A password without a user is ignored: the environment may set it for another program.
     if let Some(user) = &args.user {
-        let missing = || wrong("user", user, "NAME:PASSWORD, or a separate --password");
+        let missing = || invalid("user", user, "NAME:PASSWORD, or a separate --password");
         store.user = Some(login(user, args.password.as_deref()).ok_or_else(missing)?);
     }
     let files = Files {

@@ -42,7 +42,7 @@ impl Table {
             RecordType::TXT,
             RecordType::PTR,
         ];
-        let mut told = String::new();
+        let mut answer_lines = String::new();
         let mut code = None;
         for kind in kinds {
             let question = Question {
@@ -64,7 +64,7 @@ impl Table {
             lines.sort();
             for line in lines {
                 // Writing to a string does not fail.
-                let _ = writeln!(told, "  answer    {line}");
+                let _ = writeln!(answer_lines, "  answer    {line}");
             }
         }
         let shown = name.to_utf8();
@@ -80,7 +80,7 @@ impl Table {
             }
             Some(code) => {
                 self.explain_service(&name, &mut text);
-                text.push_str(&told);
+                text.push_str(&answer_lines);
                 if code == ResponseCode::NXDomain {
                     text.push_str("  answer    no such name (NXDOMAIN)\n");
                 } else if !answers {

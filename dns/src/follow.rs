@@ -10,15 +10,15 @@ use store_client::connect;
 use store_client::mirror::{Event, Feed, FeedOptions, FeedStatus, KeyRange};
 use tokio::sync::watch;
 
-use crate::desk::Desk;
+use crate::handler::Handler;
 use crate::table::HOSTS;
 
-/// Watches the store forever and publishes the connection status to `told`.
+/// Watches the store forever and publishes the connection status to `publish`.
 pub(crate) async fn follow(
-    desk: Arc<Desk>,
+    handler: Arc<Handler>,
     connect: connect::Options,
     prefix: String,
-    told: watch::Sender<FeedStatus>,
+    publish: watch::Sender<FeedStatus>,
 ) {
     let mut registrations = Feed::start(options(&connect, KeyRange::tree(&format!("{prefix}/"))));
     // The override and host keys sort close together, so one watch covers both.
@@ -33,23 +33,23 @@ pub(crate) async fn follow(
         tokio::select! {
             // Cancel-safe: neither feed loses an event.
             Some(event) = registrations.next() => {
-                next_ms = apply(&desk, &event, true);
-                desk.freshness.read();
+                next_ms = apply(&handler, &event, true);
+                handler.freshness.read();
                 // A queued event may arrive after the connection was lost.
-                desk.freshness.connected(status.borrow().endpoint.is_some());
+                handler.freshness.connected(status.borrow().endpoint.is_some());
             }
-            Some(event) = others.next() => next_ms = apply(&desk, &event, false),
+            Some(event) = others.next() => next_ms = apply(&handler, &event, false),
             // Cancel-safe: a change stays pending until it is read.
             Ok(()) = status.changed() => {
                 let now = status.borrow_and_update().clone();
-                desk.freshness.connected(now.endpoint.is_some());
-                told.send_replace(now);
+                handler.freshness.connected(now.endpoint.is_some());
+                publish.send_replace(now);
             }
             // Cancel-safe: a timer.
-            () = after(next_ms) => next_ms = desk.change_table().settle(now_ms()),
+            () = after(next_ms) => next_ms = handler.table_mut().settle(now_ms()),
             else => return,
         }
-        desk.changed.notify_one();
+        handler.changed.notify_one();
     }
 }
 
@@ -62,12 +62,12 @@ fn options(connect: &connect::Options, range: KeyRange) -> FeedOptions {
 }
 
 /// Applies an event to the table. Returns the milliseconds until the next override expires.
-fn apply(desk: &Desk, event: &Event, is_registry: bool) -> Option<u64> {
+fn apply(handler: &Handler, event: &Event, is_registry: bool) -> Option<u64> {
     let (Event::Listed {
         snapshot, changes, ..
     }
     | Event::Advanced { snapshot, changes }) = event;
-    let mut table = desk.change_table();
+    let mut table = handler.table_mut();
     for change in changes {
         let value = change.after.as_ref().map(|entry| &entry.value[..]);
         table.change(&change.key, value);

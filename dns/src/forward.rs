@@ -38,17 +38,17 @@ pub enum Servers {
 }
 
 /// The pending response to a forwarded query, shared by all clients with the same query.
-type Coming = Arc<OnceCell<Answer>>;
+type PendingAnswer = Arc<OnceCell<Answer>>;
 
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     servers: Servers,
     current: RwLock<Option<(Vec<SocketAddr>, TokioResolver)>>,
-    waiting: Mutex<BTreeMap<(Name, u16), Coming>>,
+    waiting: Mutex<BTreeMap<(Name, u16), PendingAnswer>>,
 }
 
 impl Forwarder {
-    /// Has no upstream servers until [`Forwarder::look`] is called.
+    /// Has no upstream servers until [`Forwarder::refresh`] is called.
     pub(crate) fn new(servers: Servers) -> Self {
         Self {
             servers,
@@ -58,7 +58,7 @@ impl Forwarder {
     }
 
     /// Updates the upstream servers, excluding this server's own addresses. Keeps the old list if the new one is empty.
-    pub(crate) fn look(&self, own: impl Fn(SocketAddr) -> bool) {
+    pub(crate) fn refresh(&self, own: impl Fn(SocketAddr) -> bool) {
         let mut servers = match &self.servers {
             Servers::Named(servers) => servers.clone(),
             Servers::OfHost => of_host(),
@@ -72,7 +72,7 @@ impl Forwarder {
         match resolver(&servers) {
             Ok(resolver) => *current = Some((servers, resolver)),
             Err(error) => {
-                tracing::warn!(%error, "failed to set up the resolver for the upstream name servers")
+                tracing::warn!(%error, "failed to set up the resolver for the upstream name servers");
             }
         }
     }

@@ -20,7 +20,7 @@ pub(crate) struct Host {
 
 impl Host {
     /// Reads the current interfaces from the kernel.
-    pub(crate) fn look() -> std::io::Result<Self> {
+    pub(crate) fn read() -> std::io::Result<Self> {
         let mut host = Self::default();
         for interface in if_addrs::get_if_addrs()? {
             let network = match &interface.addr {
@@ -28,7 +28,7 @@ impl Host {
                 IfAddr::V6(v6) => IpNet::new(v6.ip.into(), v6.prefixlen),
             };
             let address = interface.ip();
-            let is_near = interface.is_loopback() || is_of_containers(&interface.name);
+            let is_near = interface.is_loopback() || is_container_bridge(&interface.name);
             let network = network.ok().filter(|_| is_near);
             host.clients
                 .push(network.map_or_else(|| address.into(), |network| network.trunc()));
@@ -46,17 +46,17 @@ impl Host {
 }
 
 /// Whether an interface is a bridge that connects only this host's containers and virtual machines.
-fn is_of_containers(name: &str) -> bool {
+fn is_container_bridge(name: &str) -> bool {
     let interface = Path::new(INTERFACES).join(name);
     if !interface.join("bridge").exists() {
         return false;
     }
     let ports = fs::read_dir(interface.join("brif")).into_iter().flatten();
-    !ports.flatten().any(|port| leads_out(&port.file_name()))
+    !ports.flatten().any(|port| has_uplink(&port.file_name()))
 }
 
 /// Whether an interface is backed by a device or by another interface (a bond or VLAN).
-fn leads_out(name: &std::ffi::OsStr) -> bool {
+fn has_uplink(name: &std::ffi::OsStr) -> bool {
     let interface = Path::new(INTERFACES).join(name);
     let entries = fs::read_dir(&interface).into_iter().flatten().flatten();
     let below =
@@ -70,9 +70,9 @@ mod tests {
 
     #[test]
     fn loopback_is_always_there() {
-        let host = Host::look().unwrap();
+        let host = Host::read().unwrap();
         assert!(host.addresses.contains(&"127.0.0.1".parse().unwrap()));
         assert!(host.clients.contains(&"127.0.0.0/8".parse().unwrap()));
-        assert!(!is_of_containers("lo"));
+        assert!(!is_container_bridge("lo"));
     }
 }

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use registrator_catalog::instance::{LABEL_BYTES_MAX, label};
-use registrator_catalog::layout::{Found, Kind, Layout};
+use registrator_catalog::layout::{Kind, Layout, ParsedInstance};
 use registrator_catalog::overrides::Overrides;
 use registrator_catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, WEIGHT_DEFAULT};
 
@@ -82,7 +82,7 @@ impl Instance {
     }
 
     /// From the registrator layout: the id `<host>:<container>:<port>[:udp]` and an address.
-    fn of_address(found: Found) -> Self {
+    fn of_address(found: ParsedInstance) -> Self {
         let mut parts = found.id.split(':');
         let node = parts.next().unwrap_or_default().to_owned();
         let container = parts.next().unwrap_or_default().to_owned();
@@ -111,7 +111,7 @@ impl Instance {
     }
 
     /// State and weight after applying overrides. The weight is 0 unless the instance is up.
-    pub(crate) fn standing(&self, overrides: &Overrides) -> (State, u32) {
+    pub(crate) fn effective_state(&self, overrides: &Overrides) -> (State, u32) {
         let (name, id) = match &self.container {
             Some((name, id)) => (name.as_str(), id.as_str()),
             None => ("", ""),
@@ -190,7 +190,7 @@ mod tests {
         );
         assert_eq!((one.port, one.proto), (5353, Proto::Udp));
         assert_eq!(one.ports, ["53"]);
-        assert_eq!(one.standing(&Overrides::default()), (State::Up, 100));
+        assert_eq!(one.effective_state(&Overrides::default()), (State::Up, 100));
         for (key, value) in [
             ("/services/dns/x", "no address"),
             ("/services/dns", "10.0.0.5:53"),

@@ -12,7 +12,7 @@ pub(crate) enum Allowance {
     Answer,
     /// Over the limit: an empty truncated response, no longer than the query. A real client retries over TCP; a forged
     /// source address gains no amplification.
-    Shorten,
+    Truncate,
     /// Over twice the limit: no response.
     Drop,
 }
@@ -53,7 +53,7 @@ impl Limiter {
         if *count <= self.rate {
             Allowance::Answer
         } else if *count <= self.rate.saturating_mul(2) {
-            Allowance::Shorten
+            Allowance::Truncate
         } else {
             Allowance::Drop
         }
@@ -77,8 +77,8 @@ mod tests {
         let mut limiter = Limiter::new(2);
         let [one, other]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|ip| ip.parse().unwrap());
         let five: Vec<Allowance> = (0..5).map(|_| limiter.asked(7, one)).collect();
-        use Allowance::{Answer, Drop, Shorten};
-        assert_eq!(five, [Answer, Answer, Shorten, Shorten, Drop]);
+        use Allowance::{Answer, Drop, Truncate};
+        assert_eq!(five, [Answer, Answer, Truncate, Truncate, Drop]);
         assert_eq!(limiter.asked(7, other), Answer);
         assert_eq!(limiter.asked(8, one), Answer);
         let mut free = Limiter::new(0);
@@ -90,7 +90,7 @@ mod tests {
         let mut limiter = Limiter::new(1);
         let of = |last: u16| Ipv6Addr::new(0xfd00, 0, 0, 1, 0, 0, 0, last).into();
         assert_eq!(limiter.asked(1, of(1)), Allowance::Answer);
-        assert_eq!(limiter.asked(1, of(2)), Allowance::Shorten);
+        assert_eq!(limiter.asked(1, of(2)), Allowance::Truncate);
     }
 
     #[test]

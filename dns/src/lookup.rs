@@ -59,14 +59,14 @@ pub struct Answer {
 impl Table {
     /// Returns `None` if the table is not authoritative for the name.
     #[must_use]
-    pub fn answer(&self, question: Question<'_>, dice: &mut SmallRng) -> Option<Answer> {
+    pub fn answer(&self, question: Question<'_>, rng: &mut SmallRng) -> Option<Answer> {
         let domains = self.settings.domains.iter();
         let fitting = domains.filter(|domain| domain.zone_of(question.name));
         let Some(domain) = fitting.max_by_key(|domain| domain.iter().len()) else {
             return self.reverse(question);
         };
         let depth = domain.iter().len();
-        let answering = Answering {
+        let lookup = Lookup {
             table: self,
             question,
             apex: question.name.trim_to(depth),
@@ -78,8 +78,8 @@ impl Table {
         let labels: Option<Vec<String>> = labels
             .map(|label| String::from_utf8(label.to_ascii_lowercase()).ok())
             .collect();
-        let told = labels.and_then(|labels| answering.records(&labels, dice));
-        Some(answering.whole(told))
+        let found = labels.and_then(|labels| lookup.records(&labels, rng));
+        Some(lookup.build_answer(found))
     }
 
     /// Answers a reverse lookup; `None` for addresses outside the registry.
@@ -107,28 +107,28 @@ impl Table {
             .take(question.records_max.min(RECORDS_MAX))
             .map(|name| RData::PTR(PTR(name)))
             .collect();
-        let answering = Answering {
+        let lookup = Lookup {
             table: self,
             question,
             apex: question.name.clone(),
             depth: question.name.iter().len(),
         };
         let asked = matches!(question.kind, RecordType::PTR | RecordType::ANY);
-        Some(answering.whole(Some(match asked {
-            true => Told::of(names),
-            false => Told::default(),
+        Some(lookup.build_answer(Some(match asked {
+            true => Records::of(names),
+            false => Records::default(),
         })))
     }
 }
 
 /// Records of a name that exists.
 #[derive(Default)]
-struct Told {
+struct Records {
     answers: Vec<RData>,
     additionals: Vec<Record>,
 }
 
-impl Told {
+impl Records {
     fn of(answers: Vec<RData>) -> Self {
         Self {
             answers,
@@ -138,7 +138,7 @@ impl Told {
 }
 
 /// A query and the domain it falls under.
-struct Answering<'t> {
+struct Lookup<'t> {
     table: &'t Table,
     question: Question<'t>,
     /// The domain, in the question's case.
@@ -179,18 +179,18 @@ impl<'t> Selection<'t> {
     }
 }
 
-impl Answering<'_> {
+impl Lookup<'_> {
     /// Builds the answer; `None` yields NXDOMAIN.
-    fn whole(&self, told: Option<Told>) -> Answer {
-        let code = match told {
+    fn build_answer(&self, found: Option<Records>) -> Answer {
+        let code = match found {
             Some(_) => ResponseCode::NoError,
             None => ResponseCode::NXDomain,
         };
-        let told = told.unwrap_or_default();
+        let found = found.unwrap_or_default();
         let ttl = self.table.settings.ttl;
         let name = self.question.name;
         let record = |data| Record::from_rdata(name.clone(), ttl, data);
-        let answers: Vec<Record> = told.answers.into_iter().map(record).collect();
+        let answers: Vec<Record> = found.answers.into_iter().map(record).collect();
         let authorities = match answers.is_empty() {
             // RFC 2308, section 3.
             true => vec![Record::from_rdata(self.apex.clone(), ttl, self.soa())],
@@ -200,12 +200,12 @@ impl Answering<'_> {
             code,
             answers,
             authorities,
-            additionals: told.additionals,
+            additionals: found.additionals,
         }
     }
 
     /// Looks up a name by its labels under the domain, left to right.
-    fn records(&self, labels: &[String], dice: &mut SmallRng) -> Option<Told> {
+    fn records(&self, labels: &[String], rng: &mut SmallRng) -> Option<Records> {
         let Some((last, rest)) = labels.split_last() else {
             return Some(self.of_domain());
         };
@@ -213,17 +213,17 @@ impl Answering<'_> {
             && let [host] = rest
             && let Some(addresses) = self.table.hosts.get(host)
         {
-            let told = addresses
+            let found = addresses
                 .iter()
                 .filter_map(|address| self.address(*address));
-            return Some(Told::of(told.collect()));
+            return Some(Records::of(found.collect()));
         }
         if let Some(proto) = protocol(last) {
-            return self.of_protocol(proto, rest, dice);
+            return self.of_protocol(proto, rest, rng);
         }
         let Some(service) = self.table.service(last) else {
             let hosts_are_below = last == HOSTS && rest.is_empty() && !self.table.hosts.is_empty();
-            return hosts_are_below.then(Told::default);
+            return hosts_are_below.then(Records::default);
         };
         let base = self.question.name.trim_to(self.depth + 1).to_lowercase();
         // Labels with an underscore come first: `_http._tcp.v2.shop`.
@@ -248,22 +248,22 @@ impl Answering<'_> {
         let has_records = marked.len() != 1;
         let is_port = !marked.is_empty();
         Some(match self.question.kind {
-            _ if !has_records => Told::default(),
-            RecordType::SRV => self.srv(&selection, &base, dice),
-            _ if is_port => Told::default(),
-            RecordType::A | RecordType::AAAA => Told::of(self.addresses(&selection, dice)),
-            RecordType::TXT => Told::of(self.texts(&selection)),
-            RecordType::ANY => Told::of(vec![minimal()]),
-            _ => Told::default(),
+            _ if !has_records => Records::default(),
+            RecordType::SRV => self.srv(&selection, &base, rng),
+            _ if is_port => Records::default(),
+            RecordType::A | RecordType::AAAA => Records::of(self.addresses(&selection, rng)),
+            RecordType::TXT => Records::of(self.texts(&selection)),
+            RecordType::ANY => Records::of(vec![minimal()]),
+            _ => Records::default(),
         })
     }
 
     /// Answers `_shop._tcp` directly under the domain.
-    fn of_protocol(&self, proto: Proto, rest: &[String], dice: &mut SmallRng) -> Option<Told> {
+    fn of_protocol(&self, proto: Proto, rest: &[String], rng: &mut SmallRng) -> Option<Records> {
         let [service] = rest else {
             // `_tcp` exists if it has children. Resolvers query it on their way down (RFC 9156).
             let is_end = rest.is_empty() && !self.table.services.is_empty();
-            return is_end.then(Told::default);
+            return is_end.then(Records::default);
         };
         let label = service.strip_prefix('_')?;
         let service = self.table.service(label)?;
@@ -280,13 +280,13 @@ impl Answering<'_> {
             .prepend_label(label.as_bytes())
             .ok()?;
         Some(match self.question.kind {
-            RecordType::SRV => self.srv(&selection, &base, dice),
-            _ => Told::default(),
+            RecordType::SRV => self.srv(&selection, &base, rng),
+            _ => Records::default(),
         })
     }
 
-    fn of_domain(&self) -> Told {
-        Told::of(match self.question.kind {
+    fn of_domain(&self) -> Records {
+        Records::of(match self.question.kind {
             RecordType::SOA => vec![self.soa()],
             RecordType::NS => vec![RData::NS(NS(self.apex.clone()))],
             RecordType::A | RecordType::AAAA => {
@@ -323,7 +323,7 @@ impl Answering<'_> {
     }
 
     /// One record per address, even if several instances share it.
-    fn addresses(&self, selection: &Selection<'_>, dice: &mut SmallRng) -> Vec<RData> {
+    fn addresses(&self, selection: &Selection<'_>, rng: &mut SmallRng) -> Vec<RData> {
         let serving = || selection.members().filter(|member| member.weight > 0);
         let best = serving().map(|member| member.instance.priority).min();
         let mut shares: BTreeMap<IpAddr, (Distance, u64)> = BTreeMap::new();
@@ -340,17 +340,20 @@ impl Answering<'_> {
         let all = shares
             .into_iter()
             .map(|(address, (distance, weight))| (distance, weight, address));
-        let told = first(all, self.records_max(), dice);
-        told.into_iter().filter_map(|ip| self.address(ip)).collect()
+        let found = first(all, self.records_max(), rng);
+        found
+            .into_iter()
+            .filter_map(|ip| self.address(ip))
+            .collect()
     }
 
     /// One SRV record per instance, with the targets' addresses as additional records.
-    fn srv(&self, selection: &Selection<'_>, base: &Name, dice: &mut SmallRng) -> Told {
+    fn srv(&self, selection: &Selection<'_>, base: &Name, rng: &mut SmallRng) -> Records {
         let serving = selection.members().filter(|member| member.weight > 0);
         let all = serving.map(|member| (member.distance, member.weight.into(), member));
-        let mut told = Told::default();
+        let mut found = Records::default();
         let ttl = self.table.settings.ttl;
-        for member in first(all, self.records_max(), dice) {
+        for member in first(all, self.records_max(), rng) {
             let instance = &member.instance;
             let Ok(target) = base.prepend_label(instance.label.as_bytes()) else {
                 continue;
@@ -360,12 +363,13 @@ impl Answering<'_> {
             let v4 = instance.v4.map(|ip| RData::A(A(ip)));
             let v6 = instance.v6.map(|ip| RData::AAAA(AAAA(ip)));
             let addresses = v4.into_iter().chain(v6);
-            told.additionals
+            found
+                .additionals
                 .extend(addresses.map(|data| Record::from_rdata(target.clone(), ttl, data)));
             let data = SRV::new(priority, weight, instance.port, target);
-            told.answers.push(RData::SRV(data));
+            found.answers.push(RData::SRV(data));
         }
-        told
+        found
     }
 
     /// The distinct values of the instances' `txt` attribute.

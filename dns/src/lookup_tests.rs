@@ -523,7 +523,7 @@ fn nearest_first() {
         zoned("d", "n4", &["10.0.0.4"], "{}"),
     ]);
     let name = Name::from_str("shop.muster.internal.").unwrap();
-    let mut dice = SmallRng::seed_from_u64(3);
+    let mut rng = SmallRng::seed_from_u64(3);
     for records_max in [1, 2, 4] {
         let question = Question {
             name: &name,
@@ -531,7 +531,7 @@ fn nearest_first() {
             server: Ipv6Addr::LOCALHOST.into(),
             records_max,
         };
-        let answer = table.answer(question, &mut dice).unwrap();
+        let answer = table.answer(question, &mut rng).unwrap();
         let told: Vec<String> = answer
             .answers
             .iter()

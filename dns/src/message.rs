@@ -13,11 +13,11 @@ use hickory_proto::serialize::binary::{
 use crate::lookup::Answer;
 
 /// UDP response limit for a client without EDNS (RFC 1035 4.2.1).
-const ROOM_PLAIN: u16 = 512;
+const PAYLOAD_MAX_PLAIN: u16 = 512;
 /// 1,232 bytes are never fragmented: IPv6's minimum MTU minus the headers.
-const ROOM_UDP: u16 = 1_232;
+const PAYLOAD_MAX_UDP: u16 = 1_232;
 /// 8,192 bytes, haproxy's maximum. Loopback does not fragment, and its responses cannot reach a remote host.
-const ROOM_LOOPBACK: u16 = 8_192;
+const PAYLOAD_MAX_LOOPBACK: u16 = 8_192;
 /// Bytes of an OPT record without options.
 const EDNS_BYTES: u16 = 11;
 /// Smallest record: name pointer, type, class, TTL, length and an IPv4 address.
@@ -54,7 +54,7 @@ pub struct Asked {
     /// `None` if parsing stopped before the question.
     query: Option<Query>,
     /// The client's EDNS payload size, if it sent one.
-    room: Option<u16>,
+    payload_max: Option<u16>,
 }
 
 impl Incoming {
@@ -70,7 +70,7 @@ impl Incoming {
         let mut asked = Asked {
             metadata: header.metadata,
             query: None,
-            room: None,
+            payload_max: None,
         };
         let refused = |code, asked| Self::Refused(Refusal { code, asked });
         if header.op_code != OpCode::Query {
@@ -106,7 +106,7 @@ impl Incoming {
             return refused(ResponseCode::FormErr, asked);
         };
         if let Some(edns) = edns {
-            asked.room = Some(edns.max_payload().max(ROOM_PLAIN));
+            asked.payload_max = Some(edns.max_payload().max(PAYLOAD_MAX_PLAIN));
             if edns.version() != 0 {
                 return refused(ResponseCode::BADVERS, asked);
             }
@@ -140,19 +140,19 @@ impl Asked {
     }
 
     /// Size limit of the response in bytes.
-    fn room(&self, transport: Transport) -> u16 {
+    fn payload_max(&self, transport: Transport) -> u16 {
         let most = match transport {
-            Transport::Loopback => ROOM_LOOPBACK,
-            Transport::Udp => ROOM_UDP,
+            Transport::Loopback => PAYLOAD_MAX_LOOPBACK,
+            Transport::Udp => PAYLOAD_MAX_UDP,
             Transport::Tcp => return u16::MAX,
         };
-        self.room.unwrap_or(ROOM_PLAIN).min(most)
+        self.payload_max.unwrap_or(PAYLOAD_MAX_PLAIN).min(most)
     }
 
     /// A record count above what can fit into the response, so that the encoder detects truncation.
     #[must_use]
     pub fn records_max(&self, transport: Transport) -> usize {
-        usize::from(self.room(transport) / RECORD_BYTES_MIN) + 1
+        usize::from(self.payload_max(transport) / RECORD_BYTES_MIN) + 1
     }
 
     /// Encodes a response with a code and no records.
@@ -164,12 +164,12 @@ impl Asked {
             authorities: Vec::new(),
             additionals: Vec::new(),
         };
-        self.answered(&answer, Source::Nobody, Transport::Udp)
+        self.answered(&answer, Source::NoLookup, Transport::Udp)
     }
 
     /// Encodes an empty truncated response, which makes the client retry over TCP.
     #[must_use]
-    pub fn shortened(&self) -> Vec<u8> {
+    pub fn truncated(&self) -> Vec<u8> {
         let mut bytes = self.refusal(ResponseCode::NoError);
         // Set the TC bit.
         if let Some(flags) = bytes.get_mut(2) {
@@ -185,10 +185,10 @@ impl Asked {
         metadata.response_code = answer.code;
         metadata.authoritative = source == Source::Table;
         // Answers from the registry are complete too: they never refer to another server.
-        metadata.recursion_available = source != Source::Nobody;
-        let room = self.room(transport);
-        let mut bytes = Vec::with_capacity(usize::from(ROOM_PLAIN));
-        match self.encoded(metadata, answer, room, &mut bytes) {
+        metadata.recursion_available = source != Source::NoLookup;
+        let payload_max = self.payload_max(transport);
+        let mut bytes = Vec::with_capacity(usize::from(PAYLOAD_MAX_PLAIN));
+        match self.encoded(metadata, answer, payload_max, &mut bytes) {
             Ok(()) => bytes,
             // A name or text cannot be encoded. This should not happen for data that was parsed.
             Err(_) if answer.code != ResponseCode::ServFail => self.refusal(ResponseCode::ServFail),
@@ -200,33 +200,33 @@ impl Asked {
         &self,
         mut metadata: Metadata,
         answer: &Answer,
-        room: u16,
+        payload_max: u16,
         bytes: &mut Vec<u8>,
     ) -> Result<(), ProtoError> {
         let mut encoder = BinEncoder::new(bytes);
-        let edns_bytes = self.room.map_or(0, |_| EDNS_BYTES);
-        encoder.set_max_size(room - edns_bytes);
+        let edns_bytes = self.payload_max.map_or(0, |_| EDNS_BYTES);
+        encoder.set_max_size(payload_max - edns_bytes);
         let place = encoder.place::<Header>()?;
         if let Some(query) = &self.query {
             query.emit(&mut encoder)?;
         }
         let asked = self.query.as_ref().map(|query| &query.name);
-        let told: Vec<Told<'_>> = answer
+        let records: Vec<CompressedRecord<'_>> = answer
             .answers
             .iter()
-            .map(|record| Told { record, asked })
+            .map(|record| CompressedRecord { record, asked })
             .collect();
-        let (answers, all_answers) = fitting(encoder.emit_all(told.iter()))?;
+        let (answers, all_answers) = fitting(encoder.emit_all(records.iter()))?;
         let (authorities, all_authorities) = fitting(encoder.emit_all(answer.authorities.iter()))?;
         metadata.truncation = !(all_answers && all_authorities);
         let mut additionals = 0;
         if !metadata.truncation {
             (additionals, _) = fitting(encoder.emit_all(answer.additionals.iter()))?;
         }
-        if self.room.is_some() {
-            encoder.set_max_size(room);
+        if self.payload_max.is_some() {
+            encoder.set_max_size(payload_max);
             let mut edns = Edns::new();
-            edns.set_max_payload(ROOM_UDP);
+            edns.set_max_payload(PAYLOAD_MAX_UDP);
             edns.set_rcode_high(answer.code.high());
             edns.emit(&mut encoder)?;
             additionals += 1;
@@ -245,7 +245,7 @@ impl Asked {
 
 /// Encodes a record's name as a two-byte pointer if it equals the question's. The library's own name compression stops
 /// after 120 names.
-struct Told<'a> {
+struct CompressedRecord<'a> {
     record: &'a Record,
     asked: Option<&'a Name>,
 }
@@ -253,7 +253,7 @@ struct Told<'a> {
 /// Pointer to the question's name, directly after the header (RFC 1035 4.1.4).
 const QUESTION: u16 = 0xc000 + Header::LEN as u16;
 
-impl BinEncodable for Told<'_> {
+impl BinEncodable for CompressedRecord<'_> {
     fn emit(&self, encoder: &mut BinEncoder<'_>) -> Result<(), ProtoError> {
         let record = self.record;
         if self.asked.is_none_or(|asked| !asked.eq_case(&record.name)) {
@@ -276,9 +276,9 @@ pub enum Source {
     /// The name table, which is authoritative for its domains.
     Table,
     /// An upstream server.
-    Others,
+    Upstream,
     /// No lookup was made.
-    Nobody,
+    NoLookup,
 }
 
 /// Returns the number of records written and whether all of them fit.
@@ -310,10 +310,10 @@ mod tests {
         message.to_vec().unwrap()
     }
 
-    fn with_room(room: u16) -> impl FnOnce(&mut Message) {
+    fn with_payload_max(payload_max: u16) -> impl FnOnce(&mut Message) {
         move |message| {
             let mut edns = Edns::new();
-            edns.set_max_payload(room);
+            edns.set_max_payload(payload_max);
             message.set_edns(edns);
         }
     }
@@ -345,8 +345,8 @@ mod tests {
                 let (code, asked) = refusal.into_parts();
                 let answer = Message::from_vec(&asked.refusal(code)).unwrap();
                 // The library reads 16 as BADSIG, which has the same number.
-                let told = u16::from(answer.response_code);
-                assert_eq!((answer.id, told), (7, u16::from(code)));
+                let records = u16::from(answer.response_code);
+                assert_eq!((answer.id, records), (7, u16::from(code)));
                 Some(code)
             }
             Incoming::Asked(_) => Some(ResponseCode::NoError),
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn an_answer_fits_and_says_when_it_is_cut() {
-        for (room, transport, count, told, cut) in [
+        for (payload_max, transport, count, records, cut) in [
             (None, Transport::Udp, 29, 29, false),
             (None, Transport::Udp, 30, 29, true),
             (Some(100), Transport::Udp, 29, 28, true),
@@ -409,22 +409,22 @@ mod tests {
             (Some(65_000), Transport::Loopback, 600, 508, true),
             (None, Transport::Tcp, 600, 600, false),
         ] {
-            let bytes = match room {
-                Some(room) => query(with_room(room)),
+            let bytes = match payload_max {
+                Some(payload_max) => query(with_payload_max(payload_max)),
                 None => query(|_| {}),
             };
             let asked = asked(&bytes);
             let whole = asked.answered(&addresses(count), Source::Table, transport);
-            assert!(whole.len() <= asked.room(transport).into());
+            assert!(whole.len() <= asked.payload_max(transport).into());
             let read = Message::from_vec(&whole).unwrap();
             assert_eq!(
                 (read.answers.len(), read.truncation),
-                (told, cut),
-                "{room:?} {transport:?}"
+                (records, cut),
+                "{payload_max:?} {transport:?}"
             );
-            assert_eq!(read.edns.is_some(), room.is_some());
+            assert_eq!(read.edns.is_some(), payload_max.is_some());
             assert!(read.authoritative && read.recursion_desired && read.recursion_available);
-            assert!(asked.records_max(transport) > told);
+            assert!(asked.records_max(transport) > records);
             // The case of the question, everywhere.
             assert_eq!(read.queries[0].name.to_ascii(), "ShOp.muster.internal.");
             assert_eq!(read.answers[0].name.to_ascii(), "ShOp.muster.internal.");
@@ -444,7 +444,8 @@ mod tests {
                 .additionals
                 .push(Record::from_rdata(name, 1, address));
         }
-        let whole = asked(&query(with_room(800))).answered(&answer, Source::Table, Transport::Udp);
+        let whole =
+            asked(&query(with_payload_max(800))).answered(&answer, Source::Table, Transport::Udp);
         let read = Message::from_vec(&whole).unwrap();
         assert_eq!((read.answers.len(), read.truncation), (12, false));
         assert!(
@@ -457,8 +458,8 @@ mod tests {
 
     #[test]
     fn a_shortened_answer_is_no_longer_than_the_question() {
-        for bytes in [query(|_| {}), query(with_room(4_096))] {
-            let short = asked(&bytes).shortened();
+        for bytes in [query(|_| {}), query(with_payload_max(4_096))] {
+            let short = asked(&bytes).truncated();
             assert_eq!(short.len(), bytes.len());
             assert!(Message::from_vec(&short).unwrap().truncation);
         }

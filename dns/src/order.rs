@@ -19,11 +19,11 @@ pub(crate) enum Distance {
 pub(crate) fn first<T>(
     all: impl Iterator<Item = (Distance, u64, T)>,
     count: usize,
-    dice: &mut SmallRng,
+    rng: &mut SmallRng,
 ) -> Vec<T> {
     // Sampling by weight: the smallest of exponential variates with these rates (Efraimidis and Spirakis, 2006).
     let draw = |(distance, weight, one): (Distance, u64, T)| {
-        let chance = 1.0 - dice.random::<f64>();
+        let chance = 1.0 - rng.random::<f64>();
         #[expect(clippy::cast_precision_loss, reason = "a share, not a count")]
         let weight = weight.max(1) as f64;
         (distance, -chance.ln() / weight, one)
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn near_ones_first_and_heavy_ones_more_often() {
-        let mut dice = SmallRng::seed_from_u64(7);
+        let mut rng = SmallRng::seed_from_u64(7);
         let all = [
             (Distance::Far, 1_000, "far"),
             (Distance::Zone, 1, "zone"),
@@ -58,13 +58,13 @@ mod tests {
         ];
         let mut heavy = 0;
         for _ in 0..10_000 {
-            let told = first(all.into_iter(), 4, &mut dice);
+            let told = first(all.into_iter(), 4, &mut rng);
             assert_eq!(told[2..], ["zone", "far"]);
             heavy += i32::from(told[0] == "heavy");
         }
         assert!((7_200..7_800).contains(&heavy), "{heavy}");
         for count in [0, 1, 3] {
-            assert_eq!(first(all.into_iter(), count, &mut dice).len(), count);
+            assert_eq!(first(all.into_iter(), count, &mut rng).len(), count);
         }
     }
 }

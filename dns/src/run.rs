@@ -15,9 +15,9 @@ use tokio::time::{interval, sleep};
 use crate::api;
 use crate::args::Args;
 use crate::config::Config;
-use crate::desk::Desk;
 use crate::follow::follow;
 use crate::forward::Forwarder;
+use crate::handler::Handler;
 use crate::host::Host;
 use crate::sockets::{BindError, Sockets};
 use crate::status::{Status, Store};
@@ -25,9 +25,9 @@ use crate::table::Table;
 
 /// 3 s between polls of the host's addresses and name servers, so a new container network is served by the time its
 /// first program starts.
-const LOOK: Duration = Duration::from_secs(3);
+const HOST_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// 100 ms between status updates: fast enough for users and tests, and at most ten per second during a burst.
-const PICTURE: Duration = Duration::from_millis(100);
+const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running server. Stops when dropped.
 #[derive(Debug)]
@@ -66,16 +66,16 @@ impl Agent {
     pub fn start(config: Config) -> Result<Self, StartError> {
         let table = Table::new(config.settings.clone());
         let forwarder = config.forward.clone().map(Forwarder::new);
-        let desk = Desk::new(table, config.rate, config.stale_max, forwarder);
-        let desk = Arc::new(desk);
-        let mut front = Front {
+        let handler = Handler::new(table, config.rate, config.stale_max, forwarder);
+        let handler = Arc::new(handler);
+        let mut listeners = Listeners {
             sockets: Sockets::new(config.listen.clone()),
-            desk: desk.clone(),
+            handler: handler.clone(),
             allow: config.allow.clone(),
             allow_local: config.allow_local,
         };
-        front.look()?;
-        if let Some(forwarder) = &desk.forwarder
+        listeners.refresh()?;
+        if let Some(forwarder) = &handler.forwarder
             && forwarder.servers().is_empty()
         {
             tracing::warn!(
@@ -87,12 +87,12 @@ impl Agent {
         if let Some(address) = config.status_listen {
             let listener =
                 listen(address).map_err(|source| StartError::Status { address, source })?;
-            tasks.spawn(api::serve(listener, desk.clone(), status.clone()));
+            tasks.spawn(api::serve(listener, handler.clone(), status.clone()));
         }
-        let (told, way) = watch::channel(FeedStatus::default());
+        let (feed_sender, feed) = watch::channel(FeedStatus::default());
         let prefix = config.settings.prefix.trim_end_matches('/').to_owned();
-        tasks.spawn(follow(desk, config.store, prefix, told));
-        tasks.spawn(front.keep(way, publish));
+        tasks.spawn(follow(handler, config.store, prefix, feed_sender));
+        tasks.spawn(listeners.keep(feed, publish));
         Ok(Self { status, tasks })
     }
 
@@ -109,36 +109,36 @@ impl Agent {
 }
 
 /// The sockets and the list of allowed clients.
-struct Front {
+struct Listeners {
     sockets: Sockets,
-    desk: Arc<Desk>,
+    handler: Arc<Handler>,
     allow: Vec<IpNet>,
     allow_local: bool,
 }
 
-impl Front {
+impl Listeners {
     /// Applies the host's current addresses and name servers.
-    fn look(&mut self) -> Result<(), StartError> {
-        let host = Host::look().map_err(StartError::Host)?;
+    fn refresh(&mut self) -> Result<(), StartError> {
+        let host = Host::read().map_err(StartError::Host)?;
         let mut clients = self.allow.clone();
         if self.allow_local {
             clients.extend(&host.clients);
         }
-        self.desk.set_clients(&clients);
-        self.sockets.look(&host, &self.desk)?;
-        if let Some(forwarder) = &self.desk.forwarder {
-            forwarder.look(|server| self.sockets.has(server));
+        self.handler.set_clients(&clients);
+        self.sockets.refresh(&host, &self.handler)?;
+        if let Some(forwarder) = &self.handler.forwarder {
+            forwarder.refresh(|server| self.sockets.has(server));
         }
         Ok(())
     }
 
     /// Polls the host and publishes the status, forever.
-    async fn keep(mut self, way: watch::Receiver<FeedStatus>, publish: watch::Sender<Status>) {
-        let mut looks = interval(LOOK);
+    async fn keep(mut self, feed: watch::Receiver<FeedStatus>, publish: watch::Sender<Status>) {
+        let mut polls = interval(HOST_POLL_INTERVAL);
         // Skip the immediate first tick: `start` has just polled.
-        looks.tick().await;
+        polls.tick().await;
         loop {
-            let status = self.status(&way.borrow());
+            let status = self.status(&feed.borrow());
             publish.send_if_modified(|known| {
                 let changed = *known != status;
                 *known = status;
@@ -146,30 +146,30 @@ impl Front {
             });
             tokio::select! {
                 // Both arms are cancel-safe.
-                _ = looks.tick() => if let Err(error) = self.look() {
+                _ = polls.tick() => if let Err(error) = self.refresh() {
                     tracing::warn!("{error}");
                 },
-                () = self.desk.changed.notified() => sleep(PICTURE).await,
+                () = self.handler.changed.notified() => sleep(STATUS_INTERVAL).await,
             }
         }
     }
 
-    fn status(&self, way: &FeedStatus) -> Status {
-        let table = self.desk.table();
+    fn status(&self, feed: &FeedStatus) -> Status {
+        let table = self.handler.table();
         let counts = table.counts();
         let domains = table.settings.domains.iter();
         let domains = domains.map(|name| name.to_utf8().trim_end_matches('.').to_owned());
-        let forwarder = self.desk.forwarder.as_ref();
+        let forwarder = self.handler.forwarder.as_ref();
         Status {
-            ready: self.desk.is_ready(),
+            ready: self.handler.is_ready(),
             domains: domains.collect(),
             listening: self.sockets.addresses(),
             forward: forwarder.map(Forwarder::servers).unwrap_or_default(),
-            clients: self.desk.clients(),
+            clients: self.handler.clients(),
             store: Store {
-                endpoint: way.endpoint.clone(),
-                error: way.error.clone(),
-                hint: way.hint.clone(),
+                endpoint: feed.endpoint.clone(),
+                error: feed.error.clone(),
+                hint: feed.hint.clone(),
             },
             services: counts.services,
             instances: counts.instances,

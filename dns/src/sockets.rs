@@ -14,20 +14,20 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::desk::{Desk, Letter, Reply};
+use crate::handler::{Handler, Packet, Reply};
 use crate::host::Host;
 
 /// 4 KiB: a query with every option takes a few hundred bytes. A longer datagram is cut off and fails to parse.
 const QUESTION_BYTES_MAX: usize = 4_096;
 /// 1 MiB of receive buffer holds a few thousand queries, which take under 50 ms to answer.
-const WAITING_BYTES: usize = 1 << 20;
+const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 /// A connection is closed after 10 s without a query (RFC 7766 6.2.3 asks for "a few seconds").
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// 1,024 connections at once, and 64 from one client. Beyond that they are closed unread.
 const STREAMS_MAX: usize = 1_024;
 const STREAMS_PER_CLIENT_MAX: usize = 64;
 /// 10 ms before trying again when the kernel has no memory or file descriptors left.
-const BREATH: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The port is in use or privileged, or the address does not exist.
 #[derive(Debug, thiserror::Error)]
@@ -62,7 +62,7 @@ impl BindError {
     }
 
     /// Whether the address may appear later, like that of a container network.
-    fn may_come(&self) -> bool {
+    fn may_appear_later(&self) -> bool {
         self.source.kind() == ErrorKind::AddrNotAvailable
     }
 }
@@ -100,7 +100,7 @@ impl Sockets {
     /// Opens missing sockets and closes those whose address is gone.
     ///
     /// Fails if an explicit address exists but cannot be bound, or if a wildcard yields no socket at all.
-    pub(crate) fn look(&mut self, host: &Host, desk: &Arc<Desk>) -> Result<(), BindError> {
+    pub(crate) fn refresh(&mut self, host: &Host, handler: &Arc<Handler>) -> Result<(), BindError> {
         let mut failed = None;
         let mut wanted = Vec::new();
         for place in &self.places {
@@ -129,10 +129,10 @@ impl Sockets {
                 Ok((address, udp, tcp)) => {
                     self.refused.remove(&place);
                     tracing::info!("answers DNS questions at {address}");
-                    let tasks = serve(address, udp, tcp, desk, &self.streams);
+                    let tasks = serve(address, udp, tcp, handler, &self.streams);
                     self.open.insert(address, tasks);
                 }
-                Err(error) if is_named && !error.may_come() => return Err(error),
+                Err(error) if is_named && !error.may_appear_later() => return Err(error),
                 Err(error) => {
                     let text = error.to_string();
                     if self.refused.get(&place) != Some(&text) {
@@ -157,7 +157,7 @@ fn pair(place: SocketAddr) -> Result<(SocketAddr, UdpSocket, TcpListener), BindE
         let address = tcp.local_addr()?;
         let udp = UdpSocket::bind(address)?;
         // The kernel may grant a smaller buffer.
-        let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&udp, WAITING_BYTES);
+        let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&udp, RECEIVE_BUFFER_BYTES);
         tcp.set_nonblocking(true)?;
         udp.set_nonblocking(true)?;
         Ok((address, udp, tcp))
@@ -172,7 +172,7 @@ fn serve(
     address: SocketAddr,
     udp: UdpSocket,
     tcp: TcpListener,
-    desk: &Arc<Desk>,
+    handler: &Arc<Handler>,
     streams: &Streams,
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
@@ -188,44 +188,44 @@ fn serve(
     };
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     for _ in 0..cores {
-        tasks.spawn(datagrams(address.ip(), udp.clone(), desk.clone()));
+        tasks.spawn(datagrams(address.ip(), udp.clone(), handler.clone()));
     }
     tasks.spawn(connections(
         address.ip(),
         tcp,
-        desk.clone(),
+        handler.clone(),
         streams.clone(),
     ));
     tasks
 }
 
 /// Answers datagrams for ever.
-async fn datagrams(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, desk: Arc<Desk>) {
-    let mut dice = SmallRng::from_os_rng();
+async fn datagrams(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, handler: Arc<Handler>) {
+    let mut rng = SmallRng::from_os_rng();
     let mut buffer = [0; QUESTION_BYTES_MAX];
     loop {
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
                 tracing::debug!(%error, "failed to receive a query");
-                tokio::time::sleep(BREATH).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         };
-        let letter = Letter {
+        let packet = Packet {
             bytes: &buffer[..length],
             client: from.ip(),
             server,
             stream: false,
         };
-        match desk.take(letter, &mut dice) {
+        match handler.handle(packet, &mut rng) {
             // Send errors are ignored: the client retries.
             Reply::Send(bytes) if bytes.is_empty() => {}
             Reply::Send(bytes) => _ = socket.send_to(&bytes, from).await,
             Reply::Forward(question) => {
-                let (socket, desk) = (socket.clone(), desk.clone());
+                let (socket, handler) = (socket.clone(), handler.clone());
                 tokio::spawn(async move {
-                    let bytes = desk.forwarded(*question).await;
+                    let bytes = handler.forwarded(*question).await;
                     if !bytes.is_empty() {
                         let _ = socket.send_to(&bytes, from).await;
                     }
@@ -240,21 +240,21 @@ async fn datagrams(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, desk: Arc
 async fn connections(
     server: IpAddr,
     listener: tokio::net::TcpListener,
-    desk: Arc<Desk>,
+    handler: Arc<Handler>,
     streams: Streams,
 ) {
     loop {
         let Ok((stream, from)) = listener.accept().await else {
-            tokio::time::sleep(BREATH).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
         let Some(place) = streams.take(from.ip()) else {
             continue;
         };
-        let desk = desk.clone();
+        let handler = handler.clone();
         tokio::spawn(async move {
             // A client that disconnects is not worth a log line.
-            let _ = answer_stream(server, from.ip(), stream, &desk).await;
+            let _ = answer_stream(server, from.ip(), stream, &handler).await;
             drop(place);
         });
     }
@@ -265,32 +265,32 @@ async fn answer_stream(
     server: IpAddr,
     client: IpAddr,
     mut stream: TcpStream,
-    desk: &Desk,
+    handler: &Handler,
 ) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let mut dice = SmallRng::from_os_rng();
+    let mut rng = SmallRng::from_os_rng();
     let mut buffer = vec![0; QUESTION_BYTES_MAX];
     loop {
-        let length = usize::from(timeout(IDLE, stream.read_u16()).await??);
+        let length = usize::from(timeout(IDLE_TIMEOUT, stream.read_u16()).await??);
         let Some(question) = buffer.get_mut(..length) else {
             // Too long for a real query.
             return Ok(());
         };
-        timeout(IDLE, stream.read_exact(question)).await??;
-        let letter = Letter {
+        timeout(IDLE_TIMEOUT, stream.read_exact(question)).await??;
+        let packet = Packet {
             bytes: question,
             client,
             server,
             stream: true,
         };
-        let answer = match desk.take(letter, &mut dice) {
+        let answer = match handler.handle(packet, &mut rng) {
             Reply::Send(bytes) => bytes,
-            Reply::Forward(question) => desk.forwarded(*question).await,
+            Reply::Forward(question) => handler.forwarded(*question).await,
             Reply::Nothing => return Ok(()),
         };
         let length = u16::try_from(answer.len()).unwrap_or(u16::MAX);
         let whole = [&length.to_be_bytes()[..], &answer].concat();
-        timeout(IDLE, stream.write_all(&whole)).await??;
+        timeout(IDLE_TIMEOUT, stream.write_all(&whole)).await??;
     }
 }
 
@@ -299,14 +299,14 @@ async fn answer_stream(
 struct Streams(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
 
 /// Counts as one open connection until dropped.
-struct Place {
+struct StreamPermit {
     streams: Streams,
     client: IpAddr,
 }
 
 impl Streams {
     /// Returns `None` if the total or per-client limit is reached.
-    fn take(&self, client: IpAddr) -> Option<Place> {
+    fn take(&self, client: IpAddr) -> Option<StreamPermit> {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = open.values().sum();
         let own = open.get(&client).copied().unwrap_or(0);
@@ -314,14 +314,14 @@ impl Streams {
             return None;
         }
         open.insert(client, own + 1);
-        Some(Place {
+        Some(StreamPermit {
             streams: self.clone(),
             client,
         })
     }
 }
 
-impl Drop for Place {
+impl Drop for StreamPermit {
     fn drop(&mut self) {
         let mut open = self
             .streams
@@ -343,9 +343,9 @@ mod tests {
     fn connections_are_bounded_by_client_and_in_all() {
         let streams = Streams::default();
         let client = |number: u32| IpAddr::from(std::net::Ipv4Addr::from_bits(number));
-        let own: Vec<Option<Place>> = (0..65).map(|_| streams.take(client(1))).collect();
+        let own: Vec<Option<StreamPermit>> = (0..65).map(|_| streams.take(client(1))).collect();
         assert!(own[63].is_some() && own[64].is_none());
-        let others: Vec<Option<Place>> = (2..2_000)
+        let others: Vec<Option<StreamPermit>> = (2..2_000)
             .map(|number| streams.take(client(number)))
             .collect();
         assert_eq!(others.iter().flatten().count(), STREAMS_MAX - 64);

@@ -50,7 +50,7 @@ pub struct Table {
     /// Key of a registrator's status to the label of its host.
     host_keys: BTreeMap<String, String>,
     /// Raw overrides from the store, including expired ones.
-    said: BTreeMap<String, Vec<u8>>,
+    raw_overrides: BTreeMap<String, Vec<u8>>,
     overrides: Overrides,
     /// When the next override expires, in Unix milliseconds.
     overrides_end_ms: Option<u64>,
@@ -110,7 +110,7 @@ impl Table {
             owners: BTreeMap::new(),
             keys: BTreeMap::new(),
             host_keys: BTreeMap::new(),
-            said: BTreeMap::new(),
+            raw_overrides: BTreeMap::new(),
             overrides: Overrides::default(),
             overrides_end_ms: None,
             zone_seen: None,
@@ -126,8 +126,8 @@ impl Table {
         };
         if key.starts_with(overrides::PREFIX) {
             match value {
-                Some(value) => self.said.insert(key.to_owned(), value.to_vec()),
-                None => self.said.remove(key),
+                Some(value) => self.raw_overrides.insert(key.to_owned(), value.to_vec()),
+                None => self.raw_overrides.remove(key),
             };
             self.all_are_stale = true;
         } else if key.starts_with(HOSTS) {
@@ -225,9 +225,9 @@ impl Table {
     /// the caller must call again then.
     pub fn settle(&mut self, now_ms: u64) -> Option<u64> {
         if self.all_are_stale || self.overrides_end_ms.is_some_and(|end| end <= now_ms) {
-            let said = self.said.iter();
-            let said = said.map(|(key, value)| (key.as_str(), value.as_slice()));
-            let (overrides, next_ms) = Overrides::read(said).at(now_ms);
+            let raw_overrides = self.raw_overrides.iter();
+            let raw_overrides = raw_overrides.map(|(key, value)| (key.as_str(), value.as_slice()));
+            let (overrides, next_ms) = Overrides::read(raw_overrides).at(now_ms);
             self.overrides = overrides;
             self.overrides_end_ms = next_ms.map(|next| now_ms.saturating_add(next));
             self.all_are_stale = true;
@@ -237,7 +237,7 @@ impl Table {
         let zone = settings.zone.as_ref().or(self.zone_seen.as_ref());
         let weigh = |member: &mut Member| {
             let instance = &member.instance;
-            (member.state, member.weight) = instance.standing(&self.overrides);
+            (member.state, member.weight) = instance.effective_state(&self.overrides);
             member.distance = if instance.node == settings.node {
                 Distance::Host
             } else if zone.is_some() && instance.zone.as_ref() == zone {

@@ -14,7 +14,7 @@ use crate::config::{Config, ConfigError};
 use crate::table::{HOSTS, Table};
 
 /// 10 s: reading ten thousand keys takes under a second.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn config(registry: &RegistryArgs) -> Result<Config, ConfigError> {
     Config::resolve(&Args {
@@ -91,11 +91,11 @@ async fn read(config: Config) -> Result<Table, String> {
         ranges,
         seed: 0,
     });
-    let first = timeout(PATIENCE, feed.next()).await.ok().flatten();
+    let first = timeout(READ_TIMEOUT, feed.next()).await.ok().flatten();
     let Some(Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) = first else {
         let status = feed.status();
         let error = status.borrow().error.clone();
-        return Err(error.unwrap_or_else(|| format!("no response within {PATIENCE:?}")));
+        return Err(error.unwrap_or_else(|| format!("no response within {READ_TIMEOUT:?}")));
     };
     let mut table = Table::new(config.settings);
     for (key, entry) in snapshot.iter() {

@@ -16,7 +16,7 @@ pub(crate) struct Board {
     pub(crate) example: &'static str,
     pub(crate) resources: Vec<Resource>,
     /// Current problems.
-    pub(crate) wrong: Vec<Trouble>,
+    pub(crate) problems: Vec<Problem>,
     /// Informational messages.
     pub(crate) notes: Vec<String>,
 }
@@ -49,7 +49,7 @@ pub(crate) struct Resource {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Trouble {
+pub(crate) struct Problem {
     pub(crate) what: String,
     pub(crate) hint: Option<String>,
 }
@@ -115,11 +115,11 @@ impl fmt::Display for Board {
                 )?;
             }
         }
-        if !self.wrong.is_empty() {
+        if !self.problems.is_empty() {
             writeln!(out, "wrong")?;
-            for trouble in &self.wrong {
-                writeln!(out, "  {}", trouble.what)?;
-                if let Some(hint) = &trouble.hint {
+            for problem in &self.problems {
+                writeln!(out, "  {}", problem.what)?;
+                if let Some(hint) = &problem.hint {
                     writeln!(out, "  hint: {hint}")?;
                 }
             }
@@ -191,20 +191,20 @@ pub(crate) fn changes(before: &Board, now: &Board) -> Vec<String> {
             lines.push(format!("{}: {}", part.name, part.state));
         }
     }
-    for trouble in now
-        .wrong
+    for problem in now
+        .problems
         .iter()
-        .filter(|trouble| !before.wrong.contains(trouble))
+        .filter(|problem| !before.problems.contains(problem))
     {
-        lines.push(format!("wrong: {}", trouble.what));
-        lines.extend(trouble.hint.iter().map(|hint| format!("hint: {hint}")));
+        lines.push(format!("wrong: {}", problem.what));
+        lines.extend(problem.hint.iter().map(|hint| format!("hint: {hint}")));
     }
-    for trouble in before
-        .wrong
+    for problem in before
+        .problems
         .iter()
-        .filter(|trouble| !now.wrong.contains(trouble))
+        .filter(|problem| !now.problems.contains(problem))
     {
-        lines.push(format!("no longer: {}", trouble.what));
+        lines.push(format!("no longer: {}", problem.what));
     }
     for note in now.notes.iter().filter(|note| !before.notes.contains(note)) {
         lines.push(format!("note: {note}"));
@@ -245,7 +245,7 @@ mod tests {
                 file: "/etc/nginx/nginx.conf".into(),
                 state: "current".into(),
             }],
-            wrong: vec![],
+            problems: vec![],
             notes: vec![],
         }
     }
@@ -253,7 +253,7 @@ mod tests {
     #[test]
     fn a_board_reads_like_a_table() {
         let mut board = board();
-        board.wrong.push(Trouble {
+        board.problems.push(Problem {
             what: "nginx: reload_cmd exits with 1".into(),
             hint: Some("run it by hand".into()),
         });
@@ -284,7 +284,7 @@ wrong
             state: "starting".into(),
         });
         now.resources[0].state = "reload failed".into();
-        now.wrong.push(Trouble {
+        now.problems.push(Problem {
             what: "reload failed".into(),
             hint: None,
         });

@@ -10,14 +10,14 @@ use store_server::lifecycle::server::Server;
 use tokio::sync::watch;
 
 use crate::failure::Failure;
-use crate::up::board::{Board, Instance, Part, Resource, Trouble};
+use crate::up::board::{Board, Instance, Part, Problem, Resource};
 use crate::up::settings::{Kind, Settings};
 
 /// Each component stops before those it depends on. confd must not see registrations disappear, and the registrator
 /// needs the store during shutdown.
 const STOP_ORDER: [Kind; 3] = [Kind::Confd, Kind::Registrator, Kind::Store];
 /// 1 s between polls of the store's status, because the store has no status channel.
-const ASK_STORE: Duration = Duration::from_secs(1);
+const STORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Parts {
     store: Option<(Server, String)>,
@@ -148,7 +148,7 @@ impl Parts {
             () = registrator => {}
             () = confd => {}
             () = dns => {}
-            () = tokio::time::sleep(ASK_STORE) => {}
+            () = tokio::time::sleep(STORE_POLL_INTERVAL) => {}
         }
     }
 
@@ -188,7 +188,7 @@ impl Parts {
             add_dns(&mut board, &status.borrow());
         }
         board.notes.extend_from_slice(&self.notes);
-        board.wrong.sort();
+        board.problems.sort();
         board
     }
 }
@@ -202,7 +202,7 @@ async fn add_store(board: &mut Board, server: &Server, data: &str) {
     let state = match server.handle().status().await {
         Ok(answer) => {
             for alarm in &answer.body.alarms {
-                board.wrong.push(Trouble {
+                board.problems.push(Problem {
                     what: format!("store: alarm {alarm:?}"),
                     hint: None,
                 });
@@ -294,7 +294,7 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
             ))
         }));
     if !status.engine.up && status.faults.iter().all(|fault| fault.subject != "engine") {
-        board.wrong.push(Trouble {
+        board.problems.push(Problem {
             what: format!("engine: not reachable, {}", status.engine.detail),
             hint: Some(
                 "check that `docker info` works here, or set the engine's address with --docker-host".to_owned(),
@@ -302,8 +302,8 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
         });
     }
     board
-        .wrong
-        .extend(status.faults.iter().map(|fault| Trouble {
+        .problems
+        .extend(status.faults.iter().map(|fault| Problem {
             what: format!("{}: {}", fault.subject, fault.text),
             hint: fault.hint.clone(),
         }));
@@ -329,8 +329,8 @@ fn add_dns(board: &mut Board, status: &dns::Status) {
         place,
         state,
     });
-    board.wrong.extend(status.nameless.iter().map(|name| {
-        Trouble {
+    board.problems.extend(status.nameless.iter().map(|name| {
+        Problem {
             what: format!("dns: service {name:?} has no DNS name"),
             hint: Some(
                 "its name is too long for DNS or taken by another service; rename the service"
@@ -373,20 +373,20 @@ fn add_confd(board: &mut Board, status: &confd::Status, place: &str) {
             .chain(&one.load_fault)
         {
             let what = format!("{}: {}", one.name, problem.message);
-            board.wrong.push(Trouble {
+            board.problems.push(Problem {
                 what,
                 hint: problem.hint.clone(),
             });
         }
     }
     board
-        .wrong
-        .extend(status.problems.iter().map(|what| Trouble {
+        .problems
+        .extend(status.problems.iter().map(|what| Problem {
             what: what.clone(),
             hint: None,
         }));
     if let Some(error) = &status.source.error {
-        board.wrong.push(Trouble {
+        board.problems.push(Problem {
             what: format!("confd: {error}"),
             hint: status.source.hint.clone(),
         });

@@ -308,9 +308,9 @@ fn confd(
 /// Settings that `muster up` has no flag for come from the environment variables of `muster dns`.
 fn dns(args: &Args, listen: &str, endpoints: &str) -> Result<dns::Config, Failure> {
     let declared = dns::Args::augment_args(clap::Command::new("dns"));
-    let said = declared.try_get_matches_from(["dns"]);
-    let said = said.and_then(|said| dns::Args::from_arg_matches(&said));
-    let mut flags = said.map_err(|error| Failure::misuse(&error).maybe_hint(help()))?;
+    let parsed = declared.try_get_matches_from(["dns"]);
+    let parsed = parsed.and_then(|parsed| dns::Args::from_arg_matches(&parsed));
+    let mut flags = parsed.map_err(|error| Failure::misuse(&error).maybe_hint(help()))?;
     flags.listen = Some(listen.to_owned());
     flags.registry = dns::RegistryArgs {
         endpoints: Some(endpoints.to_owned()),

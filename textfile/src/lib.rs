@@ -7,9 +7,9 @@ use std::io;
 
 use thiserror::Error;
 
-const MARK: &[u8] = b"\xEF\xBB\xBF";
-const MARK_LITTLE_ENDIAN: &[u8] = b"\xFF\xFE";
-const MARK_BIG_ENDIAN: &[u8] = b"\xFE\xFF";
+const BOM_UTF8: &[u8] = b"\xEF\xBB\xBF";
+const BOM_UTF16_LE: &[u8] = b"\xFF\xFE";
+const BOM_UTF16_BE: &[u8] = b"\xFE\xFF";
 
 /// Why a file is not text.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -38,14 +38,14 @@ impl From<NotText> for io::Error {
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark. Removes the mark.
 pub fn decode(mut bytes: Vec<u8>) -> Result<String, NotText> {
-    if let Some(rest) = bytes.strip_prefix(MARK_LITTLE_ENDIAN) {
+    if let Some(rest) = bytes.strip_prefix(BOM_UTF16_LE) {
         return utf16(rest, u16::from_le_bytes);
     }
-    if let Some(rest) = bytes.strip_prefix(MARK_BIG_ENDIAN) {
+    if let Some(rest) = bytes.strip_prefix(BOM_UTF16_BE) {
         return utf16(rest, u16::from_be_bytes);
     }
-    if bytes.starts_with(MARK) {
-        bytes.drain(..MARK.len());
+    if bytes.starts_with(BOM_UTF8) {
+        bytes.drain(..BOM_UTF8.len());
     }
     if bytes.len() >= 4 && (is_every_second_zero(&bytes, 0) || is_every_second_zero(&bytes, 1)) {
         return Err(NotText::Utf16Unmarked);

@@ -73,9 +73,9 @@ impl Client {
         let mut session = Session::new(servers.addresses, digest, options.detached, options.ttl);
         let connection = session.connect().await?;
         let (calls, asked) = mpsc::unbounded_channel();
-        let (tell, states) = watch::channel(State::Connected);
+        let (sender, states) = watch::channel(State::Connected);
         let (id, ttl) = (session.id, session.ttl);
-        tokio::spawn(session.run(connection, asked, tell));
+        tokio::spawn(session.run(connection, asked, sender));
         Ok(Self {
             calls,
             states,
@@ -104,10 +104,10 @@ impl Client {
     }
 
     fn path(&self, path: &str) -> Writer {
-        Writer::default().bytes(self.whole(path).as_bytes())
+        Writer::default().bytes(self.full_path(path).as_bytes())
     }
 
-    fn whole(&self, path: &str) -> String {
+    fn full_path(&self, path: &str) -> String {
         match (&*self.root, path) {
             ("", path) => path.to_owned(),
             (root, "/") => root.to_owned(),
@@ -115,7 +115,12 @@ impl Client {
         }
     }
 
-    async fn ask(&self, op: i32, body: Writer, watch: Option<Watcher>) -> Result<Vec<u8>, Error> {
+    async fn request(
+        &self,
+        op: i32,
+        body: Writer,
+        watch: Option<Watcher>,
+    ) -> Result<Vec<u8>, Error> {
         let (answer, answered) = oneshot::channel();
         let call = Call {
             op,
@@ -136,7 +141,7 @@ impl Client {
 
     /// Returns a node's value, or [`Error::NoNode`].
     pub async fn get_data(&self, path: &str) -> Result<(Vec<u8>, Stat), Error> {
-        let answer = self.ask(op::GET_DATA, self.path(path).bool(false), None);
+        let answer = self.request(op::GET_DATA, self.path(path).bool(false), None);
         let answer = answer.await?;
         let mut reader = Reader(&answer);
         Ok((reader.bytes()?.to_vec(), reader.stat()?))
@@ -144,7 +149,7 @@ impl Client {
 
     /// Returns a node's metadata; `None` if the node does not exist.
     pub async fn check_stat(&self, path: &str) -> Result<Option<Stat>, Error> {
-        let asked = self.ask(op::EXISTS, self.path(path).bool(false), None);
+        let asked = self.request(op::EXISTS, self.path(path).bool(false), None);
         match asked.await {
             Ok(answer) => Reader(&answer).stat().map(Some),
             Err(Error::NoNode) => Ok(None),
@@ -154,7 +159,7 @@ impl Client {
 
     /// Returns the names of a node's children, or [`Error::NoNode`].
     pub async fn list_children(&self, path: &str) -> Result<Vec<String>, Error> {
-        let answer = self.ask(op::GET_CHILDREN, self.path(path).bool(false), None);
+        let answer = self.request(op::GET_CHILDREN, self.path(path).bool(false), None);
         Reader(&answer.await?).texts()
     }
 
@@ -167,7 +172,7 @@ impl Client {
         kind: Kind,
     ) -> Result<(), Error> {
         let body = create(self.path(path), value, access, kind);
-        self.ask(op::CREATE, body, None).await.map(drop)
+        self.request(op::CREATE, body, None).await.map(drop)
     }
 
     /// Creates an empty node and its missing ancestors. Existing nodes are unchanged.
@@ -194,29 +199,29 @@ impl Client {
         version: Option<i32>,
     ) -> Result<(), Error> {
         let body = self.path(path).bytes(value).int(version.unwrap_or(ANY));
-        self.ask(op::SET_DATA, body, None).await.map(drop)
+        self.request(op::SET_DATA, body, None).await.map(drop)
     }
 
     /// Deletes a node. Fails with [`Error::NoNode`], [`Error::NotEmpty`], or [`Error::BadVersion`] if `version` does
     /// not match.
     pub async fn delete(&self, path: &str, version: Option<i32>) -> Result<(), Error> {
         let body = self.path(path).int(version.unwrap_or(ANY));
-        self.ask(op::DELETE, body, None).await.map(drop)
+        self.request(op::DELETE, body, None).await.map(drop)
     }
 
     /// Watches a path and its descendants; the path need not exist. Servers before 3.6 return [`Error::Unimplemented`].
     pub async fn watch(&self, path: &str) -> Result<Watch, Error> {
         /// The watch mode that covers the whole subtree and keeps firing.
         const PERSISTENT_RECURSIVE: i32 = 1;
-        let (tell, told) = mpsc::unbounded_channel();
+        let (sender, changes) = mpsc::unbounded_channel();
         let watcher = Watcher {
-            root: self.whole(path),
-            tell,
+            root: self.full_path(path),
+            sender,
         };
         let body = self.path(path).int(PERSISTENT_RECURSIVE);
-        self.ask(op::ADD_WATCH, body, Some(watcher)).await?;
+        self.request(op::ADD_WATCH, body, Some(watcher)).await?;
         Ok(Watch {
-            told,
+            changes,
             root: Arc::clone(&self.root),
         })
     }
@@ -245,7 +250,7 @@ fn create(path: Writer, value: &[u8], access: Access, kind: Kind) -> Writer {
 /// Receives changes until the connection is lost.
 #[derive(Debug)]
 pub struct Watch {
-    told: mpsc::UnboundedReceiver<String>,
+    changes: mpsc::UnboundedReceiver<String>,
     root: Arc<str>,
 }
 
@@ -253,7 +258,7 @@ impl Watch {
     /// The path of the next created, changed or deleted node. `None` means that the connection was lost and changes may
     /// have been missed. Cancel-safe.
     pub async fn changed(&mut self) -> Option<String> {
-        let path = self.told.recv().await?;
+        let path = self.changes.recv().await?;
         Some(match path.strip_prefix(&*self.root) {
             Some("") => "/".to_owned(),
             Some(below) => below.to_owned(),
@@ -270,7 +275,7 @@ pub struct Transaction<'c> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Done {
+pub struct Committed {
     /// The transaction's zxid, if it set a value. Servers do not return it for created nodes.
     pub mzxid: Option<i64>,
 }
@@ -282,7 +287,7 @@ impl Transaction<'_> {
     }
 
     fn at(&self, path: &str) -> String {
-        self.client.whole(path)
+        self.client.full_path(path)
     }
 
     /// Makes the transaction fail unless the node has this version.
@@ -311,22 +316,22 @@ impl Transaction<'_> {
     }
 
     /// Sends the transaction. Returns the error of the first failed operation.
-    pub async fn commit(self) -> Result<Done, Error> {
+    pub async fn commit(self) -> Result<Committed, Error> {
         let body = self.body.int(ANY).bool(true).int(-1);
-        let answer = self.client.ask(op::MULTI, body, None).await?;
+        let answer = self.client.request(op::MULTI, body, None).await?;
         results(&answer)
     }
 }
 
 /// Reads the results of a transaction, one for each write.
-fn results(answer: &[u8]) -> Result<Done, Error> {
+fn results(answer: &[u8]) -> Result<Committed, Error> {
     const FAILED: i32 = -1;
     let mut reader = Reader(answer);
     let mut mzxid = None;
     loop {
         let (op, last, _error) = (reader.int()?, reader.bool()?, reader.int()?);
         match op {
-            _ if last => return Ok(Done { mzxid }),
+            _ if last => return Ok(Committed { mzxid }),
             // Operations before the failed one report code 0.
             FAILED => {
                 if let Some(error) = Error::of_code(reader.int()?) {
@@ -358,7 +363,7 @@ mod tests {
             .int(-1)
             .bool(true)
             .int(-1);
-        assert_eq!(results(&body.0), Ok(Done { mzxid: None }));
+        assert_eq!(results(&body.0), Ok(Committed { mzxid: None }));
         assert_eq!(results(&body.0[..8]), Err(Error::Malformed));
     }
 }

@@ -11,7 +11,7 @@ mod servers;
 mod session;
 mod wire;
 
-pub use client::{Client, Done, Kind, Options, Transaction, Watch};
+pub use client::{Client, Committed, Kind, Options, Transaction, Watch};
 pub use error::Error;
 pub use session::State;
 pub use wire::{Access, Stat};

@@ -13,10 +13,10 @@ use crate::Error;
 use crate::wire::{Reader, Writer, frame, op};
 
 /// Returns a response to its caller.
-type Answer = oneshot::Sender<Result<Vec<u8>, Error>>;
+type Responder = oneshot::Sender<Result<Vec<u8>, Error>>;
 
 /// Delay between connection attempts when no server accepts.
-const AGAIN: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// Reserved xids for messages that do not belong to a caller's request.
 const NOTIFICATION: i32 = -1;
 const PING: i32 = -2;
@@ -35,7 +35,7 @@ pub enum State {
 pub(crate) struct Call {
     pub(crate) op: i32,
     pub(crate) body: Vec<u8>,
-    pub(crate) answer: Answer,
+    pub(crate) answer: Responder,
     /// A watcher to register with this request.
     pub(crate) watch: Option<Watcher>,
 }
@@ -43,7 +43,7 @@ pub(crate) struct Call {
 /// Receives changes at and under `root` until the connection is lost.
 pub(crate) struct Watcher {
     pub(crate) root: String,
-    pub(crate) tell: mpsc::UnboundedSender<String>,
+    pub(crate) sender: mpsc::UnboundedSender<String>,
 }
 
 /// How a connection ended.
@@ -95,7 +95,7 @@ pub(crate) struct Session {
     /// The session timeout.
     pub(crate) ttl: Duration,
     /// The highest zxid seen.
-    seen: i64,
+    last_zxid: i64,
 }
 
 impl Session {
@@ -116,7 +116,7 @@ impl Session {
             id: 0,
             password: vec![0; 16],
             ttl,
-            seen: 0,
+            last_zxid: 0,
         }
     }
 
@@ -126,7 +126,7 @@ impl Session {
         for _ in 0..self.addresses.len() {
             self.next = self.next.wrapping_add(1);
             let address = self.addresses[self.next % self.addresses.len()].clone();
-            match timeout(self.silence(), self.open(&address)).await {
+            match timeout(self.read_timeout(), self.open(&address)).await {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) if error.ends_session() => return Err(error),
                 Ok(Err(error)) => last = error,
@@ -137,7 +137,7 @@ impl Session {
     }
 
     /// How long to wait for a server before trying another. Two attempts fit into the session timeout.
-    fn silence(&self) -> Duration {
+    fn read_timeout(&self) -> Duration {
         self.ttl * 2 / 5
     }
 
@@ -152,7 +152,7 @@ impl Session {
             received: Vec::new(),
         };
         let ttl = i32::try_from(self.ttl.as_millis()).unwrap_or(i32::MAX);
-        let hello = Writer::default().int(0).long(self.seen).int(ttl);
+        let hello = Writer::default().int(0).long(self.last_zxid).int(ttl);
         let hello = hello.long(self.id).bytes(&self.password).bool(false);
         connection.send(&hello.frame()).await?;
         let answer = connection.receive().await.map_err(|error| match error {
@@ -209,7 +209,7 @@ impl Session {
                     }
                     // Requests stay queued. Stop reconnecting once all clients are gone.
                     Err(_) if calls.is_closed() && calls.is_empty() => return,
-                    Err(_) => sleep(AGAIN).await,
+                    Err(_) => sleep(RECONNECT_DELAY).await,
                 }
             };
         };
@@ -223,16 +223,16 @@ impl Session {
         calls: &mut mpsc::UnboundedReceiver<Call>,
         heard: &mut Instant,
     ) -> End {
-        let mut waiting = Waiting::default();
-        let mut number = 0_i32;
+        let mut pending = Pending::default();
+        let mut xid = 0_i32;
         let mut ping_at = Instant::now() + self.ttl / 5;
         let error = loop {
-            let silent_at = *heard + self.silence();
+            let silent_at = *heard + self.read_timeout();
             let sent = tokio::select! {
                 // Cancel-safe: received bytes stay in the buffer.
                 answer = connection.receive() => {
                     *heard = Instant::now();
-                    match answer.and_then(|answer| waiting.take(&answer, &mut self.seen)) {
+                    match answer.and_then(|answer| pending.take(&answer, &mut self.last_zxid)) {
                         Ok(()) => continue,
                         Err(error) => break error,
                     }
@@ -244,29 +244,29 @@ impl Session {
                         return End::Unused;
                     };
                     // xids of 0 and below are reserved.
-                    number = number.checked_add(1).unwrap_or(1);
-                    let mut bytes = Writer::default().int(number).int(call.op);
+                    xid = xid.checked_add(1).unwrap_or(1);
+                    let mut bytes = Writer::default().int(xid).int(call.op);
                     bytes.0.extend_from_slice(&call.body);
-                    waiting.add(number, call);
+                    pending.add(xid, call);
                     bytes
                 }
                 () = sleep_until(ping_at) => Writer::default().int(PING).int(op::PING),
                 () = sleep_until(silent_at) => break Error::ConnectionLoss,
             };
             ping_at = Instant::now() + self.ttl / 5;
-            match timeout(self.silence(), connection.send(&sent.frame())).await {
+            match timeout(self.read_timeout(), connection.send(&sent.frame())).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => break error,
                 Err(_) => break Error::ConnectionLoss,
             }
         };
-        let told = if error.ends_session() {
+        let reported = if error.ends_session() {
             error.clone()
         } else {
             Error::ConnectionLoss
         };
-        for (_, answer) in waiting.answers {
-            let _ = answer.send(Err(told.clone()));
+        for (_, answer) in pending.answers {
+            let _ = answer.send(Err(reported.clone()));
         }
         End::Failed(error)
     }
@@ -283,7 +283,7 @@ impl Session {
             while connection.receive().await.is_ok() {}
             Ok::<(), Error>(())
         };
-        let _ = timeout(self.silence(), closing).await;
+        let _ = timeout(self.read_timeout(), closing).await;
     }
 }
 
@@ -298,45 +298,45 @@ fn close(calls: &mut mpsc::UnboundedReceiver<Call>, states: &watch::Sender<State
 
 /// The pending requests and watchers of one connection.
 #[derive(Default)]
-struct Waiting {
+struct Pending {
     /// In request order, which is also the order of responses.
-    answers: VecDeque<(i32, Answer)>,
+    answers: VecDeque<(i32, Responder)>,
     watchers: Vec<Watcher>,
 }
 
-impl Waiting {
-    fn add(&mut self, number: i32, call: Call) {
-        self.answers.push_back((number, call.answer));
+impl Pending {
+    fn add(&mut self, xid: i32, call: Call) {
+        self.answers.push_back((xid, call.answer));
         // Register now, because a notification may arrive before the response. If the request fails, the caller drops
         // the receiver.
         self.watchers.extend(call.watch);
     }
 
     /// Dispatches a server message. An error closes the connection.
-    fn take(&mut self, bytes: &[u8], seen: &mut i64) -> Result<(), Error> {
+    fn take(&mut self, bytes: &[u8], last_zxid: &mut i64) -> Result<(), Error> {
         let mut reader = Reader(bytes);
-        let (number, change, code) = (reader.int()?, reader.long()?, reader.int()?);
+        let (xid, change, code) = (reader.int()?, reader.long()?, reader.int()?);
         let failed = Error::of_code(code);
         if let Some(error) = failed.clone().filter(Error::ends_session) {
             return Err(error);
         }
-        match number {
+        match xid {
             PING | AUTH => return Ok(()),
             NOTIFICATION => {
                 let (_kind, _state) = (reader.int()?, reader.int()?);
                 let path = reader.text()?;
                 self.watchers.retain(|watcher| {
-                    !at_or_below(&path, &watcher.root) || watcher.tell.send(path.clone()).is_ok()
+                    !at_or_below(&path, &watcher.root) || watcher.sender.send(path.clone()).is_ok()
                 });
                 return Ok(());
             }
             _ => {}
         }
-        *seen = change.max(*seen);
+        *last_zxid = change.max(*last_zxid);
         let Some((expected, answer)) = self.answers.pop_front() else {
             return Err(Error::Malformed);
         };
-        if expected != number {
+        if expected != xid {
             let _ = answer.send(Err(Error::ConnectionLoss));
             return Err(Error::Malformed);
         }

@@ -160,12 +160,12 @@ impl<'b> Reader<'b> {
 /// The body of the first frame in `received`; `None` while it is incomplete.
 pub(crate) fn frame(received: &[u8]) -> Result<Option<&[u8]>, Error> {
     /// 64 MiB: far more than any list of nodes. A longer frame means that the peer is not ZooKeeper.
-    const LONGEST: usize = 64 * 1024 * 1024;
+    const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
     let Some((length, rest)) = received.split_first_chunk::<4>() else {
         return Ok(None);
     };
     let length = usize::try_from(i32::from_be_bytes(*length)).map_err(|_| Error::Malformed)?;
-    if length > LONGEST {
+    if length > FRAME_BYTES_MAX {
         return Err(Error::Malformed);
     }
     Ok(rest.get(..length))

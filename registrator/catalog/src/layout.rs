@@ -185,7 +185,7 @@ impl Layout {
 
     /// Parses an entry of this layout. For SkyDNS and gRPC the id is the instance name; for Traefik it is the server
     /// index. Fails if the entry does not belong to this layout.
-    pub fn read(&self, key: &str, value: &[u8]) -> Result<Found, LayoutError> {
+    pub fn read(&self, key: &str, value: &[u8]) -> Result<ParsedInstance, LayoutError> {
         let foreign = |what| LayoutError::Foreign {
             key: key.to_owned(),
             what,
@@ -218,7 +218,7 @@ impl Layout {
                 if record.name != name || record.instance != id {
                     return Err(foreign("the record names another service or instance"));
                 }
-                Ok(Found {
+                Ok(ParsedInstance {
                     name: record.name.clone(),
                     id: record.id.clone(),
                     address: record.address,
@@ -231,7 +231,7 @@ impl Layout {
                     .ok()
                     .and_then(|text| text.parse().ok())
                     .ok_or_else(|| foreign("the value is not ip:port"))?;
-                Ok(Found {
+                Ok(ParsedInstance {
                     name: name.to_owned(),
                     id: id.to_owned(),
                     address: address.ip(),
@@ -273,7 +273,7 @@ fn check_address(address: IpAddr) -> Result<(), LayoutError> {
 
 /// The instance that an entry describes, in any layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct ParsedInstance {
     /// Name of the service.
     pub name: String,
     /// `SERVICE_ID` or `<host>:<container>:<port>[:udp]`.

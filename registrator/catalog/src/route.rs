@@ -22,7 +22,7 @@ const PATH_BYTES_MAX: usize = 512;
 /// One day: no proxied request should take longer.
 pub const TIMEOUT_SECONDS_MAX: u32 = 86_400;
 /// Punctuation allowed in paths. Excludes characters that a proxy or a route list splits on, decodes or expands.
-const OF_PATH: &str = "/-._~@+=:";
+const PATH_PUNCTUATION: &str = "/-._~@+=:";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Route {
@@ -283,7 +283,7 @@ fn check_path(path: &str) -> Result<(), RouteError> {
     if path.contains("//") || path.split('/').any(|name| name == "." || name == "..") {
         return refused("it contains //, /./ or /../, which proxies normalise away");
     }
-    let allowed = |char: &char| char.is_ascii_alphanumeric() || OF_PATH.contains(*char);
+    let allowed = |char: &char| char.is_ascii_alphanumeric() || PATH_PUNCTUATION.contains(*char);
     match path.chars().find(|char| !allowed(char)) {
         Some(odd) => refused(&format!("it contains {odd:?}")),
         None => Ok(()),

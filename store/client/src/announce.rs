@@ -14,13 +14,13 @@ use crate::failure::{self, Class};
 use crate::lease::{Ended, Lease, lease_id};
 
 /// 500 ms: a starting agent has read its keys by then, so its first status is not "waiting".
-const FIRST: Duration = Duration::from_millis(500);
+const FIRST_DELAY: Duration = Duration::from_millis(500);
 /// At least 3 s between writes: changes show up soon, and a thousand failing agents write at most a few hundred small
 /// values per second.
-const NEWS: Duration = Duration::from_secs(3);
+const CHANGE_INTERVAL: Duration = Duration::from_secs(3);
 /// 60 s between writes that only report progress. Each write raises the store's revision, which must not make every
 /// other agent write.
-const PROGRESS: Duration = Duration::from_secs(60);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// 30 s: long enough to survive a leader election, short enough that a dead agent disappears soon.
 pub const TTL_SECONDS: i64 = 30;
 /// 5 s: a store with a leader answers within milliseconds.
@@ -31,7 +31,7 @@ const RETRY_CEILING: Duration = Duration::from_secs(30);
 /// 10 minutes between retries after a permission error: permissions rarely change.
 const FORBIDDEN_RETRY: Duration = Duration::from_secs(600);
 /// 1 s: a slow revoke must not delay shutdown. The lease expires anyway.
-const FAREWELL: Duration = Duration::from_secs(1);
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Said {
@@ -56,20 +56,20 @@ impl Pace {
         }
     }
 
-    /// When to write `said`; `None` if it is already stored.
+    /// When to write `status`; `None` if it is already stored.
     #[must_use]
-    pub fn due(&self, said: &Said) -> Option<Duration> {
+    pub fn due(&self, status: &Said) -> Option<Duration> {
         match &self.written {
-            None => Some(self.began + FIRST),
-            Some((_, written)) if written.value == said.value => None,
-            Some((at, written)) if written.essence != said.essence => Some(*at + NEWS),
-            Some((at, _)) => Some(*at + PROGRESS),
+            None => Some(self.began + FIRST_DELAY),
+            Some((_, written)) if written.value == status.value => None,
+            Some((at, written)) if written.essence != status.essence => Some(*at + CHANGE_INTERVAL),
+            Some((at, _)) => Some(*at + PROGRESS_INTERVAL),
         }
     }
 
     /// Records a write that has completed or is in flight.
-    pub fn wrote(&mut self, now: Duration, said: Said) {
-        self.written = Some((now, said));
+    pub fn wrote(&mut self, now: Duration, status: Said) {
+        self.written = Some((now, status));
     }
 
     /// Marks the stored value as unknown, because the lease may have expired.
@@ -95,13 +95,13 @@ pub struct Announcer {
 }
 
 impl Announcer {
-    /// Spawns the task on the current runtime. It stops when the sender of `said` is dropped.
+    /// Spawns the task on the current runtime. It stops when the sender of `status` is dropped.
     #[must_use]
-    pub fn start(options: Options, said: watch::Receiver<Said>) -> Self {
+    pub fn start(options: Options, status: watch::Receiver<Said>) -> Self {
         let (stop, stopped) = oneshot::channel();
         Self {
             stop,
-            task: tokio::spawn(keep(options, said, stopped)),
+            task: tokio::spawn(keep(options, status, stopped)),
         }
     }
 
@@ -114,7 +114,7 @@ impl Announcer {
 }
 
 /// Why a session ended.
-enum Over {
+enum SessionEnd {
     Broken(String),
     Forbidden(String),
     Finished,
@@ -122,46 +122,46 @@ enum Over {
 
 async fn keep(
     options: Options,
-    mut said: watch::Receiver<Said>,
+    mut status: watch::Receiver<Said>,
     mut stopped: oneshot::Receiver<()>,
 ) {
     let lease = lease_id(&options.key, TTL_SECONDS);
     let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, options.seed);
     let mut connector = Connector::new(options.connect);
-    let mut told = false;
+    let mut logged = false;
     loop {
         let mut client = None;
         let session = async {
             match connector.connect().await {
                 Ok(connection) => {
                     let client = client.insert(connection.client);
-                    let held = session(client, &options.key, lease, &mut said, &mut backoff);
-                    held.await.unwrap_or_else(|over| over)
+                    let held = session(client, &options.key, lease, &mut status, &mut backoff);
+                    held.await.unwrap_or_else(|end| end)
                 }
-                Err(error) => Over::Broken(error.to_string()),
+                Err(error) => SessionEnd::Broken(error.to_string()),
             }
         };
-        let over = tokio::select! {
+        let end = tokio::select! {
             // Cancel-safe: a put in flight is attached to the lease and is deleted with it.
-            over = session => over,
-            _ = &mut stopped => Over::Finished,
+            end = session => end,
+            _ = &mut stopped => SessionEnd::Finished,
         };
-        let wait = match over {
-            Over::Finished => {
+        let wait = match end {
+            SessionEnd::Finished => {
                 if let Some(client) = &client {
                     let ttl = Duration::ZERO;
                     // If the revoke fails, the lease expires.
-                    let _ = timeout(FAREWELL, Lease { id: lease, ttl }.revoke(client)).await;
+                    let _ = timeout(REVOKE_TIMEOUT, Lease { id: lease, ttl }.revoke(client)).await;
                 }
                 return;
             }
-            Over::Broken(why) => {
+            SessionEnd::Broken(why) => {
                 tracing::debug!("status key {}: {why}", options.key);
                 connector.failed();
                 backoff.delay()
             }
-            Over::Forbidden(why) => {
-                if !std::mem::replace(&mut told, true) {
+            SessionEnd::Forbidden(why) => {
+                if !std::mem::replace(&mut logged, true) {
                     tracing::info!("status key {} is not written: {why}", options.key);
                 }
                 FORBIDDEN_RETRY
@@ -180,16 +180,16 @@ async fn session(
     client: &Client,
     key: &str,
     lease: i64,
-    said: &mut watch::Receiver<Said>,
+    status: &mut watch::Receiver<Said>,
     backoff: &mut Backoff,
-) -> Result<Over, Over> {
+) -> Result<SessionEnd, SessionEnd> {
     let taken = Lease::take(client, lease, TTL_SECONDS).await;
-    let lease = taken.map_err(|error| sorted(error.class(), error.to_string()))?;
+    let lease = taken.map_err(|error| session_end(error.class(), error.to_string()))?;
     let mut held = std::pin::pin!(lease.lease.hold(client, |_| {}));
     let began = Instant::now();
     let mut pace = Pace::new(Duration::ZERO);
     loop {
-        let wanted = said.borrow_and_update().clone();
+        let wanted = status.borrow_and_update().clone();
         let due = pace.due(&wanted);
         let write = async {
             match due {
@@ -206,11 +206,11 @@ async fn session(
                 backoff.reset();
             }
             // The value stays in the channel.
-            changed = said.changed() => if changed.is_err() {
-                return Ok(Over::Finished);
+            changed = status.changed() => if changed.is_err() {
+                return Ok(SessionEnd::Finished);
             },
             // Safe to cancel: it is dropped with the session.
-            ended = &mut held => return Ok(Over::Broken(match ended {
+            ended = &mut held => return Ok(SessionEnd::Broken(match ended {
                 Ended::Lost => "the lease expired".to_owned(),
                 Ended::Broken(why) => why,
             })),
@@ -218,20 +218,23 @@ async fn session(
     }
 }
 
-async fn put(client: &Client, key: &str, lease: i64, value: &str) -> Result<(), Over> {
+async fn put(client: &Client, key: &str, lease: i64, value: &str) -> Result<(), SessionEnd> {
     let options = PutOptions::new().with_lease(lease);
     let mut kv = client.kv_client();
     match timeout(CALL_TIMEOUT, kv.put(key, value, Some(options))).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(sorted(failure::classify(&error), failure::describe(&error))),
-        Err(_) => Err(Over::Broken("put timed out".to_owned())),
+        Ok(Err(error)) => Err(session_end(
+            failure::classify(&error),
+            failure::describe(&error),
+        )),
+        Err(_) => Err(SessionEnd::Broken("put timed out".to_owned())),
     }
 }
 
-fn sorted(class: Class, why: String) -> Over {
+fn session_end(class: Class, why: String) -> SessionEnd {
     match class {
-        Class::Forbidden => Over::Forbidden(why),
-        _ => Over::Broken(why),
+        Class::Forbidden => SessionEnd::Forbidden(why),
+        _ => SessionEnd::Broken(why),
     }
 }
 
@@ -239,7 +242,7 @@ fn sorted(class: Class, why: String) -> Over {
 mod tests {
     use super::*;
 
-    fn said(value: &str, essence: &str) -> Said {
+    fn status(value: &str, essence: &str) -> Said {
         Said {
             value: value.into(),
             essence: essence.into(),
@@ -250,15 +253,18 @@ mod tests {
     fn news_are_written_soon_progress_late_and_nothing_twice() {
         let at = Duration::from_secs;
         let mut pace = Pace::new(at(10));
-        let first = said("a1", "a");
-        assert_eq!(pace.due(&first), Some(at(10) + FIRST));
+        let first = status("a1", "a");
+        assert_eq!(pace.due(&first), Some(at(10) + FIRST_DELAY));
         pace.wrote(at(11), first.clone());
         assert_eq!(pace.due(&first), None);
-        assert_eq!(pace.due(&said("b1", "b")), Some(at(11) + NEWS));
-        assert_eq!(pace.due(&said("a2", "a")), Some(at(11) + PROGRESS));
-        pace.wrote(at(20), said("b1", "b"));
-        assert_eq!(pace.due(&first), Some(at(20) + NEWS));
+        assert_eq!(pace.due(&status("b1", "b")), Some(at(11) + CHANGE_INTERVAL));
+        assert_eq!(
+            pace.due(&status("a2", "a")),
+            Some(at(11) + PROGRESS_INTERVAL)
+        );
+        pace.wrote(at(20), status("b1", "b"));
+        assert_eq!(pace.due(&first), Some(at(20) + CHANGE_INTERVAL));
         pace.forget(at(30));
-        assert_eq!(pace.due(&said("b1", "b")), Some(at(30) + FIRST));
+        assert_eq!(pace.due(&status("b1", "b")), Some(at(30) + FIRST_DELAY));
     }
 }

@@ -50,13 +50,13 @@ impl From<Meaning> for Class {
 
 /// Prefixes of rustls' certificate validity errors. The rest contains a number of seconds, which would make each
 /// repetition look like a new error.
-const OF_ANOTHER_DAY: [&str; 2] = ["certificate not valid yet", "certificate expired"];
+const VALIDITY_ERRORS: [&str; 2] = ["certificate not valid yet", "certificate expired"];
 
 /// The store's error message as one line, without the client's wrappers.
 #[must_use]
 pub fn describe(error: &Error) -> String {
     let mut line = line(error);
-    for reason in OF_ANOTHER_DAY {
+    for reason in VALIDITY_ERRORS {
         if let Some(at) = line.find(reason) {
             line.truncate(at + reason.len());
         }

@@ -64,16 +64,17 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 impl Lease {
     /// Adopts lease `id` with its keys, or grants it. Each request times out after 5 s.
     pub async fn take(client: &Client, id: LeaseId, ttl_seconds: i64) -> Result<Taken, LeaseError> {
-        const LOOK: &str = "look up lease";
+        const LOOKUP: &str = "look up lease";
         let mut leases = client.lease_client();
         let options = LeaseTimeToLiveOptions::new().with_keys();
-        let (found, hidden) = match in_time(LOOK, leases.time_to_live(id, Some(options))).await {
-            Err(error) if error.class() == Class::Forbidden => {
-                let found = in_time(LOOK, leases.time_to_live(id, None)).await?;
-                (found, Some(error.to_string()))
-            }
-            found => (found?, None),
-        };
+        let (found, hidden) =
+            match with_timeout(LOOKUP, leases.time_to_live(id, Some(options))).await {
+                Err(error) if error.class() == Class::Forbidden => {
+                    let found = with_timeout(LOOKUP, leases.time_to_live(id, None)).await?;
+                    (found, Some(error.to_string()))
+                }
+                found => (found?, None),
+            };
         // etcd returns a TTL of -1 for an unknown lease, and 0 for one about to be revoked.
         if found.ttl() > 0 {
             let ttl = Duration::from_secs(u64::try_from(found.granted_ttl()).unwrap_or(1));
@@ -85,7 +86,7 @@ impl Lease {
             });
         }
         let options = LeaseGrantOptions::new().with_id(id);
-        let granted = in_time("grant lease", leases.grant(ttl_seconds, Some(options))).await?;
+        let granted = with_timeout("grant lease", leases.grant(ttl_seconds, Some(options))).await?;
         Ok(Taken {
             lease: Self {
                 id,
@@ -101,7 +102,7 @@ impl Lease {
     pub async fn keys(self, client: &Client) -> Result<Option<Vec<Vec<u8>>>, LeaseError> {
         let options = LeaseTimeToLiveOptions::new().with_keys();
         let mut leases = client.lease_client();
-        let found = in_time(
+        let found = with_timeout(
             "list keys of lease",
             leases.time_to_live(self.id, Some(options)),
         )
@@ -110,10 +111,10 @@ impl Lease {
     }
 
     /// Keeps the lease alive and returns why that stopped. Sends three keep-alives per TTL, so one may be lost. Calls
-    /// `beat` with the remaining TTL after each response.
+    /// `on_renewal` with the remaining TTL after each response.
     ///
     /// Safe to cancel at any time: the lease then lives on for at most its TTL.
-    pub async fn hold(self, client: &Client, mut beat: impl FnMut(Duration)) -> Ended {
+    pub async fn hold(self, client: &Client, mut on_renewal: impl FnMut(Duration)) -> Ended {
         let period = self.ttl / 3;
         let mut leases = client.lease_client();
         let opened = tokio::time::timeout(CALL_TIMEOUT.min(self.ttl), leases.keep_alive(self.id));
@@ -128,7 +129,7 @@ impl Lease {
             }
             Err(_) => return Ended::Broken("lease keep-alive timed out".to_owned()),
         };
-        beat(self.ttl);
+        on_renewal(self.ttl);
         loop {
             tokio::select! {
                 () = tokio::time::sleep(period) => {}
@@ -145,7 +146,7 @@ impl Lease {
             match tokio::time::timeout(period, answers.message()).await {
                 Ok(Ok(Some(answer))) if answer.ttl() <= 0 => return Ended::Lost,
                 Ok(Ok(Some(answer))) => {
-                    beat(Duration::from_secs(
+                    on_renewal(Duration::from_secs(
                         u64::try_from(answer.ttl()).unwrap_or(0),
                     ));
                 }
@@ -159,14 +160,14 @@ impl Lease {
     /// Revokes the lease, which deletes its keys. Succeeds if the lease is already gone.
     pub async fn revoke(self, client: &Client) -> Result<(), LeaseError> {
         let mut leases = client.lease_client();
-        match in_time("revoke lease", leases.revoke(self.id)).await {
+        match with_timeout("revoke lease", leases.revoke(self.id)).await {
             Err(error) if error.class() != Class::LeaseGone => Err(error),
             _ => Ok(()),
         }
     }
 }
 
-async fn in_time<T>(
+async fn with_timeout<T>(
     operation: &'static str,
     call: impl Future<Output = Result<T, etcd_client::Error>>,
 ) -> Result<T, LeaseError> {

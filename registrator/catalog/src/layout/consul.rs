@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Found, LayoutError, check_address};
+use super::{Entry, LayoutError, ParsedInstance, check_address};
 use crate::record::{Record, WEIGHT_DEFAULT};
 
 /// Consul's limits on metadata. Keys may contain only letters, digits, dashes and underscores. The registrator reserves
@@ -92,7 +92,7 @@ pub(super) fn entries(record: &Record) -> Result<Vec<Entry>, LayoutError> {
     let meta = record
         .meta
         .iter()
-        .filter(|(key, value)| !is_of_check(key) && fits(key, value))
+        .filter(|(key, value)| !is_consul_setting(key) && fits(key, value))
         .take(META_PAIRS_MAX)
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect();
@@ -103,7 +103,7 @@ pub(super) fn entries(record: &Record) -> Result<Vec<Entry>, LayoutError> {
         address: record.address.to_string(),
         port: record.port,
         meta,
-        enable_tag_override: told(record, "enable_tag_override"),
+        enable_tag_override: is_enabled(record, "enable_tag_override"),
         weights: (record.weight != WEIGHT_DEFAULT).then_some(Weights {
             passing: record.weight,
             warning: record.weight,
@@ -122,7 +122,7 @@ pub(super) fn left_out(record: &Record) -> Vec<String> {
     let (fitting, unfit): (Vec<_>, Vec<_>) = record
         .meta
         .iter()
-        .filter(|(key, _)| !is_of_check(key))
+        .filter(|(key, _)| !is_consul_setting(key))
         .partition(|(key, value)| fits(key, value));
     let mut faults: Vec<String> = unfit
         .iter()
@@ -141,7 +141,7 @@ pub(super) fn left_out(record: &Record) -> Vec<String> {
 }
 
 /// Whether an attribute is a Consul setting rather than service metadata.
-fn is_of_check(key: &str) -> bool {
+fn is_consul_setting(key: &str) -> bool {
     key.starts_with("check_") || key == "enable_tag_override"
 }
 
@@ -154,7 +154,7 @@ fn fits(key: &str, value: &str) -> bool {
         && !key.starts_with("consul-")
 }
 
-fn told(record: &Record, key: &str) -> bool {
+fn is_enabled(record: &Record, key: &str) -> bool {
     record
         .meta
         .get(key)
@@ -168,7 +168,7 @@ fn check(record: &Record) -> Option<Check> {
         value.cloned()
     };
     let at = SocketAddr::new(record.address, record.port).to_string();
-    let skip_verify = told(record, "check_tls_skip_verify");
+    let skip_verify = is_enabled(record, "check_tls_skip_verify");
     let mut check = if let Some(path) = attribute("check_http") {
         Check {
             http: Some(format!("http://{at}{path}")),
@@ -226,7 +226,7 @@ fn check(record: &Record) -> Option<Check> {
     } else if attribute("check_grpc").is_some() {
         Check {
             grpc: Some(at),
-            grpc_use_tls: told(record, "check_grpc_use_tls"),
+            grpc_use_tls: is_enabled(record, "check_grpc_use_tls"),
             tls_skip_verify: skip_verify,
             ..Check::default()
         }
@@ -253,10 +253,10 @@ fn check(record: &Record) -> Option<Check> {
     Some(check)
 }
 
-pub(super) fn read(key: &str, value: &[u8]) -> Option<Found> {
+pub(super) fn read(key: &str, value: &[u8]) -> Option<ParsedInstance> {
     let service: Service = serde_json::from_slice(value).ok()?;
     (service.id == key).then_some(())?;
-    Some(Found {
+    Some(ParsedInstance {
         name: service.name,
         id: service.id,
         address: service.address.parse().ok()?,

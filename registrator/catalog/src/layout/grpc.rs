@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{Entry, Found, LayoutError, check_address, check_segment};
+use super::{Entry, LayoutError, ParsedInstance, check_address, check_segment};
 use crate::record::{Proto, Record};
 
 /// A separate prefix, because the resolver reads every key under its target.
@@ -42,11 +42,11 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
     }])
 }
 
-pub(super) fn read(path: &str, value: &[u8]) -> Option<Found> {
+pub(super) fn read(path: &str, value: &[u8]) -> Option<ParsedInstance> {
     let (name, id) = path.split_once('/')?;
     let value: Value = serde_json::from_slice(value).ok()?;
     let at: SocketAddr = value.address.parse().ok().filter(|_| value.op == 0)?;
-    Some(Found {
+    Some(ParsedInstance {
         name: name.to_owned(),
         id: id.to_owned(),
         address: at.ip(),

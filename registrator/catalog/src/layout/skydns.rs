@@ -6,7 +6,9 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Found, Kind, Layout, LayoutError, check_address, check_segment, service_label};
+use super::{
+    Entry, Kind, Layout, LayoutError, ParsedInstance, check_address, check_segment, service_label,
+};
 use crate::instance::is_label;
 use crate::record::Record;
 
@@ -107,7 +109,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
         .collect())
 }
 
-pub(super) fn read(path: &str, value: &[u8]) -> Option<Found> {
+pub(super) fn read(path: &str, value: &[u8]) -> Option<ParsedInstance> {
     let mut labels: Vec<&str> = path.split('/').collect();
     // Drop the address index of an instance with several addresses.
     if labels.len() > 2
@@ -120,7 +122,7 @@ pub(super) fn read(path: &str, value: &[u8]) -> Option<Found> {
     let id = labels.pop()?;
     let name = labels.join("/");
     let value: Value = serde_json::from_slice(value).ok()?;
-    Some(Found {
+    Some(ParsedInstance {
         name,
         id: id.to_owned(),
         address: value.host,

@@ -6,7 +6,7 @@ mod router;
 
 use std::net::SocketAddr;
 
-use super::{Entry, Found, LayoutError, check_address, service_label};
+use super::{Entry, LayoutError, ParsedInstance, check_address, service_label};
 use crate::record::{Proto, Record};
 
 /// Traefik's default root key.
@@ -18,8 +18,8 @@ const INDEX_BITS: u32 = 53;
 
 /// The server and one router per route. Empty for SCTP and for `SERVICE_TRAEFIK=none`.
 pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
-    let told = record.meta.get(ATTRIBUTE).map(String::as_str);
-    let (tree, scheme) = match (record.proto, told) {
+    let protocol = record.meta.get(ATTRIBUTE).map(String::as_str);
+    let (tree, scheme) = match (record.proto, protocol) {
         (Proto::Sctp, _) | (_, Some("none")) => return Ok(Vec::new()),
         (Proto::Udp, None | Some("udp")) => ("udp", None),
         (Proto::Tcp, Some("tcp")) => ("tcp", None),
@@ -91,7 +91,7 @@ fn hash(bytes: impl Iterator<Item = u8>) -> u64 {
     hash >> (u64::BITS - INDEX_BITS)
 }
 
-pub(super) fn read(path: &str, value: &[u8]) -> Option<Found> {
+pub(super) fn read(path: &str, value: &[u8]) -> Option<ParsedInstance> {
     let parts: Vec<&str> = path.split('/').collect();
     let [tree, "services", name, "loadbalancer", "servers", id, field] = parts[..] else {
         return None;
@@ -105,7 +105,7 @@ pub(super) fn read(path: &str, value: &[u8]) -> Option<Found> {
         ("tcp" | "udp", "address") => value.parse().ok()?,
         _ => return None,
     };
-    Some(Found {
+    Some(ParsedInstance {
         name: name.to_owned(),
         id: id.to_owned(),
         address: at.ip(),

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Found, LayoutError, check_address, check_segment};
+use super::{Entry, LayoutError, ParsedInstance, check_address, check_segment};
 use crate::record::Record;
 
 /// A node's value, with upstream's field names and order.
@@ -56,11 +56,11 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
 }
 
 /// Parses an entry. The address serves as the instance id.
-pub(super) fn read(path: &str, value: &[u8]) -> Option<Found> {
+pub(super) fn read(path: &str, value: &[u8]) -> Option<ParsedInstance> {
     let (name, at) = path.split_once('/')?;
     let body: Body = serde_json::from_slice(value).ok()?;
     let place = SocketAddr::new(body.ip, body.public_port);
-    (body.name == name && at.parse() == Ok(place)).then(|| Found {
+    (body.name == name && at.parse() == Ok(place)).then(|| ParsedInstance {
         name: body.name,
         id: at.to_owned(),
         address: place.ip(),

@@ -39,7 +39,7 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// `etcd-client` hides the fragment flag, so a message of at least this size is treated as a possible fragment. Servers
 /// fragment at their request limit plus 512 KiB, and one event is at most the request limit, so a fragment has at least
 /// 512 KiB. Half of that allows for framing. A false positive costs one progress request.
-const PIECE_BYTES_MIN: usize = 256 << 10;
+const FRAGMENT_BYTES_MIN: usize = 256 << 10;
 
 #[derive(Debug, Clone)]
 pub struct FeedOptions {
@@ -80,7 +80,7 @@ impl Feed {
     /// Starts the task at once; the first event comes when a member could be reached and listed.
     /// Must be called inside a tokio runtime.
     pub fn start(options: FeedOptions) -> Self {
-        let (tell, events) = mpsc::channel(EVENTS_MAX);
+        let (updates, events) = mpsc::channel(EVENTS_MAX);
         let (report, status) = watch::channel(FeedStatus::default());
         let runner = Runner {
             empty: options.ranges.is_empty(),
@@ -89,7 +89,7 @@ impl Feed {
             mirror: Mirror::new(options.ranges),
             started: Instant::now(),
             page_keys_max: i64::MAX,
-            tell,
+            updates,
             report,
         };
         Self {
@@ -128,11 +128,11 @@ enum Lost {
     /// The store ended a watch for a reason other than compaction.
     Refused(String),
     /// No response within [`REQUEST_TIMEOUT`].
-    Silent(&'static str),
+    TimedOut(&'static str),
     /// The stream ended without an error.
     Ended,
     /// The consumer was dropped.
-    Unheard,
+    ConsumerGone,
 }
 
 impl std::fmt::Display for Lost {
@@ -140,9 +140,9 @@ impl std::fmt::Display for Lost {
         match self {
             Self::Call(error) => f.write_str(&failure::describe(error)),
             Self::Refused(reason) => write!(f, "watch refused: {reason}"),
-            Self::Silent(call) => write!(f, "{call}: no response within {REQUEST_TIMEOUT:?}"),
+            Self::TimedOut(call) => write!(f, "{call}: no response within {REQUEST_TIMEOUT:?}"),
             Self::Ended => f.write_str("the store ended the watch stream"),
-            Self::Unheard => f.write_str("the consumer has stopped"),
+            Self::ConsumerGone => f.write_str("the consumer has stopped"),
         }
     }
 }
@@ -151,16 +151,18 @@ impl Lost {
     /// The category for [`FeedStatus::reason`].
     fn reason(&self) -> &'static str {
         match self {
-            Self::Call(error) => word_of(failure::classify(error)),
+            Self::Call(error) => reason_of(failure::classify(error)),
             // etcd's message when the user has lost permission for the range.
             Self::Refused(reason) if reason.contains("permission denied") => "refused",
-            Self::Refused(_) | Self::Silent(_) | Self::Ended | Self::Unheard => "unreachable",
+            Self::Refused(_) | Self::TimedOut(_) | Self::Ended | Self::ConsumerGone => {
+                "unreachable"
+            }
         }
     }
 }
 
 /// The category for [`FeedStatus::reason`].
-fn word_of(class: Class) -> &'static str {
+fn reason_of(class: Class) -> &'static str {
     match class {
         Class::Forbidden => "refused",
         Class::Busy => "busy",
@@ -184,13 +186,13 @@ struct Runner {
     empty: bool,
     /// Shrinks when a page was too large for one message; values can be far larger than usual.
     page_keys_max: i64,
-    tell: mpsc::Sender<Update>,
+    updates: mpsc::Sender<Update>,
     report: watch::Sender<FeedStatus>,
 }
 
 impl Runner {
     async fn run(mut self) {
-        while !self.tell.is_closed() {
+        while !self.updates.is_closed() {
             match self.connector.connect().await {
                 Ok(connection) => {
                     let endpoint = connection.endpoint.to_string();
@@ -209,7 +211,7 @@ impl Runner {
                     self.disconnected(lost.to_string(), None, lost.reason());
                 }
                 Err(error) => {
-                    let reason = word_of(error.class());
+                    let reason = reason_of(error.class());
                     self.disconnected(error.to_string(), error.hint(), reason);
                 }
             }
@@ -217,7 +219,7 @@ impl Runner {
             tokio::select! {
                 // Both arms hold no state.
                 () = tokio::time::sleep(delay) => {}
-                () = self.tell.closed() => {}
+                () = self.updates.closed() => {}
             }
         }
     }
@@ -252,22 +254,22 @@ impl Runner {
                 .mirror
                 .next_deadline()
                 .map(|deadline| self.started + deadline);
-            let heard = match &mut stream {
+            let inputs = match &mut stream {
                 None if self.empty => {
-                    self.tell.closed().await;
-                    return Err(Lost::Unheard);
+                    self.updates.closed().await;
+                    return Err(Lost::ConsumerGone);
                 }
                 None => return Err(Lost::Ended),
                 Some(stream) => tokio::select! {
                     // `message` keeps a half-read message inside the stream, so dropping the future loses nothing.
-                    message = stream.message() => gathered(message, stream).await?,
+                    message = stream.message() => read_batch(message, stream).await?,
                     // Holds no state.
                     () = sleep_until(deadline) => vec![Input::Tick],
                     // Holds no state.
-                    () = self.tell.closed() => return Err(Lost::Unheard),
+                    () = self.updates.closed() => return Err(Lost::ConsumerGone),
                 },
             };
-            for input in heard {
+            for input in inputs {
                 let closes = |effect: &Effect| matches!(effect, Effect::CloseStream);
                 // Ignore the remaining messages of a stream that is being closed.
                 if !effects.iter().any(closes) {
@@ -331,7 +333,10 @@ impl Runner {
                 if let Event::Listed { cause, changes, .. } = &event {
                     tracing::info!(revision, ?cause, changes = changes.len(), "keys read");
                 }
-                self.tell.send(event).await.map_err(|_| Lost::Unheard)?;
+                self.updates
+                    .send(event)
+                    .await
+                    .map_err(|_| Lost::ConsumerGone)?;
                 self.report.send_if_modified(|status| {
                     status.revision = revision;
                     let counted = status.stats != *self.mirror.stats();
@@ -402,7 +407,7 @@ async fn within<T>(
 ) -> Result<T, Lost> {
     match tokio::time::timeout(REQUEST_TIMEOUT, future).await {
         Ok(result) => Ok(result?),
-        Err(_) => Err(Lost::Silent(call)),
+        Err(_) => Err(Lost::TimedOut(call)),
     }
 }
 
@@ -437,11 +442,11 @@ type Message = Result<Option<WatchResponse>, etcd_client::Error>;
 
 /// Converts `first` and the messages already buffered after it to inputs. Consecutive events of one watch are merged,
 /// so the consumer wakes once and the snapshot is copied once.
-async fn gathered(first: Message, stream: &mut WatchStream) -> Result<Vec<Input>, Lost> {
+async fn read_batch(first: Message, stream: &mut WatchStream) -> Result<Vec<Input>, Lost> {
     let (mut inputs, mut message) = (Vec::new(), first);
     for _ in 1..MESSAGES_AT_ONCE_MAX {
         add(&mut inputs, &message?.ok_or(Lost::Ended)?)?;
-        message = match arrived(stream).await {
+        message = match try_next(stream).await {
             Some(next) => next,
             None => return Ok(inputs),
         };
@@ -451,7 +456,7 @@ async fn gathered(first: Message, stream: &mut WatchStream) -> Result<Vec<Input>
 }
 
 /// The next message, if it is already buffered.
-async fn arrived(stream: &mut WatchStream) -> Option<Message> {
+async fn try_next(stream: &mut WatchStream) -> Option<Message> {
     // Cancel-safe: the stream keeps a partly read message.
     let mut message = std::pin::pin!(stream.message());
     std::future::poll_fn(|context| {
@@ -529,7 +534,7 @@ fn translate(message: &WatchResponse) -> Result<Option<Input>, Lost> {
         })
     });
     let events = events.collect();
-    let may_continue = bytes >= PIECE_BYTES_MIN;
+    let may_continue = bytes >= FRAGMENT_BYTES_MIN;
     Ok(Some(Input::Events {
         watch,
         may_continue,

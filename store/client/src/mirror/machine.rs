@@ -51,7 +51,7 @@ pub struct Stats {
 #[derive(Debug)]
 pub struct Mirror {
     ranges: Vec<KeyRange>,
-    state: State,
+    state: Phase,
     /// The last snapshot delivered; `None` before the first listing.
     shown: Option<Snapshot>,
     /// Cluster that `shown` came from.
@@ -60,7 +60,7 @@ pub struct Mirror {
 }
 
 #[derive(Debug)]
-enum State {
+enum Phase {
     /// Disconnected; holds the action for the next connection.
     Offline(Next),
     Listing(Listing),
@@ -110,7 +110,7 @@ impl Mirror {
     pub fn new(ranges: Vec<KeyRange>) -> Self {
         Self {
             ranges: KeyRange::normalise(ranges),
-            state: State::Offline(Next::List(Cause::First)),
+            state: Phase::Offline(Next::List(Cause::First)),
             shown: None,
             cluster: None,
             stats: Stats::default(),
@@ -135,7 +135,7 @@ impl Mirror {
     /// When [`Input::Tick`] is due, if at all.
     pub fn next_deadline(&self) -> Option<Duration> {
         match &self.state {
-            State::Watching(watching) => watching.asked.map(|(_, last)| last + FENCE_RETRY),
+            Phase::Watching(watching) => watching.asked.map(|(_, last)| last + FENCE_RETRY),
             _ => None,
         }
     }
@@ -144,7 +144,7 @@ impl Mirror {
     pub fn step(&mut self, now: Duration, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Connected => self.connected(effects),
-            Input::Lost => self.state = State::Offline(self.next()),
+            Input::Lost => self.state = Phase::Offline(self.next()),
             Input::Page {
                 header,
                 entries,
@@ -177,11 +177,11 @@ impl Mirror {
     fn next(&self) -> Next {
         let shown = self.shown.as_ref().map_or(0, Snapshot::revision);
         match &self.state {
-            State::Offline(Next::List(cause)) => Next::List(*cause),
-            State::Offline(Next::Resume(complete)) => Next::Resume(complete.clone()),
-            State::Listing(listing) => Next::List(listing.cause),
+            Phase::Offline(Next::List(cause)) => Next::List(*cause),
+            Phase::Offline(Next::Resume(complete)) => Next::Resume(complete.clone()),
+            Phase::Listing(listing) => Next::List(listing.cause),
             // Undelivered events are dropped with the stream, so the watch must fetch them again.
-            State::Watching(watching) => Next::Resume(
+            Phase::Watching(watching) => Next::Resume(
                 watching
                     .watchers
                     .iter()
@@ -192,7 +192,7 @@ impl Mirror {
     }
 
     fn list(&mut self, cause: Cause, effects: &mut Vec<Effect>) {
-        self.state = State::Listing(Listing {
+        self.state = Phase::Listing(Listing {
             cause,
             pinned: None,
             range: 0,
@@ -217,7 +217,7 @@ impl Mirror {
 
     /// Closes the stream and lists all ranges again.
     fn read_again(&mut self, cause: Cause, effects: &mut Vec<Effect>) {
-        if matches!(self.state, State::Watching(_)) {
+        if matches!(self.state, Phase::Watching(_)) {
             effects.push(Effect::CloseStream);
             self.list(cause, effects);
         }
@@ -230,7 +230,7 @@ impl Mirror {
         more: bool,
         effects: &mut Vec<Effect>,
     ) {
-        let State::Listing(listing) = &mut self.state else {
+        let Phase::Listing(listing) = &mut self.state else {
             return;
         };
         let pinned = *listing.pinned.get_or_insert(header);
@@ -267,14 +267,14 @@ impl Mirror {
     }
 
     fn page_compacted(&mut self, effects: &mut Vec<Effect>) {
-        if let State::Listing(listing) = &self.state {
+        if let Phase::Listing(listing) = &self.state {
             let cause = listing.cause;
             self.list(cause, effects);
         }
     }
 
     fn listed(&mut self, header: Header, effects: &mut Vec<Effect>) {
-        let State::Listing(listing) = &mut self.state else {
+        let Phase::Listing(listing) = &mut self.state else {
             return;
         };
         let cause = listing.cause;
@@ -306,7 +306,7 @@ impl Mirror {
                 complete,
             })
             .collect();
-        self.state = State::Watching(Watching {
+        self.state = Phase::Watching(Watching {
             watchers,
             fence: 0,
             pending: BTreeMap::new(),
@@ -323,7 +323,7 @@ impl Mirror {
             self.read_again(Cause::OtherCluster, effects);
             return;
         }
-        let State::Watching(watching) = &mut self.state else {
+        let Phase::Watching(watching) = &mut self.state else {
             return;
         };
         let Some(watcher) = watching.watchers.get_mut(watch) else {
@@ -345,7 +345,7 @@ impl Mirror {
         events: Vec<KeyEvent>,
         effects: &mut Vec<Effect>,
     ) {
-        let State::Watching(watching) = &mut self.state else {
+        let Phase::Watching(watching) = &mut self.state else {
             return;
         };
         let Some(watcher) = watching.watchers.get_mut(watch) else {
@@ -381,7 +381,7 @@ impl Mirror {
         revision: i64,
         effects: &mut Vec<Effect>,
     ) {
-        let State::Watching(watching) = &mut self.state else {
+        let Phase::Watching(watching) = &mut self.state else {
             return;
         };
         match watch {
@@ -400,7 +400,7 @@ impl Mirror {
     }
 
     fn tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let State::Watching(watching) = &mut self.state else {
+        let Phase::Watching(watching) = &mut self.state else {
             return;
         };
         let Some((first, last)) = watching.asked else {
@@ -425,7 +425,7 @@ impl Mirror {
 
     /// Delivers the revisions that are complete on every watcher, and requests a fence for the rest.
     fn advance(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let State::Watching(watching) = &mut self.state else {
+        let Phase::Watching(watching) = &mut self.state else {
             return;
         };
         let Some(shown) = &mut self.shown else { return };

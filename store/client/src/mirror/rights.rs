@@ -22,12 +22,12 @@ pub async fn may_read(
     let mut found = Vec::with_capacity(ranges.len());
     for range in ranges {
         let (key, range_end) = range.to_wire();
-        let mut wish = GetOptions::new().with_limit(1).with_keys_only();
+        let mut get = GetOptions::new().with_limit(1).with_keys_only();
         if !range_end.is_empty() {
-            wish = wish.with_range(range_end);
+            get = get.with_range(range_end);
         }
         let mut reads = client.kv_client();
-        match tokio::time::timeout(TIMEOUT, reads.get(key, Some(wish))).await {
+        match tokio::time::timeout(TIMEOUT, reads.get(key, Some(get))).await {
             Ok(Ok(_)) => found.push(true),
             Ok(Err(error)) if failure::classify(&error) == Class::Forbidden => found.push(false),
             Ok(Err(error)) => return Err(failure::describe(&error)),

@@ -7,10 +7,10 @@ use std::panic::{self, PanicHookInfo};
 use crate::failure::DONE;
 
 /// Installs the hook for all threads. Other panics are reported as before.
-pub(crate) fn may_leave() {
+pub(crate) fn install_hook() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic: &PanicHookInfo<'_>| {
-        if panic.payload_as_str().is_some_and(is_about_reader) {
+        if panic.payload_as_str().is_some_and(is_broken_pipe) {
             std::process::exit(DONE.into());
         }
         report(panic);
@@ -18,7 +18,7 @@ pub(crate) fn may_leave() {
 }
 
 /// Whether this is the standard library's panic message for a closed pipe.
-fn is_about_reader(panic: &str) -> bool {
+fn is_broken_pipe(panic: &str) -> bool {
     let cause = std::io::Error::from_raw_os_error(rustix::io::Errno::PIPE.raw_os_error());
     ["stdout", "stderr"]
         .iter()

@@ -20,7 +20,7 @@ use crate::table::Table;
 
 /// State shared by all sockets.
 #[derive(Debug)]
-pub(crate) struct Desk {
+pub(crate) struct Handler {
     table: RwLock<Table>,
     clients: RwLock<Vec<IpNet>>,
     limiter: Mutex<Limiter>,
@@ -36,7 +36,7 @@ pub(crate) struct Desk {
 
 /// A received message with its source and destination addresses.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Letter<'m> {
+pub(crate) struct Packet<'m> {
     pub(crate) bytes: &'m [u8],
     pub(crate) client: IpAddr,
     pub(crate) server: IpAddr,
@@ -47,7 +47,7 @@ pub(crate) struct Letter<'m> {
 #[derive(Debug)]
 pub(crate) enum Reply {
     Send(Vec<u8>),
-    /// Get the response from [`Desk::forwarded`].
+    /// Get the response from [`Handler::forwarded`].
     Forward(Box<Forward>),
     /// Send no response.
     Nothing,
@@ -61,7 +61,7 @@ pub(crate) struct Forward {
     came: Instant,
 }
 
-impl Desk {
+impl Handler {
     pub(crate) fn new(
         table: Table,
         rate: u32,
@@ -85,7 +85,7 @@ impl Desk {
         self.table.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn change_table(&self) -> RwLockWriteGuard<'_, Table> {
+    pub(crate) fn table_mut(&self) -> RwLockWriteGuard<'_, Table> {
         self.table.write().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -115,9 +115,9 @@ impl Desk {
     }
 
     /// Answers, drops or hands back a message for forwarding.
-    pub(crate) fn take(&self, letter: Letter<'_>, dice: &mut SmallRng) -> Reply {
+    pub(crate) fn handle(&self, packet: Packet<'_>, rng: &mut SmallRng) -> Reply {
         let came = Instant::now();
-        let (asked, refused) = match Incoming::read(letter.bytes) {
+        let (asked, refused) = match Incoming::read(packet.bytes) {
             Incoming::Noise => return Reply::Nothing,
             Incoming::Refused(refusal) => {
                 let (code, asked) = refusal.into_parts();
@@ -127,8 +127,8 @@ impl Desk {
         };
         let kind = asked.query().map(|query| query.query_type);
         let settled = |outcome| self.counts.settled(kind, outcome, came.elapsed());
-        let client = letter.client.to_canonical();
-        let transport = match (letter.stream, client.is_loopback()) {
+        let client = packet.client.to_canonical();
+        let transport = match (packet.stream, client.is_loopback()) {
             (true, _) => Transport::Tcp,
             (false, true) => Transport::Loopback,
             (false, false) => Transport::Udp,
@@ -142,7 +142,7 @@ impl Desk {
             if allowance != Allowance::Answer {
                 settled(Outcome::Limited);
                 return match allowance {
-                    Allowance::Shorten => Reply::Send(asked.shortened()),
+                    Allowance::Truncate => Reply::Send(asked.truncated()),
                     _ => Reply::Nothing,
                 };
             }
@@ -164,10 +164,10 @@ impl Desk {
         let question = Question {
             name: &query.name,
             kind: query.query_type,
-            server: letter.server,
+            server: packet.server,
             records_max: asked.records_max(transport),
         };
-        let answer = self.table().answer(question, dice);
+        let answer = self.table().answer(question, rng);
         match answer {
             Some(_) if !self.is_ready() => {
                 settled(Outcome::Failed);
@@ -207,7 +207,7 @@ impl Desk {
             ResponseCode::ServFail => Outcome::Failed,
             _ => Outcome::Forwarded,
         };
-        let bytes = asked.answered(&answer, Source::Others, transport);
+        let bytes = asked.answered(&answer, Source::Upstream, transport);
         self.counts
             .settled(Some(query.query_type), outcome, came.elapsed());
         bytes
