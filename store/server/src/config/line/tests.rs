@@ -75,7 +75,7 @@ fn variables_that_are_not_flags() {
     )
     .unwrap();
     assert_eq!(said.args.name, "default");
-    assert_eq!(said.warnings, ["ETCD_NONSENSE is not known and not used"]);
+    assert_eq!(said.warnings, ["ETCD_NONSENSE is unknown and ignored"]);
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn flags_not_acted_on_are_refused_when_they_ask_for_something() {
             Err(LineError::Config(error @ ConfigError::Unsupported { .. })) => {
                 assert!(error.to_string().starts_with(setting), "{error}");
                 let hint = error.hint().unwrap();
-                assert!(hint.starts_with("leave it out"), "{hint}");
+                assert!(hint.starts_with("remove the flag"), "{hint}");
             }
             other => panic!("{flags:?}: {other:?}"),
         }
