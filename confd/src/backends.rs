@@ -20,7 +20,7 @@ mod zookeeper;
 #[cfg(test)]
 mod contract_tests;
 #[cfg(test)]
-mod played;
+mod mock_http;
 
 use std::task::{Context, Poll};
 

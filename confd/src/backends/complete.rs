@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::diff::Keys;
-use super::trouble::{Reason, Trouble};
+use super::trouble::{Reason, SourceError};
 use crate::render::tree;
 
 /// The result of reading one part of a source.
@@ -17,23 +17,23 @@ use crate::render::tree;
 pub(super) struct Part {
     /// The key prefix of the part; empty for all keys.
     pub(super) asked: String,
-    pub(super) answer: Answer,
+    pub(super) answer: ReadResult,
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Answer {
+pub(super) enum ReadResult {
     /// All keys. Code that constructs this cites the backend documentation that guarantees completeness.
     Whole(Keys),
     /// The visible keys; more may exist.
     Partial {
         shown: Keys,
         /// [`Reason::Hidden`] or [`Reason::Unconfirmed`].
-        why: Trouble,
+        why: SourceError,
     },
     /// The path itself holds no key, and the client may not list what is below it.
-    Unlisted(Trouble),
+    Unlisted(SourceError),
     /// The read was denied.
-    Refused(Trouble),
+    Refused(SourceError),
 }
 
 impl Part {
@@ -41,12 +41,12 @@ impl Part {
     pub(super) fn everything(keys: Keys) -> Vec<Self> {
         vec![Self {
             asked: String::new(),
-            answer: Answer::Whole(keys),
+            answer: ReadResult::Whole(keys),
         }]
     }
 }
 
-/// Keys that are safe to render: the last complete read of each part. Only [`Known::take`] constructs this.
+/// Keys that are safe to render: the last complete read of each part. Only [`LastKnown::take`] constructs this.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Complete(Keys);
 
@@ -58,13 +58,13 @@ impl Complete {
 
 /// The last complete read of each part.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct LastKnown {
     parts: BTreeMap<String, Keys>,
     /// Treat partial reads as complete (`--accept-partial`).
     accepts_partial: bool,
 }
 
-impl Known {
+impl LastKnown {
     pub(super) fn new(accepts_partial: bool) -> Self {
         Self {
             accepts_partial,
@@ -77,24 +77,24 @@ impl Known {
     pub(super) fn take(
         &mut self,
         reading: Vec<Part>,
-    ) -> Result<(Complete, Option<Trouble>), Trouble> {
-        let mut troubles = Vec::new();
+    ) -> Result<(Complete, Option<SourceError>), SourceError> {
+        let mut errors = Vec::new();
         // The incomplete parts, each with whether only its listing is missing.
-        let mut doubted = BTreeMap::new();
+        let mut incomplete = BTreeMap::new();
         for Part { asked, answer } in reading {
-            let is_unlisted = matches!(answer, Answer::Unlisted(_));
-            match self.judge(&asked, answer) {
+            let is_unlisted = matches!(answer, ReadResult::Unlisted(_));
+            match self.accept(&asked, answer) {
                 Ok(keys) => {
                     self.parts.insert(asked, keys);
                 }
                 Err(trouble) => {
-                    troubles.push(trouble);
-                    doubted.insert(asked, is_unlisted);
+                    errors.push(trouble);
+                    incomplete.insert(asked, is_unlisted);
                 }
             }
         }
-        let others = troubles.len().saturating_sub(1);
-        let trouble = troubles.into_iter().next().map(|mut first| {
+        let others = errors.len().saturating_sub(1);
+        let trouble = errors.into_iter().next().map(|mut first| {
             if others > 0 {
                 first.message = format!("{} (and {others} more)", first.message);
             }
@@ -102,21 +102,22 @@ impl Known {
         });
         match trouble {
             Some(trouble)
-                if self.parts.is_empty() && !doubted.values().any(|is_unlisted| *is_unlisted) =>
+                if self.parts.is_empty()
+                    && !incomplete.values().any(|is_unlisted| *is_unlisted) =>
             {
                 Err(trouble)
             }
-            trouble => Ok((Complete(self.union(&doubted)), trouble)),
+            trouble => Ok((Complete(self.union(&incomplete)), trouble)),
         }
     }
 
-    fn judge(&self, asked: &str, answer: Answer) -> Result<Keys, Trouble> {
+    fn accept(&self, asked: &str, answer: ReadResult) -> Result<Keys, SourceError> {
         match answer {
-            Answer::Whole(keys) => Ok(keys),
-            Answer::Unlisted(_) if self.accepts_partial => Ok(Keys::new()),
-            Answer::Refused(why) | Answer::Unlisted(why) => Err(why),
-            Answer::Partial { shown, .. } if self.accepts_partial => Ok(shown),
-            Answer::Partial { shown, why } => {
+            ReadResult::Whole(keys) => Ok(keys),
+            ReadResult::Unlisted(_) if self.accepts_partial => Ok(Keys::new()),
+            ReadResult::Refused(why) | ReadResult::Unlisted(why) => Err(why),
+            ReadResult::Partial { shown, .. } if self.accepts_partial => Ok(shown),
+            ReadResult::Partial { shown, why } => {
                 // A resource may name a single key, and the client may have access to just that key.
                 let is_named = shown.contains_key(asked.as_bytes());
                 let is_all = self
@@ -131,8 +132,8 @@ impl Known {
         }
     }
 
-    fn union(&self, doubted: &BTreeMap<String, bool>) -> Keys {
-        let is_old = |asked: &String| doubted.contains_key(asked);
+    fn union(&self, incomplete: &BTreeMap<String, bool>) -> Keys {
+        let is_old = |asked: &String| incomplete.contains_key(asked);
         let mut keys = Keys::new();
         for (asked, held) in &self.parts {
             // Prefixes may overlap. A freshly read part overrides a stale one.
@@ -145,7 +146,7 @@ impl Known {
             let held = held.iter().filter(|(key, _)| !newer(key));
             keys.extend(held.map(|(key, value)| (key.clone(), value.clone())));
         }
-        let never = doubted
+        let never = incomplete
             .iter()
             .filter(|(asked, _)| !self.parts.contains_key(*asked));
         keys.extend(never.map(|(asked, is_unlisted)| {
@@ -165,22 +166,22 @@ mod tests {
         names.iter().map(pair).collect()
     }
 
-    fn part(asked: &str, answer: Answer) -> Part {
+    fn part(asked: &str, answer: ReadResult) -> Part {
         Part {
             asked: asked.to_owned(),
             answer,
         }
     }
 
-    fn partial(reason: Reason, names: &[&str]) -> Answer {
-        Answer::Partial {
+    fn partial(reason: Reason, names: &[&str]) -> ReadResult {
+        ReadResult::Partial {
             shown: keys(names),
-            why: Trouble::new("doubt").because(reason),
+            why: SourceError::new("doubt").because(reason),
         }
     }
 
-    fn refused() -> Answer {
-        Answer::Refused(Trouble::new("no").because(Reason::Refused))
+    fn refused() -> ReadResult {
+        ReadResult::Refused(SourceError::new("no").because(Reason::Refused))
     }
 
     /// Checks each kind of result both after a complete read and as the first read.
@@ -189,11 +190,11 @@ mod tests {
         let held = ["/a/1", "/a/2"];
         for (answer, later, first) in [
             (
-                Answer::Whole(keys(&["/a/1"])),
+                ReadResult::Whole(keys(&["/a/1"])),
                 &["/a/1"][..],
                 Some(&["/a/1"][..]),
             ),
-            (Answer::Whole(Keys::new()), &[], Some(&[])),
+            (ReadResult::Whole(Keys::new()), &[], Some(&[])),
             (partial(Reason::Unconfirmed, &[]), &held, None),
             (partial(Reason::Unconfirmed, &["/a/1"]), &held, None),
             (partial(Reason::Hidden, &["/a/1"]), &held, None),
@@ -203,13 +204,13 @@ mod tests {
             (refused(), &held, None),
         ] {
             let said = format!("{answer:?}");
-            let mut known = Known::new(false);
+            let mut known = LastKnown::new(false);
             known
-                .take(vec![part("/a", Answer::Whole(keys(&held)))])
+                .take(vec![part("/a", ReadResult::Whole(keys(&held)))])
                 .unwrap();
             let (now, _) = known.take(vec![part("/a", answer.clone())]).unwrap();
             assert_eq!(now.into_keys(), keys(later), "{said}");
-            let now = Known::new(false).take(vec![part("/a", answer)]);
+            let now = LastKnown::new(false).take(vec![part("/a", answer)]);
             let now = now.ok().map(|(now, _)| now.into_keys());
             assert_eq!(now, first.map(keys), "{said}");
         }
@@ -217,30 +218,34 @@ mod tests {
 
     #[test]
     fn a_user_may_say_that_what_is_shown_is_all() {
-        let mut known = Known::new(true);
+        let mut known = LastKnown::new(true);
         for reason in [Reason::Hidden, Reason::Unconfirmed] {
             let (now, trouble) = known.take(vec![part("/a", partial(reason, &[]))]).unwrap();
             assert!(now.into_keys().is_empty() && trouble.is_none());
         }
-        assert!(Known::new(true).take(vec![part("/a", refused())]).is_err());
+        assert!(
+            LastKnown::new(true)
+                .take(vec![part("/a", refused())])
+                .is_err()
+        );
     }
 
     #[test]
     fn a_part_in_doubt_does_not_hold_up_the_others() {
-        let mut known = Known::new(false);
-        let read = |known: &mut Known, a, b| {
+        let mut known = LastKnown::new(false);
+        let read = |known: &mut LastKnown, a, b| {
             let (now, trouble) = known.take(vec![part("/a", a), part("/b", b)]).unwrap();
             (now.into_keys(), trouble.map(|trouble| trouble.message))
         };
-        let (now, trouble) = read(&mut known, refused(), Answer::Whole(keys(&["/b/1"])));
+        let (now, trouble) = read(&mut known, refused(), ReadResult::Whole(keys(&["/b/1"])));
         assert_eq!(now, {
             let mut now = keys(&["/b/1"]);
             now.insert(Bytes::from(tree::unread("/a")), Bytes::new());
             now
         });
         assert_eq!(trouble.as_deref(), Some("no"));
-        let whole = Answer::Whole(keys(&["/a/1"]));
-        let (now, trouble) = read(&mut known, whole, Answer::Whole(keys(&["/b/2"])));
+        let whole = ReadResult::Whole(keys(&["/a/1"]));
+        let (now, trouble) = read(&mut known, whole, ReadResult::Whole(keys(&["/b/2"])));
         assert_eq!((now, trouble), (keys(&["/a/1", "/b/2"]), None));
         let (now, trouble) = read(&mut known, refused(), refused());
         assert_eq!(now, keys(&["/a/1", "/b/2"]));
@@ -249,9 +254,9 @@ mod tests {
 
     #[test]
     fn a_newer_part_wins_over_an_older_one_that_holds_the_same_keys() {
-        let mut known = Known::new(false);
+        let mut known = LastKnown::new(false);
         let both = |outer, inner| vec![part("/a/", outer), part("/a/b", inner)];
-        let whole = |names| Answer::Whole(keys(names));
+        let whole = |names| ReadResult::Whole(keys(names));
         known
             .take(both(whole(&["/a/1", "/a/b/1"]), whole(&["/a/b/1"])))
             .unwrap();

@@ -25,26 +25,26 @@ use store_transport::dial::Target;
 
 use self::answers::Listing;
 use self::watches::Watch;
-use super::complete::{Answer, Part};
+use super::complete::{Part, ReadResult};
 use super::diff::Keys;
-use super::follow::{Reader, Trouble, follow};
+use super::follow::{Reader, SourceError, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, prefix};
 
 /// A server with a leader responds within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The wait of a blocking query. Consul allows ten minutes; one minute detects a dead connection sooner.
-const BLOCK: Duration = Duration::from_secs(60);
+const BLOCK_WAIT: Duration = Duration::from_secs(60);
 /// The server adds up to 1/16 of the wait as jitter; the rest allows for a slow network.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(75);
 /// Concurrent listings. With hundreds of resources each listing is small, so round trips dominate.
 const READS_MAX: usize = 4;
 /// Delay before repeating a shared query, or a query that returned no change.
-const PAUSE: Duration = Duration::from_secs(1);
+const QUERY_PAUSE: Duration = Duration::from_secs(1);
 /// Poll interval for prefixes that the token may not watch.
-const POLL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How many consecutive listings may each lose keys before the read fails.
-const LOOKS_MAX: usize = 5;
+const RELISTS_MAX: usize = 5;
 /// Characters to percent-encode in a path: all but the unreserved ones and `/`.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
@@ -80,12 +80,12 @@ impl std::fmt::Debug for Consul {
 }
 
 impl Consul {
-    fn headers(&self) -> Result<HeaderMap, Trouble> {
+    fn headers(&self) -> Result<HeaderMap, SourceError> {
         let mut headers = HeaderMap::new();
         let value = |text: &str| {
             let value = HeaderValue::from_str(text);
             value.map_err(|_| {
-                Trouble::new("Consul: the token or password is not a valid HTTP header value")
+                SourceError::new("Consul: the token or password is not a valid HTTP header value")
             })
         };
         if let Some(token) = &self.token {
@@ -102,15 +102,15 @@ impl Consul {
 impl Backend for Consul {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
         let mut folders: Vec<Folder> = ranges.iter().map(Folder::new).collect();
-        folders.sort_by(|one, other| one.beginning.cmp(&other.beginning));
-        folders.dedup_by(|one, other| one.beginning == other.beginning);
-        let beginnings: Vec<&str> = folders.iter().map(|folder| &*folder.beginning).collect();
+        folders.sort_by(|one, other| one.key_prefix.cmp(&other.key_prefix));
+        folders.dedup_by(|one, other| one.key_prefix == other.key_prefix);
+        let key_prefixes: Vec<&str> = folders.iter().map(|folder| &*folder.key_prefix).collect();
         let reader = ConsulReader {
-            watches: watches::plan(&beginnings),
+            watches: watches::plan(&key_prefixes),
             folders,
             options: self.clone(),
             next: 0,
-            spread: Backoff::new(PAUSE, PAUSE, seed),
+            jitter: Backoff::new(QUERY_PAUSE, QUERY_PAUSE, seed),
             open: None,
         };
         follow(reader, ranges, seed)
@@ -125,8 +125,8 @@ struct ConsulReader {
     /// Index of the next server to try.
     next: usize,
     /// Jitters queries, so that many agents do not react to one event at the same time.
-    spread: Backoff,
-    open: Option<Open>,
+    jitter: Backoff,
+    open: Option<Session>,
 }
 
 /// The state of one key prefix.
@@ -134,27 +134,27 @@ struct Folder {
     /// The prefix as a path.
     asked: String,
     /// The prefix in Consul's form, without the leading slash.
-    beginning: String,
+    key_prefix: String,
     /// The result of a blocking query that has not been checked for completeness yet.
     fresh: Option<Listing>,
     /// Index of the newest listing; 0 before the first one.
     index: u64,
     /// The checked result of the newest listing; `None` if the prefix must be read again.
-    answer: Option<Answer>,
+    answer: Option<ReadResult>,
     /// The keys of the last complete listing.
     whole: Option<Keys>,
 }
 
 /// The current server and its pending blocking queries.
-struct Open {
+struct Session {
     client: Arc<Client>,
-    blocked: FuturesUnordered<BoxFuture<'static, (usize, Result<Told, Trouble>)>>,
+    blocked: FuturesUnordered<BoxFuture<'static, (usize, Result<QueryResult, SourceError>)>>,
     /// One entry per watch, in the same order.
-    watched: Vec<Watched>,
+    watched: Vec<WatchState>,
 }
 
 #[derive(Clone, Default)]
-struct Watched {
+struct WatchState {
     is_blocked: bool,
     /// For a shared query, the index at which its folders were read; 0 if the token may not run the query.
     index: Option<u64>,
@@ -163,20 +163,20 @@ struct Watched {
 }
 
 /// The result of a blocking query.
-enum Told {
+enum QueryResult {
     Listing(Listing),
     /// A key under a shared prefix may have changed.
     Index(u64),
 }
 
-async fn ask(
+async fn get(
     client: &Client,
     path: String,
     index: Option<u64>,
-) -> Result<http_client::Response, Trouble> {
+) -> Result<http_client::Response, SourceError> {
     let (path, longest) = match index {
         Some(index) => {
-            let path = format!("{path}&index={index}&wait={}s", BLOCK.as_secs());
+            let path = format!("{path}&index={index}&wait={}s", BLOCK_WAIT.as_secs());
             (path, BLOCK_TIMEOUT)
         }
         None => (path, CALL_TIMEOUT),
@@ -187,16 +187,20 @@ async fn ask(
         .map_err(|why| unreachable(client, &why))
 }
 
-fn unreachable(client: &Client, why: &http_client::RequestError) -> Trouble {
-    Trouble::hinted(
+fn unreachable(client: &Client, why: &http_client::RequestError) -> SourceError {
+    SourceError::hinted(
         format!("Consul at {}: {why}", client.name()),
         "check that Consul is running there, or set other addresses with --node",
     )
 }
 
-async fn list(client: &Client, beginning: &str, index: Option<u64>) -> Result<Listing, Trouble> {
-    let path = utf8_percent_encode(beginning, PATH);
-    let answer = ask(client, format!("/v1/kv/{path}?recurse=true"), index).await?;
+async fn list(
+    client: &Client,
+    key_prefix: &str,
+    index: Option<u64>,
+) -> Result<Listing, SourceError> {
+    let path = utf8_percent_encode(key_prefix, PATH);
+    let answer = get(client, format!("/v1/kv/{path}?recurse=true"), index).await?;
     answers::listing(&answer, &client.name())
 }
 
@@ -204,11 +208,11 @@ async fn list(client: &Client, beginning: &str, index: Option<u64>) -> Result<Li
 /// index covers all keys below them (<https://developer.hashicorp.com/consul/api-docs/kv>, "separator").
 async fn names(
     client: &Client,
-    beginning: &str,
+    key_prefix: &str,
     index: Option<u64>,
-) -> Result<(u64, bool), Trouble> {
-    let path = utf8_percent_encode(beginning, PATH);
-    let answer = ask(
+) -> Result<(u64, bool), SourceError> {
+    let path = utf8_percent_encode(key_prefix, PATH);
+    let answer = get(
         client,
         format!("/v1/kv/{path}?keys=true&separator=/"),
         index,
@@ -217,7 +221,7 @@ async fn names(
     answers::names(&answer, &client.name())
 }
 
-async fn may_read(client: &Client, key: &str) -> Result<bool, Trouble> {
+async fn may_read(client: &Client, key: &str) -> Result<bool, SourceError> {
     let body = Bytes::from(answers::right_to_read(key).to_string());
     let answer = client
         .send_timeout(
@@ -239,9 +243,9 @@ fn lacks(older: &Keys, newer: &Keys) -> bool {
 
 impl Folder {
     fn new(range: &KeyRange) -> Self {
-        let asked = prefix::beginning(range);
+        let asked = prefix::key_prefix(range);
         Self {
-            beginning: asked.trim_start_matches('/').to_owned(),
+            key_prefix: asked.trim_start_matches('/').to_owned(),
             asked,
             fresh: None,
             index: 0,
@@ -250,43 +254,43 @@ impl Folder {
         }
     }
 
-    fn forget(&mut self) {
+    fn invalidate(&mut self) {
         self.fresh = None;
         self.answer = None;
     }
 
     /// Reads the prefix and checks that the listing is complete. Returns the result with its index.
-    async fn look(&self, client: &Client) -> Result<(u64, Answer), Trouble> {
+    async fn read_complete(&self, client: &Client) -> Result<(u64, ReadResult), SourceError> {
         let listed = match self.fresh.clone() {
             Some(listing) => Ok(listing),
-            None => list(client, &self.beginning, None).await,
+            None => list(client, &self.key_prefix, None).await,
         };
         let mut listing = match listed {
             Err(trouble) if trouble.reason == Reason::Refused => {
-                return Ok((0, Answer::Refused(trouble)));
+                return Ok((0, ReadResult::Refused(trouble)));
             }
             other => other?,
         };
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..RELISTS_MAX {
             let whole = self.whole.as_ref();
             let has_shrunk =
                 listing.keys.is_empty() || whole.is_some_and(|held| lacks(held, &listing.keys));
             // Revoked permissions look like deleted keys. If no key disappeared, the permission check is not needed.
             if (whole.is_none() || has_shrunk || listing.is_filtered)
-                && let Some(why) = self.doubt(client, &listing).await?
+                && let Some(why) = self.why_incomplete(client, &listing).await?
             {
                 let shown = listing.keys;
-                return Ok((listing.index, Answer::Partial { shown, why }));
+                return Ok((listing.index, ReadResult::Partial { shown, why }));
             }
             if !has_shrunk {
-                return Ok((listing.index, Answer::Whole(listing.keys)));
+                return Ok((listing.index, ReadResult::Whole(listing.keys)));
             }
             // List again: the permission may have been granted after the first listing.
-            let again = list(client, &self.beginning, None).await?;
+            let again = list(client, &self.key_prefix, None).await?;
             let agrees = !lacks(&listing.keys, &again.keys);
             listing = again;
             if agrees {
-                return Ok((listing.index, Answer::Whole(listing.keys)));
+                return Ok((listing.index, ReadResult::Whole(listing.keys)));
             }
         }
         let message = format!(
@@ -294,25 +298,29 @@ impl Folder {
             client.name(),
             self.asked
         );
-        Err(Trouble::new(message).because(Reason::Busy))
+        Err(SourceError::new(message).because(Reason::Busy))
     }
 
     /// Returns the reason if the listing may be incomplete.
-    async fn doubt(&self, client: &Client, listing: &Listing) -> Result<Option<Trouble>, Trouble> {
-        let folder = format!("{}/", self.beginning.trim_end_matches('/'));
+    async fn why_incomplete(
+        &self,
+        client: &Client,
+        listing: &Listing,
+    ) -> Result<Option<SourceError>, SourceError> {
+        let folder = format!("{}/", self.key_prefix.trim_end_matches('/'));
         let (reason, what) = if !may_read(client, &folder).await? {
             (Reason::Unconfirmed, "the token may not read")
         } else if listing.is_filtered
             // The filtered keys may belong to a sibling with the same prefix, such as `app2` for `app`.
-            && (self.beginning.is_empty()
-                || self.beginning.ends_with('/')
+            && (self.key_prefix.is_empty()
+                || self.key_prefix.ends_with('/')
                 || names(client, &folder, None).await?.1)
         {
             (Reason::Hidden, "ACLs hide some keys under")
         } else {
             return Ok(None);
         };
-        let trouble = Trouble::hinted(
+        let trouble = SourceError::hinted(
             format!("Consul at {}: {what} /{folder}", client.name()),
             "the last known keys stay in use. Use a token with key_prefix read on this prefix (--auth-token or \
              CONSUL_HTTP_TOKEN), or treat the visible keys as complete with --accept-partial",
@@ -321,9 +329,9 @@ impl Folder {
     }
 }
 
-impl Open {
+impl Session {
     /// Starts a blocking query for each watch that has none pending.
-    fn block(&mut self, watches: &[Watch], folders: &[Folder], spread: &mut Backoff) {
+    fn block(&mut self, watches: &[Watch], folders: &[Folder], jitter: &mut Backoff) {
         for (at, (watch, watched)) in watches.iter().zip(&mut self.watched).enumerate() {
             let index = match watch.is_single() {
                 true => Some(folders[watch.folders.start].index).filter(|index| *index > 0),
@@ -332,59 +340,60 @@ impl Open {
             let Some(index) = index.filter(|_| !watched.is_blocked) else {
                 continue;
             };
-            let (client, beginning) = (self.client.clone(), watch.beginning.clone());
+            let (client, key_prefix) = (self.client.clone(), watch.key_prefix.clone());
             let (is_single, is_idle) = (watch.is_single(), watched.is_idle);
-            let pause = spread.delay();
+            let pause = jitter.delay();
             watched.is_blocked = true;
-            let told = async move {
+            let result = async move {
                 if is_idle || !is_single {
                     tokio::time::sleep(pause).await;
                 }
                 match (is_single, index) {
-                    (true, _) => list(&client, &beginning, Some(index))
+                    (true, _) => list(&client, &key_prefix, Some(index))
                         .await
-                        .map(Told::Listing),
+                        .map(QueryResult::Listing),
                     (false, 0) => {
-                        tokio::time::sleep(POLL).await;
-                        Ok(Told::Index(0))
+                        tokio::time::sleep(POLL_INTERVAL).await;
+                        Ok(QueryResult::Index(0))
                     }
                     (false, _) => {
-                        let told = names(&client, &beginning, Some(index)).await;
-                        told.map(|(index, _)| Told::Index(index))
+                        let result = names(&client, &key_prefix, Some(index)).await;
+                        result.map(|(index, _)| QueryResult::Index(index))
                     }
                 }
             };
-            self.blocked.push(told.map(move |told| (at, told)).boxed());
+            self.blocked
+                .push(result.map(move |result| (at, result)).boxed());
         }
     }
 }
 
 impl ConsulReader {
     /// Returns the current session, or opens one to the next server.
-    fn open(&mut self) -> Result<&mut Open, Trouble> {
+    fn open(&mut self) -> Result<&mut Session, SourceError> {
         if self.open.is_none() {
             let servers = &self.options.servers;
             let target = servers[self.next % servers.len()].clone();
             self.next += 1;
             let headers = self.options.headers()?;
             let client = Client::new(target, &self.options.trust, headers);
-            let client = client.map_err(|why| Trouble::new(format!("Consul: {why}")))?;
+            let client = client.map_err(|why| SourceError::new(format!("Consul: {why}")))?;
             // Read everything again: the new server may be ahead of the old one or behind it.
             for folder in &mut self.folders {
-                folder.forget();
+                folder.invalidate();
             }
-            self.open = Some(Open {
+            self.open = Some(Session {
                 client: Arc::new(client),
                 blocked: FuturesUnordered::new(),
-                watched: vec![Watched::default(); self.watches.len()],
+                watched: vec![WatchState::default(); self.watches.len()],
             });
         }
         self.open
             .as_mut()
-            .ok_or_else(|| Trouble::new("Consul: no server is configured"))
+            .ok_or_else(|| SourceError::new("Consul: no server is configured"))
     }
 
-    async fn all(&mut self) -> Result<Vec<Part>, Trouble> {
+    async fn all(&mut self) -> Result<Vec<Part>, SourceError> {
         let client = self.open()?.client.clone();
         // Get a shared query's index before reading its folders, so that no change in between is missed.
         for (at, watch) in self.watches.iter().enumerate() {
@@ -393,7 +402,7 @@ impl ConsulReader {
                 continue;
             };
             if !watch.is_single() {
-                watched.index = match names(&client, &watch.beginning, None).await {
+                watched.index = match names(&client, &watch.key_prefix, None).await {
                     Ok((index, _)) => Some(index),
                     // With `acl.enable_key_list_policy`.
                     Err(trouble) if trouble.reason == Reason::Refused => Some(0),
@@ -401,23 +410,28 @@ impl ConsulReader {
                 };
             }
         }
-        let mut looks = Vec::new();
+        let mut reads = Vec::new();
         for (at, folder) in self.folders.iter().enumerate() {
             if folder.answer.is_none() {
-                looks.push(folder.look(&client).map(move |seen| (at, seen)).boxed());
+                reads.push(
+                    folder
+                        .read_complete(&client)
+                        .map(move |seen| (at, seen))
+                        .boxed(),
+                );
             }
         }
-        let looks: Vec<_> = stream::iter(looks)
+        let reads: Vec<_> = stream::iter(reads)
             .buffer_unordered(READS_MAX)
             .collect()
             .await;
         let mut failed = None;
-        for (at, seen) in looks {
+        for (at, seen) in reads {
             let folder = &mut self.folders[at];
             folder.fresh = None;
             match seen {
                 Ok((index, answer)) => {
-                    if let Answer::Whole(keys) = &answer {
+                    if let ReadResult::Whole(keys) = &answer {
                         folder.whole = Some(keys.clone());
                     }
                     folder.index = index;
@@ -439,46 +453,46 @@ impl ConsulReader {
     }
 
     /// Waits until a query reports a change.
-    async fn change(&mut self) -> Result<(), Trouble> {
+    async fn change(&mut self) -> Result<(), SourceError> {
         loop {
             let Some(open) = &mut self.open else {
                 return Ok(());
             };
-            open.block(&self.watches, &self.folders, &mut self.spread);
-            let Some((at, told)) = open.blocked.next().await else {
+            open.block(&self.watches, &self.folders, &mut self.jitter);
+            let Some((at, result)) = open.blocked.next().await else {
                 // No prefix can be watched.
                 return std::future::pending().await;
             };
             let watched = &mut open.watched[at];
             watched.is_blocked = false;
             let folders = &mut self.folders[self.watches[at].folders.clone()];
-            let is_news = match told {
+            let changed = match result {
                 Err(trouble) => {
                     // The next read lists these folders again, which shows whether the error persists.
-                    folders.iter_mut().for_each(Folder::forget);
+                    folders.iter_mut().for_each(Folder::invalidate);
                     return Err(trouble);
                 }
-                Ok(Told::Index(index)) => {
+                Ok(QueryResult::Index(index)) => {
                     let before = watched.index.replace(index);
-                    let is_news = before != Some(index) || index == 0;
-                    if is_news {
-                        folders.iter_mut().for_each(Folder::forget);
+                    let changed = before != Some(index) || index == 0;
+                    if changed {
+                        folders.iter_mut().for_each(Folder::invalidate);
                     }
-                    is_news
+                    changed
                 }
-                Ok(Told::Listing(listing)) => folders
+                Ok(QueryResult::Listing(listing)) => folders
                     .first_mut()
                     .is_some_and(|folder| folder.take(listing)),
             };
-            watched.is_idle = !is_news;
-            if is_news {
+            watched.is_idle = !changed;
+            if changed {
                 return Ok(());
             }
         }
     }
 
     /// Switches to the next server if that may help. Otherwise the pending queries are kept.
-    fn leave(&mut self, trouble: &Trouble) {
+    fn fail_over(&mut self, trouble: &SourceError) {
         let has_others = self.options.servers.len() > 1;
         let leaves = match trouble.reason {
             Reason::Unreachable => true,
@@ -500,45 +514,45 @@ impl Folder {
         let went_back = listing.index < self.index;
         self.index = listing.index;
         let shown = match &self.answer {
-            Some(Answer::Whole(keys) | Answer::Partial { shown: keys, .. }) => Some(keys),
+            Some(ReadResult::Whole(keys) | ReadResult::Partial { shown: keys, .. }) => Some(keys),
             _ => None,
         };
         if !went_back && shown == Some(&listing.keys) {
             return false;
         }
-        self.forget();
+        self.invalidate();
         self.fresh = Some(listing).filter(|_| !went_back);
         true
     }
 }
 
 impl Reader for ConsulReader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, Trouble>> {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
         async {
             let parts = self.all().await;
             if let Err(trouble) = &parts {
-                self.leave(trouble);
+                self.fail_over(trouble);
             }
             parts
         }
         .boxed()
     }
 
-    fn moved(&mut self) -> BoxFuture<'_, Result<(), Trouble>> {
+    fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
             let moved = self.change().await;
             if let Err(trouble) = &moved {
-                self.leave(trouble);
+                self.fail_over(trouble);
             }
             moved
         }
         .boxed()
     }
 
-    fn doubt(&mut self) {
+    fn retry_incomplete(&mut self) {
         for folder in &mut self.folders {
-            if !matches!(folder.answer, Some(Answer::Whole(_))) {
-                folder.forget();
+            if !matches!(folder.answer, Some(ReadResult::Whole(_))) {
+                folder.invalidate();
             }
         }
     }

@@ -14,7 +14,7 @@ use serde_json::json;
 use store_client::mirror::{Event, KeyRange};
 use tokio::runtime::Runtime;
 
-use super::played::{Played, Reply, Request};
+use super::mock_http::{MockHttp, Reply, Request};
 use super::{Backend as _, Consul};
 use crate::daemon::run::Agent;
 use crate::settings::config::Args;
@@ -251,7 +251,7 @@ fn consul_s_answers_and_a_good_file() {
         Condvar::new(),
     ));
     let held = shared.clone();
-    let server = Played::start(move |request| consul(&held, request));
+    let server = MockHttp::start(move |request| consul(&held, request));
     let rows = [
         (Well, None),
         (NoRights, Some("unconfirmed")),
@@ -358,9 +358,9 @@ fn vault_s_answers_and_a_good_file() {
         Condvar::new(),
     ));
     let held = shared.clone();
-    let active = Played::start(move |request| vault(&held, "", request));
+    let active = MockHttp::start(move |request| vault(&held, "", request));
     let (held, place) = (shared.clone(), active.address().to_string());
-    let server = Played::start(move |request| vault(&held, &place, request));
+    let server = MockHttp::start(move |request| vault(&held, &place, request));
     let rows = [
         (NoRights, Some("refused")),
         (NoList, Some("unconfirmed")),
@@ -407,7 +407,7 @@ fn vault_s_answers_and_a_good_file() {
     scene.confdir.becomes("out", "9 9 ");
 }
 
-fn backend(server: &Played, token: usize) -> Consul {
+fn backend(server: &MockHttp, token: usize) -> Consul {
     Consul {
         servers: vec![http_client::target(&server.address().to_string(), "http", 8500).unwrap()],
         trust: TlsFiles::default(),
@@ -469,7 +469,7 @@ fn numbered() -> Shared<()> {
 async fn consul_serves_hundreds_of_resources_over_a_few_connections() {
     let shared = numbered();
     let held = shared.clone();
-    let server = Played::start(move |request| number(&held, request));
+    let server = MockHttp::start(move |request| number(&held, request));
     let folders = (0..250).map(|folder| format!("/services/{folder:03}"));
     let ranges = folders.map(|folder| KeyRange::tree(&folder)).collect();
     let mut source = backend(&server, 0).open(ranges, 7);
@@ -504,7 +504,7 @@ async fn agents_that_start_at_once_come_again_when_consul_says_so() {
     let refused: Arc<Mutex<Vec<Option<Instant>>>> = Arc::new(Mutex::new(vec![None; AGENTS]));
     let back: Arc<Mutex<Vec<Duration>>> = Arc::default();
     let (seen, waits) = (refused.clone(), back.clone());
-    let server = Played::start(move |request| {
+    let server = MockHttp::start(move |request| {
         let agent: usize = request.header("x-consul-token").parse().unwrap();
         let first = seen.lock().unwrap()[agent];
         match first {

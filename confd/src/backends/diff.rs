@@ -43,7 +43,7 @@ impl Differ {
         let keys = keys.into_keys();
         let (snapshot, changes) = self.next(self.revision() + 1, Vec::new(), keys);
         let is_first = self.revision() == 0;
-        (is_first || !changes.is_empty()).then(|| self.tell(snapshot, changes))
+        (is_first || !changes.is_empty()).then(|| self.emit(snapshot, changes))
     }
 
     /// Like [`Differ::advance`], for merged sources of which one has revisions. `revision` and `entries` come from that
@@ -55,11 +55,11 @@ impl Differ {
         keys: Keys,
     ) -> Option<Event> {
         let (snapshot, changes) = self.next(revision, entries, keys);
-        let is_news = self.revision() != revision || !changes.is_empty();
-        is_news.then(|| self.tell(snapshot, changes))
+        let changed = self.revision() != revision || !changes.is_empty();
+        changed.then(|| self.emit(snapshot, changes))
     }
 
-    fn tell(&mut self, snapshot: Snapshot, changes: Vec<Change>) -> Event {
+    fn emit(&mut self, snapshot: Snapshot, changes: Vec<Change>) -> Event {
         let is_first = self.revision() == 0;
         self.held = snapshot.clone();
         match is_first {
@@ -122,11 +122,11 @@ impl Differ {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::complete::{Known, Part};
+    use super::super::complete::{LastKnown, Part};
     use super::*;
 
     fn whole(keys: Keys) -> Complete {
-        Known::default().take(Part::everything(keys)).unwrap().0
+        LastKnown::default().take(Part::everything(keys)).unwrap().0
     }
 
     fn keys(pairs: &[(u8, u8)]) -> Keys {

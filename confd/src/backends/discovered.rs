@@ -18,10 +18,10 @@ use super::{Backend, BackendKind, Source};
 
 /// How long a backend may fail before its records are resolved again. A restart takes less than 5 s, and one query
 /// every 5 s is no load for DNS.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REDISCOVER_AFTER: Duration = Duration::from_secs(5);
 
 /// Builds the backend from the discovered servers.
-pub(crate) type Make = dyn Fn(&[Found]) -> Result<BackendKind, String> + Send + Sync;
+pub(crate) type BackendFactory = dyn Fn(&[Found]) -> Result<BackendKind, String> + Send + Sync;
 
 #[derive(Clone)]
 pub struct Discovered {
@@ -31,7 +31,7 @@ pub struct Discovered {
     pub records: Vec<(String, bool)>,
     /// The name server to query; `None` uses the system's.
     pub server: Option<SocketAddr>,
-    pub make: Arc<Make>,
+    pub make: Arc<BackendFactory>,
 }
 
 impl std::fmt::Debug for Discovered {
@@ -43,9 +43,9 @@ impl std::fmt::Debug for Discovered {
 impl Backend for Discovered {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
         // Capacity 1, as for every source that reads all its keys at once.
-        let (tell_event, events) = mpsc::channel(1);
-        let (tell_status, status) = watch::channel(FeedStatus::default());
-        let task = follow(self.clone(), (ranges, seed), tell_event, tell_status);
+        let (event_tx, events) = mpsc::channel(1);
+        let (status_tx, status) = watch::channel(FeedStatus::default());
+        let task = follow(self.clone(), (ranges, seed), event_tx, status_tx);
         running(events, status, tokio::spawn(task))
     }
 }
@@ -70,8 +70,8 @@ impl Discovered {
 async fn follow(
     wanted: Discovered,
     (ranges, seed): (Vec<KeyRange>, u64),
-    tell_event: mpsc::Sender<Event>,
-    tell_status: watch::Sender<FeedStatus>,
+    event_tx: mpsc::Sender<Event>,
+    status_tx: watch::Sender<FeedStatus>,
 ) {
     let mut backoff = Backoff::new(RETRY.0, RETRY.1, seed);
     let mut open: Option<(Vec<Found>, Box<dyn Source>)> = None;
@@ -93,15 +93,15 @@ async fn follow(
         match (made, &mut open) {
             (_, Some((_, source))) => {
                 backoff.reset();
-                if !forward(source, &tell_event, &tell_status).await {
+                if !forward(source, &event_tx, &status_tx).await {
                     return;
                 }
             }
             (Err(message), None) => {
-                if tell_status.borrow().error.as_ref() != Some(&message) {
+                if status_tx.borrow().error.as_ref() != Some(&message) {
                     tracing::warn!("{message}");
                 }
-                tell_status.send_modify(|status| {
+                status_tx.send_modify(|status| {
                     status.error = Some(message);
                     status.reason = Some(Reason::Unreachable.word());
                     status.hint =
@@ -114,22 +114,22 @@ async fn follow(
     }
 }
 
-/// Forwards events and status until the source has been failing for [`PATIENCE`]. Returns false if the source or the
+/// Forwards events and status until the source has been failing for [`REDISCOVER_AFTER`]. Returns false if the source or the
 /// receiver is gone.
 async fn forward(
     source: &mut Box<dyn Source>,
-    tell_event: &mpsc::Sender<Event>,
-    tell_status: &watch::Sender<FeedStatus>,
+    event_tx: &mpsc::Sender<Event>,
+    status_tx: &watch::Sender<FeedStatus>,
 ) -> bool {
     let mut status = source.status();
     let mut away: Option<Instant> = None;
     loop {
         let now = status.borrow_and_update().clone();
         away = match now.error {
-            Some(_) => away.or_else(|| Some(Instant::now() + PATIENCE)),
+            Some(_) => away.or_else(|| Some(Instant::now() + REDISCOVER_AFTER)),
             None => None,
         };
-        tell_status.send_replace(now);
+        status_tx.send_replace(now);
         let limit = async {
             match away {
                 Some(end) => sleep_until(end).await,
@@ -139,7 +139,7 @@ async fn forward(
         tokio::select! {
             // Cancel safe: an event stays in the source until a poll returns it.
             event = std::future::poll_fn(|context| source.poll_next(context)) => match event {
-                Some(event) => if tell_event.send(event).await.is_err() {
+                Some(event) => if event_tx.send(event).await.is_err() {
                     return false;
                 },
                 None => return false,

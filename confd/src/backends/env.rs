@@ -7,7 +7,7 @@ use bytes::Bytes;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::sync::watch;
 
-use super::complete::{Known, Part};
+use super::complete::{LastKnown, Part};
 use super::diff::Differ;
 use super::{Backend, Source};
 
@@ -35,7 +35,7 @@ impl Backend for Environment {
             (Bytes::from(key), Bytes::from(value.clone()))
         });
         // A process sees all of its own environment (environ(7)).
-        let keys = Known::default().take(Part::everything(keys.collect()));
+        let keys = LastKnown::default().take(Part::everything(keys.collect()));
         let event = keys
             .ok()
             .and_then(|(keys, _)| Differ::new(ranges).advance(keys));

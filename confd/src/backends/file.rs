@@ -14,13 +14,13 @@ use serde_yaml::Value;
 use store_client::mirror::KeyRange;
 use tokio::sync::mpsc;
 
-use super::complete::{Answer, Part};
+use super::complete::{Part, ReadResult};
 use super::diff::Keys;
-use super::follow::{Reader, Trouble, follow};
+use super::follow::{Reader, SourceError, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, written};
 use crate::render::glob::Glob;
-use crate::system::file_watch::{self, FileWatcher, LOOK_AGAIN};
+use crate::system::file_watch::{self, FileWatcher, POLL_INTERVAL};
 
 /// Maximum nesting of directories and of YAML values. Anything deeper is a loop or a mistake.
 const DEPTH_MAX: usize = 32;
@@ -40,7 +40,7 @@ pub struct Files {
 
 /// The result of reading all paths.
 #[derive(Debug, Default)]
-struct Found {
+struct Scan {
     keys: BTreeMap<String, String>,
     /// Non-empty files and directories.
     full: BTreeSet<PathBuf>,
@@ -62,8 +62,8 @@ impl Files {
         self.find().map(|found| found.keys)
     }
 
-    fn find(&self) -> Result<Found, FileFault> {
-        let mut found = Found::default();
+    fn find(&self) -> Result<Scan, FileFault> {
+        let mut found = Scan::default();
         for path in &self.paths {
             let files = found.full.len() + found.blank.len();
             self.read_path(path, 0, &mut found)?;
@@ -77,7 +77,7 @@ impl Files {
         Ok(found)
     }
 
-    fn read_path(&self, path: &Path, depth: usize, found: &mut Found) -> Result<(), FileFault> {
+    fn read_path(&self, path: &Path, depth: usize, found: &mut Scan) -> Result<(), FileFault> {
         let fault = |problem: String| FileFault {
             path: path.to_owned(),
             problem,
@@ -117,12 +117,12 @@ impl Files {
             true => found.blank.insert(path.to_owned()),
             false => found.full.insert(path.to_owned()),
         };
-        plant("", &value, 0, &mut found.keys).map_err(fault)
+        flatten("", &value, 0, &mut found.keys).map_err(fault)
     }
 }
 
 /// Flattens `value` into keys below `path`.
-fn plant(
+fn flatten(
     path: &str,
     value: &Value,
     depth: usize,
@@ -147,7 +147,7 @@ fn plant(
         Value::String(text) => leaf(text.clone()),
         Value::Sequence(list) => {
             for (index, value) in list.iter().enumerate() {
-                plant(&format!("{path}/{index}"), value, depth + 1, keys)?;
+                flatten(&format!("{path}/{index}"), value, depth + 1, keys)?;
             }
         }
         Value::Mapping(map) => {
@@ -162,7 +162,7 @@ fn plant(
                         ));
                     }
                 };
-                plant(
+                flatten(
                     &format!("{path}/{}", name.trim_matches('/')),
                     value,
                     depth + 1,
@@ -170,7 +170,7 @@ fn plant(
                 )?;
             }
         }
-        Value::Tagged(tagged) => plant(path, &tagged.value, depth, keys)?,
+        Value::Tagged(tagged) => flatten(path, &tagged.value, depth, keys)?,
     }
     Ok(())
 }
@@ -178,7 +178,7 @@ fn plant(
 impl Backend for Files {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
         let (moved, moves) = mpsc::channel(1);
-        let reader = Watched {
+        let reader = FileReader {
             // Held to keep the watch alive. Without a watcher the files are polled.
             _watcher: self.watcher(moved),
             files: self.clone(),
@@ -190,7 +190,7 @@ impl Backend for Files {
 }
 
 /// Rereads the files whenever they change.
-struct Watched {
+struct FileReader {
     files: Files,
     /// The paths that were non-empty in the last complete read.
     full: BTreeSet<PathBuf>,
@@ -198,17 +198,17 @@ struct Watched {
     _watcher: Option<FileWatcher>,
 }
 
-impl Reader for Watched {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, Trouble>> {
+impl Reader for FileReader {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
         let files = self.files.clone();
         async move {
             let found = match tokio::task::spawn_blocking(move || files.find()).await {
                 Ok(Ok(found)) => found,
                 Ok(Err(error)) => {
                     let hint = "the last known keys stay in use until the file is fixed";
-                    return Err(Trouble::hinted(error.to_string(), hint).because(Reason::Invalid));
+                    return Err(SourceError::hinted(error.to_string(), hint).because(Reason::Invalid));
                 }
-                Err(error) => return Err(Trouble::new(error.to_string())),
+                Err(error) => return Err(SourceError::new(error.to_string())),
             };
             let keys: Keys = found
                 .keys
@@ -223,14 +223,14 @@ impl Reader for Watched {
                 self.full = found.full;
                 return Ok(Part::everything(keys));
             };
-            let why = Trouble::hinted(
+            let why = SourceError::hinted(
                 format!("{} is empty", blank.display()),
                 "the last known keys stay in use. If there should be no keys, write {} into a file there or \
                  pass --accept-partial",
             );
             Ok(vec![Part {
                 asked: String::new(),
-                answer: Answer::Partial {
+                answer: ReadResult::Partial {
                     shown: keys,
                     why: why.because(Reason::Unconfirmed),
                 },
@@ -239,15 +239,15 @@ impl Reader for Watched {
         .boxed()
     }
 
-    fn moved(&mut self) -> BoxFuture<'_, Result<(), Trouble>> {
+    fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
-            let moved = tokio::time::timeout(LOOK_AGAIN, self.moves.recv()).await;
+            let moved = tokio::time::timeout(POLL_INTERVAL, self.moves.recv()).await;
             if matches!(moved, Ok(Some(()))) {
                 tokio::time::sleep(SETTLE).await;
                 while self.moves.recv().now_or_never().flatten().is_some() {}
             } else if matches!(moved, Ok(None)) {
                 // There is no watcher.
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Ok(())
         }
@@ -268,13 +268,13 @@ impl Reader for Watched {
 impl Files {
     /// Directories are watched rather than files: editors put a new file in place of the old one.
     fn watcher(&self, moved: mpsc::Sender<()>) -> Option<FileWatcher> {
-        let told = move |event: notify::Result<notify::Event>| {
+        let on_event = move |event: notify::Result<notify::Event>| {
             // Ignore access events, which our own reads cause. A full channel means that a change is already pending.
             if event.is_ok_and(|event| !matches!(event.kind, notify::EventKind::Access(_))) {
                 let _ = moved.try_send(());
             }
         };
-        let watching = file_watch::watch(told, |watcher| {
+        let watching = file_watch::watch(on_event, |watcher| {
             for path in &self.paths {
                 let (place, mode) = match path.is_dir() {
                     true => (path.as_path(), RecursiveMode::Recursive),
@@ -304,7 +304,7 @@ impl Files {
                 Some(watcher)
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot watch the files; reading them every {LOOK_AGAIN:?}");
+                tracing::warn!(%error, "cannot watch the files; reading them every {POLL_INTERVAL:?}");
                 None
             }
         }

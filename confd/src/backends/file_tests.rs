@@ -119,11 +119,11 @@ async fn a_saved_file_is_told_and_a_broken_one_is_not() {
     let Event::Advanced { snapshot, changes } = next(&mut source).await else {
         panic!("then changes");
     };
-    let told: Vec<_> = changes
+    let on_event: Vec<_> = changes
         .iter()
         .map(|change| (change.key.as_ref(), change.after.is_some()))
         .collect();
-    assert_eq!(told, [(&b"/c"[..], true), (b"/b", false)]);
+    assert_eq!(on_event, [(&b"/c"[..], true), (b"/b", false)]);
     assert_eq!(snapshot.iter().count(), 2);
     assert!(
         status
@@ -151,9 +151,10 @@ async fn nothing_in_a_file_is_not_taken_for_no_keys() {
         &|| std::fs::remove_file(&path).unwrap(),
     ] {
         spoil();
-        let told = status.wait_for(|status| status.reason == Some("unconfirmed"));
+        let on_event = status.wait_for(|status| status.reason == Some("unconfirmed"));
         assert!(
-            told.await
+            on_event
+                .await
                 .unwrap()
                 .error
                 .as_ref()
@@ -161,9 +162,9 @@ async fn nothing_in_a_file_is_not_taken_for_no_keys() {
                 .contains("is empty")
         );
         std::fs::write(&path, "a: 1\n").unwrap();
-        let told = status.wait_for(|status| status.error.is_none());
+        let on_event = status.wait_for(|status| status.error.is_none());
         // Nothing was told of meanwhile: the revision is that of the first listing.
-        assert_eq!(told.await.unwrap().revision, 1);
+        assert_eq!(on_event.await.unwrap().revision, 1);
     }
     // What a person writes is meant.
     std::fs::write(&path, "{}\n").unwrap();
@@ -179,8 +180,8 @@ async fn nothing_in_a_file_is_not_taken_for_no_keys() {
     let alone = files(&[&folder], "*");
     let source = alone.open(vec![KeyRange::tree("/")], 0);
     let mut status = source.status();
-    let told = status.wait_for(|status| status.reason == Some("unconfirmed"));
-    assert!(told.await.is_ok());
+    let on_event = status.wait_for(|status| status.reason == Some("unconfirmed"));
+    assert!(on_event.await.is_ok());
     let accepts = Files {
         accept_partial: true,
         ..alone

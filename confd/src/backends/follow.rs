@@ -10,32 +10,32 @@ use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::sync::{mpsc, watch};
 
 use super::Source;
-use super::complete::{Known, Part};
+use super::complete::{LastKnown, Part};
 use super::diff::Differ;
 use super::trouble::Reason;
-pub(super) use super::trouble::Trouble;
+pub(super) use super::trouble::SourceError;
 
 /// Backoff bounds. A restarting server is back within seconds, and one request every 5 s is negligible load.
 pub(super) const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// Jitter of the first request. 100 agents that start together send one request per millisecond, and the delay is too
 /// short to notice.
-const SPREAD: Duration = Duration::from_millis(100);
+const STARTUP_JITTER: Duration = Duration::from_millis(100);
 
 /// Cap on `Retry-After`. More than 10 minutes is unlikely to be intended and may come from a wrong date.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// A backend that reads all its keys at once.
 pub(super) trait Reader: Send + 'static {
-    /// Reads all parts, in the same order each time. The next [`Reader::moved`] reports any change made after this call
+    /// Reads all parts, in the same order each time. The next [`Reader::wait_for_change`] reports any change made after this call
     /// began.
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, Trouble>>;
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>>;
 
     /// Waits until something may have changed since the last read began. Cancel safe.
-    fn moved(&mut self) -> BoxFuture<'_, Result<(), Trouble>>;
+    fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>>;
 
     /// Makes the next read fetch the incomplete parts again.
-    fn doubt(&mut self) {}
+    fn retry_incomplete(&mut self) {}
 
     /// Whether `--accept-partial` is set.
     fn accepts_partial(&self) -> bool {
@@ -54,26 +54,26 @@ pub(super) trait Reader: Send + 'static {
 /// The delay before the first request.
 fn first_wait(seed: u64) -> Duration {
     // `Backoff` randomizes only the upper half of a delay.
-    let delay = Backoff::new(SPREAD * 2, SPREAD * 2, seed).delay();
-    delay.saturating_sub(SPREAD)
+    let delay = Backoff::new(STARTUP_JITTER * 2, STARTUP_JITTER * 2, seed).delay();
+    delay.saturating_sub(STARTUP_JITTER)
 }
 
 /// Spawns the task that follows a backend.
 pub(super) fn follow(reader: impl Reader, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
     // Capacity 1: reading ahead of the consumer is of no use.
-    let (tell_event, events) = mpsc::channel(1);
-    let (tell_status, status) = watch::channel(FeedStatus::default());
+    let (event_tx, events) = mpsc::channel(1);
+    let (status_tx, status) = watch::channel(FeedStatus::default());
     let wait = match reader.is_shared() {
         true => first_wait(seed),
         false => Duration::ZERO,
     };
     let follower = Follower {
-        known: Known::new(reader.accepts_partial()),
+        known: LastKnown::new(reader.accepts_partial()),
         reader,
         differ: Differ::new(ranges),
         backoff: Backoff::new(RETRY.0, RETRY.1, seed),
-        tell_event,
-        tell_status,
+        event_tx,
+        status_tx,
     };
     let task = async move {
         tokio::time::sleep(wait).await;
@@ -119,11 +119,11 @@ impl Source for Running {
 
 struct Follower<R> {
     reader: R,
-    known: Known,
+    known: LastKnown,
     differ: Differ,
     backoff: Backoff,
-    tell_event: mpsc::Sender<Event>,
-    tell_status: watch::Sender<FeedStatus>,
+    event_tx: mpsc::Sender<Event>,
+    status_tx: watch::Sender<FeedStatus>,
 }
 
 impl<R: Reader> Follower<R> {
@@ -133,16 +133,16 @@ impl<R: Reader> Follower<R> {
             let went = match read.and_then(|parts| self.known.take(parts)) {
                 Ok((keys, trouble)) => {
                     let event = self.differ.advance(keys);
-                    self.settled(trouble.as_ref());
+                    self.publish_status(trouble.as_ref());
                     if let Some(event) = event
-                        && self.tell_event.send(event).await.is_err()
+                        && self.event_tx.send(event).await.is_err()
                     {
                         return;
                     }
                     self.wait(trouble).await
                 }
                 Err(trouble) => {
-                    self.reader.doubt();
+                    self.reader.retry_incomplete();
                     Err(trouble)
                 }
             };
@@ -155,29 +155,29 @@ impl<R: Reader> Follower<R> {
     }
 
     /// Waits for a change, or until it is time to retry the incomplete parts.
-    async fn wait(&mut self, trouble: Option<Trouble>) -> Result<(), Trouble> {
+    async fn wait(&mut self, trouble: Option<SourceError>) -> Result<(), SourceError> {
         let Some(trouble) = trouble else {
             self.backoff.reset();
-            return self.reader.moved().await;
+            return self.reader.wait_for_change().await;
         };
         let wait = self.pause(&trouble);
-        match tokio::time::timeout(wait, self.reader.moved()).await {
+        match tokio::time::timeout(wait, self.reader.wait_for_change()).await {
             Ok(moved) => moved,
             Err(_) => {
-                self.reader.doubt();
+                self.reader.retry_incomplete();
                 Ok(())
             }
         }
     }
 
     /// The server's `Retry-After` plus a jittered backoff, so that agents do not all retry at once.
-    fn pause(&mut self, trouble: &Trouble) -> Duration {
+    fn pause(&mut self, trouble: &SourceError) -> Duration {
         trouble.wait.unwrap_or_default().min(WAIT_MAX) + self.backoff.delay()
     }
 
     /// Publishes the status after a read, with the error of any part that is stale.
-    fn settled(&self, trouble: Option<&Trouble>) {
-        let before = self.tell_status.borrow().clone();
+    fn publish_status(&self, trouble: Option<&SourceError>) {
+        let before = self.status_tx.borrow().clone();
         let mut now = FeedStatus {
             endpoint: Some(self.reader.endpoint()),
             revision: self.differ.revision(),
@@ -187,20 +187,20 @@ impl<R: Reader> Follower<R> {
             ..before.clone()
         };
         if let Some(trouble) = trouble {
-            tell(&mut now, trouble);
+            set_error(&mut now, trouble);
             warn_once(&before, trouble);
         }
-        self.tell_status.send_if_modified(|status| {
+        self.status_tx.send_if_modified(|status| {
             let differs = *status != now;
             *status = now;
             differs
         });
     }
 
-    fn failed(&self, trouble: &Trouble) {
-        warn_once(&self.tell_status.borrow(), trouble);
-        self.tell_status.send_modify(|status| {
-            tell(status, trouble);
+    fn failed(&self, trouble: &SourceError) {
+        warn_once(&self.status_tx.borrow(), trouble);
+        self.status_tx.send_modify(|status| {
+            set_error(status, trouble);
             if trouble.reason == Reason::Unreachable {
                 status.endpoint = None;
             }
@@ -208,14 +208,14 @@ impl<R: Reader> Follower<R> {
     }
 }
 
-fn tell(status: &mut FeedStatus, trouble: &Trouble) {
+fn set_error(status: &mut FeedStatus, trouble: &SourceError) {
     status.error = Some(trouble.message.clone());
     status.hint.clone_from(&trouble.hint);
     status.reason = Some(trouble.reason.word());
 }
 
 /// Logs an error unless it equals the previous one.
-fn warn_once(before: &FeedStatus, trouble: &Trouble) {
+fn warn_once(before: &FeedStatus, trouble: &SourceError) {
     if before.error.as_ref() != Some(&trouble.message) {
         tracing::warn!(
             reason = trouble.reason.word(),
@@ -235,8 +235,8 @@ mod tests {
         let mut tenths = [0; 10];
         for seed in 0..1_000 {
             let wait = first_wait(seed);
-            assert!(wait <= SPREAD, "{wait:?}");
-            let tenth = wait.as_micros() * 10 / (SPREAD.as_micros() + 1);
+            assert!(wait <= STARTUP_JITTER, "{wait:?}");
+            let tenth = wait.as_micros() * 10 / (STARTUP_JITTER.as_micros() + 1);
             tenths[usize::try_from(tenth).unwrap()] += 1;
         }
         assert!(

@@ -36,7 +36,7 @@ struct Part {
 }
 
 /// The name of [`Overlays::rest`].
-const REST: &str = "";
+const DEFAULT_BACKEND: &str = "";
 
 /// Strips the key space from a range; `None` if the range is in another space.
 fn stripped(range: &KeyRange, space: &str) -> Option<KeyRange> {
@@ -51,8 +51,8 @@ fn stripped(range: &KeyRange, space: &str) -> Option<KeyRange> {
 
 impl Overlays {
     /// The ranges to read from each backend.
-    fn wishes(&self, ranges: &[KeyRange]) -> BTreeMap<String, Vec<KeyRange>> {
-        let mut wishes: BTreeMap<String, Vec<KeyRange>> = BTreeMap::new();
+    fn ranges_by_backend(&self, ranges: &[KeyRange]) -> BTreeMap<String, Vec<KeyRange>> {
+        let mut ranges_by_backend: BTreeMap<String, Vec<KeyRange>> = BTreeMap::new();
         for range in ranges {
             let own = self
                 .spaces
@@ -61,27 +61,32 @@ impl Overlays {
             match own {
                 Some((inner, names)) => {
                     for name in names {
-                        wishes.entry(name.clone()).or_default().push(inner.clone());
+                        ranges_by_backend
+                            .entry(name.clone())
+                            .or_default()
+                            .push(inner.clone());
                     }
                 }
                 None => {
-                    let rest = wishes.entry(REST.to_owned()).or_default();
+                    let rest = ranges_by_backend
+                        .entry(DEFAULT_BACKEND.to_owned())
+                        .or_default();
                     rest.push(range.clone());
                 }
             }
         }
-        wishes
+        ranges_by_backend
     }
 }
 
 impl Backend for Overlays {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
         let mut parts = BTreeMap::new();
-        for (name, wish) in self.wishes(&ranges) {
-            let wish = KeyRange::normalise(wish);
+        for (name, backend_ranges) in self.ranges_by_backend(&ranges) {
+            let backend_ranges = KeyRange::normalise(backend_ranges);
             let source = match self.backends.get(&name) {
-                Some(backend) => backend.open(wish, seed),
-                None => self.rest.open(wish, seed),
+                Some(backend) => backend.open(backend_ranges, seed),
+                None => self.rest.open(backend_ranges, seed),
             };
             let part = Part {
                 source,
@@ -91,8 +96,8 @@ impl Backend for Overlays {
             parts.insert(name, part);
         }
         // Capacity 1, as for every source that reads all its keys at once.
-        let (tell_event, events) = mpsc::channel(1);
-        let (tell_status, status) = watch::channel(FeedStatus::default());
+        let (event_tx, events) = mpsc::channel(1);
+        let (status_tx, status) = watch::channel(FeedStatus::default());
         // The marker keys of each space: its name, and its unread prefixes.
         let marks = self.spaces.keys().flat_map(|space| {
             let unread = format!("{space}{UNREAD}");
@@ -106,8 +111,8 @@ impl Backend for Overlays {
             parts,
             spaces: self.spaces.clone(),
             differ: Differ::new(ranges.into_iter().chain(marks).collect()),
-            tell_event,
-            tell_status,
+            event_tx,
+            status_tx,
         };
         running(events, status, tokio::spawn(follower.run()))
     }
@@ -118,9 +123,9 @@ enum Next {
     /// An event of the named source; `None` if that source has ended.
     Event(String, Option<Event>),
     /// The status of a source changed.
-    Told,
+    StatusChanged,
     /// The status channel at this index was closed.
-    Silent(usize),
+    StatusClosed(usize),
 }
 
 struct Follower {
@@ -128,14 +133,14 @@ struct Follower {
     statuses: Vec<watch::Receiver<FeedStatus>>,
     spaces: BTreeMap<String, Vec<String>>,
     differ: Differ,
-    tell_event: mpsc::Sender<Event>,
-    tell_status: watch::Sender<FeedStatus>,
+    event_tx: mpsc::Sender<Event>,
+    status_tx: watch::Sender<FeedStatus>,
 }
 
 impl Follower {
     async fn run(mut self) {
         loop {
-            self.tell();
+            self.publish_status();
             if self.parts.values().all(|part| part.ended) {
                 // Nothing will ever change again.
                 return;
@@ -146,9 +151,9 @@ impl Follower {
                         return;
                     }
                 }
-                // `tell` reads the new status.
-                Next::Told => {}
-                Next::Silent(at) => drop(self.statuses.remove(at)),
+                // `publish_status` reads the new status.
+                Next::StatusChanged => {}
+                Next::StatusClosed(at) => drop(self.statuses.remove(at)),
             }
         }
     }
@@ -169,14 +174,14 @@ impl Follower {
             let (name, event) = event.await;
             return Next::Event(name, event);
         }
-        let told = select_all(statuses.iter_mut().map(|status| status.changed().boxed()));
+        let status_changes = select_all(statuses.iter_mut().map(|status| status.changed().boxed()));
         tokio::select! {
             // Cancel safe: an event stays in the source until a poll returns it.
             (name, event) = event => Next::Event(name, event),
             // Cancel safe: an unseen change stays pending.
-            (changed, at, _) = told => match changed {
-                Ok(()) => Next::Told,
-                Err(_) => Next::Silent(at),
+            (changed, at, _) = status_changes => match changed {
+                Ok(()) => Next::StatusChanged,
+                Err(_) => Next::StatusClosed(at),
             },
         }
     }
@@ -196,7 +201,7 @@ impl Follower {
             }
         }
         match self.advance() {
-            Some(event) => self.tell_event.send(event).await.is_ok(),
+            Some(event) => self.event_tx.send(event).await.is_ok(),
             None => true,
         }
     }
@@ -217,7 +222,7 @@ impl Follower {
                 keys.insert(Bytes::from(key), entry.value.clone());
             }
         }
-        let rest = self.parts.get(REST);
+        let rest = self.parts.get(DEFAULT_BACKEND);
         if rest.is_some_and(|rest| rest.snapshot.is_none()) {
             keys.insert(Bytes::from(UNREAD), Bytes::new());
         }
@@ -234,7 +239,7 @@ impl Follower {
         self.differ.advance_to(revision, entries.collect(), keys)
     }
 
-    fn tell(&mut self) {
+    fn publish_status(&mut self) {
         let mut whole = FeedStatus {
             revision: self.differ.revision(),
             ..FeedStatus::default()
@@ -255,6 +260,6 @@ impl Follower {
             }
         }
         whole.endpoint = (!endpoints.is_empty()).then(|| endpoints.join(" + "));
-        self.tell_status.send_replace(whole);
+        self.status_tx.send_replace(whole);
     }
 }

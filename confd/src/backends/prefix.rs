@@ -3,7 +3,7 @@
 use store_client::mirror::KeyRange;
 
 /// The common prefix of all keys in a range. It may also match keys outside the range.
-pub(super) fn beginning(range: &KeyRange) -> String {
+pub(super) fn key_prefix(range: &KeyRange) -> String {
     let start = &range.start[..];
     let common = match &range.end {
         // An unbounded range has no common prefix.
@@ -36,9 +36,9 @@ pub(super) fn root(range: &KeyRange) -> String {
     let path = match std::str::from_utf8(tree) {
         Ok(path) if is_tree => path.to_owned(),
         _ => {
-            let beginning = beginning(range);
-            let slash = beginning.rfind('/').unwrap_or(0);
-            beginning[..slash].to_owned()
+            let key_prefix = key_prefix(range);
+            let slash = key_prefix.rfind('/').unwrap_or(0);
+            key_prefix[..slash].to_owned()
         }
     };
     match path.as_str() {
@@ -71,7 +71,7 @@ mod tests {
             (KeyRange::tree("/ä"), "/ä", "/ä"),
             (between("/é", "/ê0"), "/", "/"),
         ] {
-            assert_eq!(beginning(&range), starts, "{range:?}");
+            assert_eq!(key_prefix(&range), starts, "{range:?}");
             assert_eq!(root(&range), path, "{range:?}");
         }
     }
@@ -86,7 +86,7 @@ mod tests {
             between("/a/b", "/ab0"),
         ] {
             for key in keys.iter().filter(|key| range.contains(key.as_bytes())) {
-                assert!(key.starts_with(&beginning(&range)), "{key} {range:?}");
+                assert!(key.starts_with(&key_prefix(&range)), "{key} {range:?}");
                 // Keys that sort between a directory and its contents are in the range but not in the subtree.
                 if !key.starts_with("/a-") {
                     assert!(key.starts_with(root(&range).trim_end_matches('/')), "{key}");

@@ -20,17 +20,17 @@ use tokio::time::Instant;
 
 pub(crate) use self::certificates::Certificates;
 use self::names::Names;
-use self::node::{Held, Node};
+use self::node::{Node, StoredValue};
 use super::complete::Part;
 use super::diff::Keys;
-use super::follow::{Reader, Trouble, follow};
+use super::follow::{Reader, SourceError, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, prefix};
 
 /// Interval of full reads, which make up for notifications lost on a dead connection.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const FULL_READ_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval of the check for keys deleted without a notification. It costs one short request.
-const PROBE: Duration = Duration::from_secs(1);
+const FLUSH_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connection settings for Redis.
 #[derive(Clone)]
@@ -63,9 +63,9 @@ impl Backend for Redis {
     fn open(&self, ranges: Vec<KeyRange>, seed: u64) -> Box<dyn Source> {
         let names = Names::new(&self.separator);
         let reader = RedisReader {
-            beginnings: ranges
+            key_prefixes: ranges
                 .iter()
-                .map(|range| names.beginning(&prefix::beginning(range)))
+                .map(|range| names.key_prefix(&prefix::key_prefix(range)))
                 .collect(),
             names,
             options: self.clone(),
@@ -80,13 +80,13 @@ struct RedisReader {
     options: Redis,
     names: Names,
     /// The prefixes of the ranges, as Redis keys.
-    beginnings: Vec<String>,
+    key_prefixes: Vec<String>,
     next: usize,
-    open: Option<Open>,
+    open: Option<Session>,
 }
 
 /// An item from a server's subscription.
-enum Notice {
+enum Notification {
     /// This key may have changed.
     Key(Vec<u8>),
     Nothing,
@@ -95,14 +95,14 @@ enum Notice {
 }
 
 /// The open connections and the cached keys.
-struct Open {
+struct Session {
     /// One, or all primaries of a cluster.
     nodes: Vec<Node>,
-    told: SelectAll<BoxStream<'static, (usize, Notice)>>,
+    notifications: SelectAll<BoxStream<'static, (usize, Notification)>>,
     /// Whether every server has notifications enabled for all changes.
-    tells: bool,
+    notifies: bool,
     /// For each key: the index of its node, and its value.
-    held: BTreeMap<Vec<u8>, (usize, Held)>,
+    held: BTreeMap<Vec<u8>, (usize, StoredValue)>,
     /// Keys to be read again.
     dirty: BTreeMap<Vec<u8>, usize>,
     /// Time of the last full read; `None` if one is due.
@@ -110,13 +110,13 @@ struct Open {
 }
 
 /// A server's name and its error.
-type Failed = (String, RedisError);
+type NodeError = (String, RedisError);
 
 impl RedisReader {
-    fn trouble(&self, (server, error): &Failed) -> Trouble {
+    fn trouble(&self, (server, error): &NodeError) -> SourceError {
         let message = format!("Redis at {server}: {error}");
         match error.code() {
-            Some("NOAUTH" | "WRONGPASS") => Trouble::hinted(
+            Some("NOAUTH" | "WRONGPASS") => SourceError::hinted(
                 message,
                 "set the password with --password, or with -client-key as in the original confd",
             )
@@ -124,40 +124,40 @@ impl RedisReader {
             Some("NOPERM") => {
                 let database = self.options.servers[0].get_connection_info();
                 let database = database.redis_settings().db();
-                let rights = self.beginnings.iter().map(|beginning| {
-                    let channel = names::notices(database, beginning);
-                    format!(" ~{} &{channel}", names::pattern(beginning))
+                let rights = self.key_prefixes.iter().map(|key_prefix| {
+                    let channel = names::channel_pattern(database, key_prefix);
+                    format!(" ~{} &{channel}", names::pattern(key_prefix))
                 });
                 let hint = format!(
                     "the user needs SCAN, TYPE, GET, HGETALL, MULTI and PSUBSCRIBE, in a cluster CLUSTER NODES, and{}",
                     rights.collect::<String>()
                 );
-                Trouble::hinted(message, hint).because(Reason::Refused)
+                SourceError::hinted(message, hint).because(Reason::Refused)
             }
-            _ if error.is_io_error() || error.is_timeout() => Trouble::hinted(
+            _ if error.is_io_error() || error.is_timeout() => SourceError::hinted(
                 message,
                 "check that Redis is running there, or set other addresses with --node",
             ),
             // The server is loading, has lost its primary, or is migrating keys.
             Some(
                 "LOADING" | "MASTERDOWN" | "CLUSTERDOWN" | "MOVED" | "ASK" | "TRYAGAIN" | "BUSY",
-            ) => Trouble::new(message).because(Reason::Busy),
-            _ => Trouble::new(message).because(Reason::Invalid),
+            ) => SourceError::new(message).because(Reason::Busy),
+            _ => SourceError::new(message).because(Reason::Invalid),
         }
     }
 
-    async fn connect(&mut self) -> Result<Open, Trouble> {
+    async fn connect(&mut self) -> Result<Session, SourceError> {
         let servers = &self.options.servers;
         let server = &servers[self.next % servers.len()];
         self.next += 1;
         let name = node::shown(server);
         let server = server.get_connection_info().clone();
         let open = match self.options.certificates.client(server) {
-            Ok(server) => Self::open_all(server, &self.beginnings).await,
+            Ok(server) => Self::open_all(server, &self.key_prefixes).await,
             Err(error) => Err(error),
         };
         let open = open.map_err(|error| self.trouble(&(name.clone(), error)))?;
-        if !open.tells {
+        if !open.notifies {
             tracing::warn!(
                 server = name,
                 hint = "enable them with CONFIG SET notify-keyspace-events KA",
@@ -169,65 +169,65 @@ impl RedisReader {
     }
 
     /// Connects to the server, or to all primaries of its cluster.
-    async fn open_all(server: Client, beginnings: &[String]) -> Result<Open, RedisError> {
-        let mut first = Node::connect(server, beginnings).await?;
+    async fn open_all(server: Client, key_prefixes: &[String]) -> Result<Session, RedisError> {
+        let mut first = Node::connect(server, key_prefixes).await?;
         let mut nodes = Vec::new();
-        if first.is_part {
+        if first.in_cluster {
             for (host, port) in cluster::primaries(&first.nodes().await?) {
                 let neighbour = first.neighbour(&host, port)?;
-                nodes.push(Node::connect(neighbour, beginnings).await?);
+                nodes.push(Node::connect(neighbour, key_prefixes).await?);
             }
         } else {
             first.try_transaction().await?;
             nodes.push(first);
         }
-        let (mut told, mut tells) = (SelectAll::new(), true);
+        let (mut notifications, mut notifies) = (SelectAll::new(), true);
         for (at, node) in nodes.iter_mut().enumerate() {
-            let keys = node.listen(beginnings).await?;
-            let notices = keys.map(|key| key.map_or(Notice::Nothing, Notice::Key));
-            let notices = notices.chain(stream::once(async { Notice::End }));
-            told.push(notices.map(move |notice| (at, notice)).boxed());
-            tells &= node.tells().await;
+            let keys = node.listen(key_prefixes).await?;
+            let items = keys.map(|key| key.map_or(Notification::Nothing, Notification::Key));
+            let items = items.chain(stream::once(async { Notification::End }));
+            notifications.push(items.map(move |notification| (at, notification)).boxed());
+            notifies &= node.notifies().await;
         }
-        Ok(Open {
+        Ok(Session {
             nodes,
-            told,
-            tells,
+            notifications,
+            notifies,
             held: BTreeMap::new(),
             dirty: BTreeMap::new(),
             complete: None,
         })
     }
 
-    async fn all(&mut self) -> Result<Keys, Trouble> {
+    async fn all(&mut self) -> Result<Keys, SourceError> {
         let mut open = match self.open.take() {
             Some(open) => open,
             None => self.connect().await?,
         };
-        let read = open.refresh(&self.beginnings).await;
+        let read = open.refresh(&self.key_prefixes).await;
         read.map_err(|why| match why {
-            Unread::Failed(failed) => self.trouble(&failed),
-            Unread::Detached => {
+            RefreshError::NodeError(failed) => self.trouble(&failed),
+            RefreshError::Detached => {
                 let hint = "check its link to the primary, and that the user may run INFO; the last known keys stay in use";
                 let message = format!("Redis at {}: the replica has no keys and is not known to follow its primary", open.name());
-                Trouble::hinted(message, hint).because(Reason::Unconfirmed)
+                SourceError::hinted(message, hint).because(Reason::Unconfirmed)
             }
-            Unread::Partly(why) => {
+            RefreshError::Partly(why) => {
                 let hint = "the last known keys stay in use until all slots are readable";
                 let message = format!("Redis Cluster at {}: {why}", open.name());
-                Trouble::hinted(message, hint).because(Reason::Busy)
+                SourceError::hinted(message, hint).because(Reason::Busy)
             }
         })?;
         let mut keys = Keys::new();
         for (key, (_, held)) in &open.held {
             match held {
-                Held::Hash(fields) => {
+                StoredValue::Hash(fields) => {
                     for (field, value) in fields {
                         let path = self.names.path_of_field(key, field);
                         keys.insert(Bytes::from(path), Bytes::copy_from_slice(value));
                     }
                 }
-                Held::Text(value) => {
+                StoredValue::Text(value) => {
                     let path = self.names.path(key);
                     keys.insert(Bytes::from(path), Bytes::copy_from_slice(value));
                 }
@@ -237,33 +237,33 @@ impl RedisReader {
         Ok(keys)
     }
 
-    async fn change(&mut self) -> Result<(), Trouble> {
+    async fn change(&mut self) -> Result<(), SourceError> {
         let Some(open) = &mut self.open else {
             return Ok(());
         };
-        let wait = match open.tells {
-            true => LOOK_AGAIN,
-            false => self.options.poll.min(LOOK_AGAIN),
+        let wait = match open.notifies {
+            true => FULL_READ_INTERVAL,
+            false => self.options.poll.min(FULL_READ_INTERVAL),
         };
         let end = open.complete.unwrap_or_else(Instant::now) + wait;
         loop {
-            let probe = end.min(Instant::now() + PROBE);
-            match tokio::time::timeout_at(probe, open.told.next()).await {
+            let probe = end.min(Instant::now() + FLUSH_PROBE_INTERVAL);
+            match tokio::time::timeout_at(probe, open.notifications.next()).await {
                 Ok(first) => {
                     let mut next = first;
                     // Batch all queued notifications into one change.
-                    while let Some((at, notice)) = next {
-                        match notice {
-                            Notice::Key(key) => drop(open.dirty.insert(key, at)),
-                            Notice::Nothing => {}
-                            Notice::End => {
+                    while let Some((at, notification)) = next {
+                        match notification {
+                            Notification::Key(key) => drop(open.dirty.insert(key, at)),
+                            Notification::Nothing => {}
+                            Notification::End => {
                                 let name = &open.nodes[at].name;
-                                return Err(Trouble::new(format!(
+                                return Err(SourceError::new(format!(
                                     "Redis at {name}: the connection ended"
                                 )));
                             }
                         }
-                        next = open.told.next().now_or_never().flatten();
+                        next = open.notifications.next().now_or_never().flatten();
                     }
                     return Ok(());
                 }
@@ -284,38 +284,39 @@ impl RedisReader {
 }
 
 /// Why keys were not read.
-enum Unread {
-    Failed(Failed),
+enum RefreshError {
+    NodeError(NodeError),
     /// The cluster cannot provide all keys at the moment.
     Partly(String),
     /// A replica has no keys and may never have synchronized.
     Detached,
 }
 
-impl Open {
+impl Session {
     fn name(&self) -> String {
         let names: Vec<&str> = self.nodes.iter().map(|node| &*node.name).collect();
         names.join(",")
     }
 
     /// Returns the slots of each cluster node. Fails unless they cover all slots.
-    async fn slots(&mut self) -> Result<Vec<Vec<String>>, Unread> {
+    async fn slots(&mut self) -> Result<Vec<Vec<String>>, RefreshError> {
         let mut all = Vec::new();
-        for node in self.nodes.iter_mut().filter(|node| node.is_part) {
+        for node in self.nodes.iter_mut().filter(|node| node.in_cluster) {
             let slots = node.slots().await;
-            let slots = slots.map_err(|error| Unread::Failed((node.name.clone(), error)))?;
-            all.push(slots.map_err(Unread::Partly)?);
+            let slots =
+                slots.map_err(|error| RefreshError::NodeError((node.name.clone(), error)))?;
+            all.push(slots.map_err(RefreshError::Partly)?);
         }
         let is_cluster = !all.is_empty() || self.nodes.is_empty();
         if is_cluster {
-            cluster::are_all(all.iter().flatten()).map_err(Unread::Partly)?;
+            cluster::are_all(all.iter().flatten()).map_err(RefreshError::Partly)?;
         }
         Ok(all)
     }
 
     /// Reads the changed keys, or all keys if a full read is due. A full read fails if cluster slots moved meanwhile,
     /// because it may have missed keys.
-    async fn refresh(&mut self, beginnings: &[String]) -> Result<(), Unread> {
+    async fn refresh(&mut self, key_prefixes: &[String]) -> Result<(), RefreshError> {
         let now = Instant::now();
         let is_whole = self.complete.is_none();
         let mut keys = std::mem::take(&mut self.dirty);
@@ -326,7 +327,7 @@ impl Open {
         let mut found = BTreeMap::new();
         for (at, node) in self.nodes.iter_mut().enumerate() {
             let name = node.name.clone();
-            let failed = |error| Unread::Failed((name.clone(), error));
+            let failed = |error| RefreshError::NodeError((name.clone(), error));
             let mut own: BTreeSet<Vec<u8>> = keys
                 .extract_if(.., |_, place| *place == at)
                 .map(|(key, _)| key)
@@ -334,11 +335,11 @@ impl Open {
             if is_whole {
                 // Check before the scan, because the synchronization may finish during it.
                 let is_detached = node.is_detached_replica().await.map_err(failed)?;
-                for beginning in beginnings {
-                    own.extend(node.scan(beginning).await.map_err(failed)?);
+                for key_prefix in key_prefixes {
+                    own.extend(node.scan(key_prefix).await.map_err(failed)?);
                 }
                 if is_detached && own.is_empty() {
-                    return Err(Unread::Detached);
+                    return Err(RefreshError::Detached);
                 }
             }
             let own: Vec<Vec<u8>> = own.into_iter().collect();
@@ -350,7 +351,7 @@ impl Open {
         }
         if is_whole {
             if self.slots().await? != slots {
-                return Err(Unread::Partly(
+                return Err(RefreshError::Partly(
                     "slots have moved between its nodes".to_owned(),
                 ));
             }
@@ -367,7 +368,7 @@ impl Open {
     }
 
     /// Whether keys were deleted without a notification.
-    async fn is_flushed(&mut self) -> Result<bool, Failed> {
+    async fn is_flushed(&mut self) -> Result<bool, NodeError> {
         for (at, node) in self.nodes.iter_mut().enumerate() {
             let own = self.held.iter().filter(|(_, (place, _))| *place == at);
             let own: Vec<&Vec<u8>> = own.map(|(key, _)| key).collect();
@@ -381,12 +382,12 @@ impl Open {
 }
 
 impl Reader for RedisReader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, Trouble>> {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
         // After an error the connections are dropped.
         async { self.all().await.map(Part::everything) }.boxed()
     }
 
-    fn moved(&mut self) -> BoxFuture<'_, Result<(), Trouble>> {
+    fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
             let moved = self.change().await;
             if moved.is_err() {
@@ -398,6 +399,6 @@ impl Reader for RedisReader {
     }
 
     fn endpoint(&self) -> String {
-        self.open.as_ref().map(Open::name).unwrap_or_default()
+        self.open.as_ref().map(Session::name).unwrap_or_default()
     }
 }

@@ -14,14 +14,14 @@ use store_client::mirror::{self, Event, Feed, FeedOptions, FeedStatus, KeyRange,
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::complete::{Answer, Known, Part};
+use super::complete::{LastKnown, Part, ReadResult};
 use super::diff::{Differ, Keys};
 use super::follow::running;
-use super::trouble::{Reason, Trouble};
+use super::trouble::{Reason, SourceError};
 use super::{Backend, Source, prefix};
 
 /// Backoff bounds for checking whether a denied range has become readable.
-const AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const RECHECK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// Mirrors key ranges of a store.
 #[derive(Debug, Clone)]
@@ -41,18 +41,18 @@ impl Backend for Store {
             }));
         }
         // Capacity 1: the mirror buffers later events.
-        let (tell_event, events) = mpsc::channel(1);
-        let (tell_status, status) = watch::channel(FeedStatus::default());
+        let (event_tx, events) = mpsc::channel(1);
+        let (status_tx, status) = watch::channel(FeedStatus::default());
         let follower = Follower {
             connect: self.connect.clone(),
             refused: vec![false; ranges.len()],
             ranges,
             seed,
-            again: Backoff::new(AGAIN.0, AGAIN.1, seed),
+            backoff: Backoff::new(RECHECK.0, RECHECK.1, seed),
             last: None,
             merged: None,
-            tell_event,
-            tell_status,
+            event_tx,
+            status_tx,
         };
         running(events, status, tokio::spawn(follower.run()))
     }
@@ -75,13 +75,13 @@ struct Follower {
     /// For each range, whether the store denies it. Never all true: the mirror itself reports that case.
     refused: Vec<bool>,
     seed: u64,
-    again: Backoff,
+    backoff: Backoff,
     /// The mirror's latest snapshot.
     last: Option<Snapshot>,
     /// The merged state; present while some range is denied.
-    merged: Option<(Known, Differ)>,
-    tell_event: mpsc::Sender<Event>,
-    tell_status: watch::Sender<FeedStatus>,
+    merged: Option<(LastKnown, Differ)>,
+    event_tx: mpsc::Sender<Event>,
+    status_tx: watch::Sender<FeedStatus>,
 }
 
 impl Follower {
@@ -106,26 +106,26 @@ impl Follower {
     /// the mirror or the receiver is gone.
     async fn forward(&mut self, mut feed: Feed) -> Option<Vec<bool>> {
         let mut status = feed.status();
-        let mut is_refused = self.tell(&status.borrow_and_update().clone());
+        let mut is_refused = self.publish_status(&status.borrow_and_update().clone());
         // The mirror reconnects between denials, so only an event proves that access has returned.
         let mut due: Option<Instant> = None;
         loop {
             if is_refused || self.refused.contains(&true) {
-                due = due.or_else(|| Some(Instant::now() + self.again.delay()));
+                due = due.or_else(|| Some(Instant::now() + self.backoff.delay()));
             }
             tokio::select! {
                 // Cancel safe: an event stays in the mirror until it is returned.
                 event = feed.next() => {
                     is_refused = false;
                     due = due.filter(|_| self.refused.contains(&true));
-                    if let Some(event) = self.take(event?) && self.tell_event.send(event).await.is_err() {
+                    if let Some(event) = self.take(event?) && self.event_tx.send(event).await.is_err() {
                         return None;
                     }
                 }
                 // Cancel safe: an unseen change stays pending.
                 changed = status.changed() => {
                     changed.ok()?;
-                    is_refused |= self.tell(&status.borrow_and_update().clone());
+                    is_refused |= self.publish_status(&status.borrow_and_update().clone());
                 }
                 // Cancel safe: the deadline is absolute.
                 Some(()) = OptionFuture::from(due.map(sleep_until)) => {
@@ -135,7 +135,7 @@ impl Follower {
                     let refused: Vec<bool> = may.unwrap_or_default().iter().map(|may| !may).collect();
                     // Restart the mirror only if at least one range is readable.
                     if refused.contains(&false) && refused != self.refused {
-                        self.again.reset();
+                        self.backoff.reset();
                         return Some(refused);
                     }
                 }
@@ -147,7 +147,7 @@ impl Follower {
     fn take(&mut self, event: Event) -> Option<Event> {
         let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) = &event;
         let snapshot = snapshot.clone();
-        self.tell_status.send_if_modified(|status| {
+        self.status_tx.send_if_modified(|status| {
             status.revision = snapshot.revision();
             false
         });
@@ -157,7 +157,7 @@ impl Follower {
         }
         let before = self.last.take();
         let (known, differ) = self.merged.get_or_insert_with(|| {
-            let mut known = Known::default();
+            let mut known = LastKnown::default();
             if let Some(before) = &before {
                 // All ranges were complete at that revision.
                 let parts = self.ranges.iter().map(|range| whole(range, before));
@@ -168,8 +168,8 @@ impl Follower {
         let refused = self.refused.iter().zip(&self.ranges);
         let parts = refused.map(|(refused, range)| match refused {
             true => Part {
-                asked: beginning(range),
-                answer: Answer::Refused(refusal(range)),
+                asked: key_prefix(range),
+                answer: ReadResult::Refused(refusal(range)),
             },
             false => whole(range, &snapshot),
         });
@@ -190,7 +190,7 @@ impl Follower {
 
     /// Publishes the mirror's status, or the error of a denied range. Returns whether the mirror itself is being
     /// denied.
-    fn tell(&self, status: &FeedStatus) -> bool {
+    fn publish_status(&self, status: &FeedStatus) -> bool {
         let is_refused = status.reason == Some(Reason::Refused.word());
         let mut status = status.clone();
         let mut without = self.refused.iter().zip(&self.ranges);
@@ -202,28 +202,28 @@ impl Follower {
             status.hint = trouble.hint;
             status.reason = Some(trouble.reason.word());
         }
-        self.tell_status.send_if_modified(|told| {
-            let is_news = *told != status;
-            if is_news && told.error != status.error && self.refused.contains(&true) {
+        self.status_tx.send_if_modified(|published| {
+            let changed = *published != status;
+            if changed && published.error != status.error && self.refused.contains(&true) {
                 tracing::warn!(
                     reason = status.reason,
                     "{}",
                     status.error.as_deref().unwrap_or_default()
                 );
             }
-            *told = status;
-            is_news
+            *published = status;
+            changed
         });
         is_refused
     }
 }
 
 /// The prefix of a range, with a trailing slash if the range is a path's subtree.
-fn beginning(range: &KeyRange) -> String {
-    let beginning = prefix::beginning(range);
-    match KeyRange::tree(&beginning) == *range {
-        true => format!("{}/", beginning.trim_end_matches('/')),
-        false => beginning,
+fn key_prefix(range: &KeyRange) -> String {
+    let key_prefix = prefix::key_prefix(range);
+    match KeyRange::tree(&key_prefix) == *range {
+        true => format!("{}/", key_prefix.trim_end_matches('/')),
+        false => key_prefix,
     }
 }
 
@@ -234,18 +234,18 @@ fn whole(range: &KeyRange, snapshot: &Snapshot) -> Part {
         .map(|(key, entry)| (key.clone(), entry.value.clone()))
         .collect();
     Part {
-        asked: beginning(range),
-        answer: Answer::Whole(keys),
+        asked: key_prefix(range),
+        answer: ReadResult::Whole(keys),
     }
 }
 
-fn refusal(range: &KeyRange) -> Trouble {
-    let beginning = prefix::beginning(range);
-    Trouble::hinted(
-        format!("the store does not let this user read {beginning}"),
+fn refusal(range: &KeyRange) -> SourceError {
+    let key_prefix = prefix::key_prefix(range);
+    SourceError::hinted(
+        format!("the store does not let this user read {key_prefix}"),
         format!(
             "the last known keys stay in use. Grant access to one of the user's roles: muster ctl role \
-             grant-permission ROLE read {beginning} --prefix"
+             grant-permission ROLE read {key_prefix} --prefix"
         ),
     )
     .because(Reason::Refused)

@@ -44,7 +44,7 @@ impl Reason {
 
 /// Why keys could not be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Trouble {
+pub(crate) struct SourceError {
     pub(crate) reason: Reason,
     /// One line.
     pub(crate) message: String,
@@ -54,7 +54,7 @@ pub(crate) struct Trouble {
     pub(crate) wait: Option<Duration>,
 }
 
-impl Trouble {
+impl SourceError {
     /// The reason defaults to [`Reason::Unreachable`].
     pub(crate) fn new(message: impl Into<String>) -> Self {
         Self {

@@ -19,16 +19,16 @@ use store_client::mirror::KeyRange;
 use store_transport::dial::Target;
 use tokio::time::Instant;
 
-use self::login::Granted;
+use self::login::IssuedToken;
 pub use self::login::Login;
-use self::session::{Open, Root, is_denied, quoted};
-use super::complete::{Answer, Part};
-use super::follow::{Reader, Trouble, follow};
+use self::session::{Root, Session, is_denied, quoted};
+use super::complete::{Part, ReadResult};
+use super::follow::{Reader, SourceError, follow};
 use super::trouble::Reason;
 use super::{Backend, Source};
 
 /// Minimum interval between logins while new tokens are denied too.
-const LOGIN_AGAIN: Duration = Duration::from_secs(60);
+const LOGIN_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// Connection settings for Vault.
 #[derive(Clone)]
 pub struct Vault {
@@ -67,7 +67,7 @@ impl Backend for Vault {
             roots: roots.into_iter().collect(),
             next: 0,
             open: None,
-            is_away: false,
+            should_switch: false,
             read: Instant::now(),
         };
         follow(reader, ranges, seed)
@@ -78,17 +78,17 @@ struct VaultReader {
     options: Vault,
     roots: Vec<Root>,
     next: usize,
-    open: Option<Open>,
+    open: Option<Session>,
     /// The current server failed, so the next read switches servers.
-    is_away: bool,
+    should_switch: bool,
     /// Start of the last read.
     read: Instant,
 }
 
 impl VaultReader {
     /// Selects the next server if none is selected or the current one does not answer. Keeps the token.
-    fn turn(&mut self) -> Result<(), Trouble> {
-        if self.open.is_some() && !self.is_away {
+    fn select_server(&mut self) -> Result<(), SourceError> {
+        if self.open.is_some() && !self.should_switch {
             return Ok(());
         }
         let options = &self.options;
@@ -98,23 +98,23 @@ impl VaultReader {
         if let Some(namespace) = &options.namespace {
             let namespace = HeaderValue::from_str(namespace);
             let namespace = namespace.map_err(|_| {
-                Trouble::new("Vault: VAULT_NAMESPACE is not a valid HTTP header value")
+                SourceError::new("Vault: VAULT_NAMESPACE is not a valid HTTP header value")
                     .because(Reason::Invalid)
             })?;
             headers.insert("x-vault-namespace", namespace);
         }
         let client = Client::new(target, &options.trust, headers.clone());
-        let client = client.map_err(|why| Trouble::new(format!("Vault: {why}")))?;
-        self.is_away = false;
+        let client = client.map_err(|why| SourceError::new(format!("Vault: {why}")))?;
+        self.should_switch = false;
         match &mut self.open {
             Some(open) => open.client = client,
             None => {
-                self.open = Some(Open {
+                self.open = Some(Session {
                     client,
                     trust: options.trust.clone(),
                     headers,
                     granted: None,
-                    care: None,
+                    renew_at: None,
                     mounts: Vec::new(),
                     since: Instant::now(),
                     proven: false,
@@ -126,9 +126,9 @@ impl VaultReader {
 
     /// Decides after a failed read whether to switch servers. The token is kept when a server is busy, because Vault
     /// has to store every token that it issues.
-    fn leave(&mut self, trouble: &Trouble) {
+    fn fail_over(&mut self, trouble: &SourceError) {
         let has_others = self.options.servers.len() > 1;
-        self.is_away = match trouble.reason {
+        self.should_switch = match trouble.reason {
             Reason::Unreachable => true,
             Reason::Busy => has_others && trouble.wait.is_none(),
             Reason::Invalid => has_others,
@@ -141,22 +141,23 @@ impl VaultReader {
     }
 
     /// Obtains a token, or looks up the TTL of the configured one.
-    async fn log_in(&mut self) -> Result<(), Trouble> {
+    async fn log_in(&mut self) -> Result<(), SourceError> {
         let login = &self.options.login;
         let Some(open) = &mut self.open else {
             return Ok(());
         };
         if let Login::Token(token) = login {
-            open.granted = Some(Granted {
+            open.granted = Some(IssuedToken {
                 token: token.clone(),
-                lives: None,
+                ttl: None,
                 renewable: false,
             });
             // Some policies deny `lookup-self`. The token is then used without renewal until it expires.
             match open.get("auth/token/lookup-self").await {
                 Ok(answer) => {
-                    let said = answer.as_ref();
-                    if let Some(granted) = said.and_then(|said| Granted::looked_up(token, said)) {
+                    let json = answer.as_ref();
+                    if let Some(granted) = json.and_then(|json| IssuedToken::looked_up(token, json))
+                    {
                         open.take(granted);
                     }
                 }
@@ -172,7 +173,7 @@ impl VaultReader {
             Login::Kubernetes { token, .. } => {
                 let text = tokio::fs::read_to_string(token).await;
                 text.map_err(|error| {
-                    Trouble::hinted(
+                    SourceError::hinted(
                         format!("Vault: {}: {error}", token.display()),
                         "auth type kubernetes is for pods with a service account",
                     )
@@ -186,45 +187,45 @@ impl VaultReader {
         };
         open.granted = None;
         let answer = open
-            .ask(Method::POST, &quoted(&request.path), &request.body)
+            .request(Method::POST, &quoted(&request.path), &request.body)
             .await;
         let method = login.method();
         let answer = answer.map_err(|trouble| match trouble.reason {
-            Reason::Refused | Reason::Invalid => Trouble::hinted(
+            Reason::Refused | Reason::Invalid => SourceError::hinted(
                 trouble.message,
                 format!("Vault rejected the login with auth type {method}"),
             )
             .because(Reason::Refused),
             _ => trouble,
         })?;
-        match answer.as_ref().and_then(Granted::read) {
+        match answer.as_ref().and_then(IssuedToken::read) {
             Some(granted) => {
                 open.take(granted);
                 tracing::info!(method, "logged in to Vault");
                 Ok(())
             }
-            None => Err(Trouble::new(format!(
+            None => Err(SourceError::new(format!(
                 "Vault: the login with auth type {method} returned no token"
             ))),
         }
     }
 
     /// Whether the token has expired or is due for renewal.
-    fn needs_care(&self) -> bool {
-        let care = self.open.as_ref().and_then(|open| open.care);
-        care.is_some_and(|care| care <= Instant::now())
+    fn needs_refresh(&self) -> bool {
+        let renew_at = self.open.as_ref().and_then(|open| open.renew_at);
+        renew_at.is_some_and(|renew_at| renew_at <= Instant::now())
     }
 
-    async fn care(&mut self) -> Result<(), Trouble> {
+    async fn refresh_token(&mut self) -> Result<(), SourceError> {
         let Some(open) = &mut self.open else {
             return Ok(());
         };
-        let lives = open.granted.as_ref().and_then(|granted| granted.lives);
+        let ttl = open.granted.as_ref().and_then(|granted| granted.ttl);
         let renewable = open.granted.as_ref().is_some_and(|held| held.renewable);
         if renewable && open.renew().await.is_ok() {
             // Near the token's maximum TTL each renewal gets shorter. Log in again before it runs out.
-            let left = open.granted.as_ref().and_then(|granted| granted.lives);
-            if left.zip(lives).is_none_or(|(left, lives)| left * 2 > lives) {
+            let left = open.granted.as_ref().and_then(|granted| granted.ttl);
+            if left.zip(ttl).is_none_or(|(left, ttl)| left * 2 > ttl) {
                 return Ok(());
             }
         }
@@ -232,7 +233,7 @@ impl VaultReader {
             // A configured token cannot be replaced, so use it until it expires.
             Login::Token(_) => {
                 if let Some(open) = &mut self.open {
-                    open.care = None;
+                    open.renew_at = None;
                 }
                 Ok(())
             }
@@ -240,18 +241,18 @@ impl VaultReader {
         }
     }
 
-    async fn all(&mut self) -> Result<Vec<Part>, Trouble> {
-        self.turn()?;
+    async fn all(&mut self) -> Result<Vec<Part>, SourceError> {
+        self.select_server()?;
         let granted = self.open.as_ref().and_then(|open| open.granted.as_ref());
         if granted.is_none() {
             self.log_in().await?;
-        } else if self.needs_care() {
-            self.care().await?;
+        } else if self.needs_refresh() {
+            self.refresh_token().await?;
         }
         let parts = self.walk().await?;
         let is_whole = parts
             .iter()
-            .all(|part| matches!(part.answer, Answer::Whole(_)));
+            .all(|part| matches!(part.answer, ReadResult::Whole(_)));
         if !is_whole && self.may_log_in() {
             self.log_in().await?;
             return self.walk().await;
@@ -266,19 +267,19 @@ impl VaultReader {
     /// the policy is the cause.
     fn may_log_in(&self) -> bool {
         let worth = self.open.as_ref().is_some_and(|open| {
-            let lives = open.granted.as_ref().and_then(|granted| granted.lives);
-            let long = LOGIN_AGAIN.min(lives.unwrap_or(LOGIN_AGAIN));
+            let ttl = open.granted.as_ref().and_then(|granted| granted.ttl);
+            let long = LOGIN_INTERVAL_MIN.min(ttl.unwrap_or(LOGIN_INTERVAL_MIN));
             open.proven || open.since.elapsed() > long
         });
         worth && !matches!(self.options.login, Login::Token(_))
     }
 
-    async fn walk(&mut self) -> Result<Vec<Part>, Trouble> {
+    async fn walk(&mut self) -> Result<Vec<Part>, SourceError> {
         let mut parts = Vec::new();
         if let Some(open) = &mut self.open {
             for root in &self.roots {
                 let answer = match open.walk(root).await {
-                    Err(trouble) if is_denied(&trouble) => Answer::Refused(trouble),
+                    Err(trouble) if is_denied(&trouble) => ReadResult::Refused(trouble),
                     other => other?,
                 };
                 parts.push(Part {
@@ -292,12 +293,12 @@ impl VaultReader {
 }
 
 impl Reader for VaultReader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, Trouble>> {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
         async {
             self.read = Instant::now();
             let parts = self.all().await;
             if let Err(trouble) = &parts {
-                self.leave(trouble);
+                self.fail_over(trouble);
             }
             parts
         }
@@ -308,11 +309,11 @@ impl Reader for VaultReader {
         self.options.accept_partial
     }
 
-    fn moved(&mut self) -> BoxFuture<'_, Result<(), Trouble>> {
+    fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
             let mut wake = self.read + self.options.poll;
-            if let Some(care) = self.open.as_ref().and_then(|open| open.care) {
-                wake = wake.min(care);
+            if let Some(renew_at) = self.open.as_ref().and_then(|open| open.renew_at) {
+                wake = wake.min(renew_at);
             }
             tokio::time::sleep_until(wake).await;
             Ok(())

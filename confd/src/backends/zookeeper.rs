@@ -15,18 +15,18 @@ use zookeeper::{Client, Error, Watch};
 
 use super::complete::Part;
 use super::diff::Keys;
-use super::follow::{Reader, Trouble, follow};
+use super::follow::{Reader, SourceError, follow};
 use super::trouble::Reason;
 use super::{Backend, Source, prefix};
 
 /// Session timeout. Only watches depend on our session.
-const SESSION: Duration = Duration::from_secs(10);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Servers with a leader respond within milliseconds, and an election takes seconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval of full reads, even without watch events.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const FULL_READ_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum requests in flight.
-const ASKED_MAX: usize = 64;
+const IN_FLIGHT_MAX: usize = 64;
 
 /// Connection settings for `ZooKeeper`.
 #[derive(Clone)]
@@ -66,17 +66,17 @@ struct ZooKeeperReader {
     options: ZooKeeper,
     /// Nodes at and below which everything is read.
     roots: Vec<String>,
-    open: Option<Open>,
+    open: Option<Session>,
 }
 
 /// A session and its cached nodes.
-struct Open {
+struct Session {
     client: Client,
-    told: UnboundedReceiver<Told>,
+    events: UnboundedReceiver<WatchEvent>,
     /// The tasks that forward watch events; aborted with the session.
     _watches: JoinSet<()>,
     /// Whether the server supports recursive watches.
-    tells: bool,
+    has_watches: bool,
     nodes: BTreeMap<String, Vec<u8>>,
     /// Nodes to be read again.
     dirty: BTreeSet<String>,
@@ -85,30 +85,32 @@ struct Open {
 }
 
 #[derive(Debug)]
-enum Told {
+enum WatchEvent {
     /// This node may have changed.
     Node(String),
     /// The connection is lost, and the watch with it: everything is read again in a new session.
-    Over,
+    Disconnected,
 }
 
-fn trouble(error: &Error) -> Trouble {
+fn trouble(error: &Error) -> SourceError {
     let message = format!("ZooKeeper: {error}");
     match error {
-        Error::NoAuth => Trouble::hinted(
+        Error::NoAuth => SourceError::hinted(
             message,
             "set --username and --password of a user that may read these nodes",
         )
         .because(Reason::Refused),
-        Error::ConnectionLoss | Error::SessionExpired | Error::Unreachable(_) => Trouble::hinted(
-            message,
-            "check that ZooKeeper is running, or set other addresses with --node",
-        ),
-        _ => Trouble::new(message),
+        Error::ConnectionLoss | Error::SessionExpired | Error::Unreachable(_) => {
+            SourceError::hinted(
+                message,
+                "check that ZooKeeper is running, or set other addresses with --node",
+            )
+        }
+        _ => SourceError::new(message),
     }
 }
 
-async fn answered<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+async fn with_timeout<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     match timeout(CALL_TIMEOUT, call).await {
         Ok(answer) => answer,
         Err(_) => Err(Error::Unreachable(format!(
@@ -118,23 +120,23 @@ async fn answered<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, 
 }
 
 impl ZooKeeperReader {
-    async fn connect(&self) -> Result<Open, Error> {
+    async fn connect(&self) -> Result<Session, Error> {
         let options = zookeeper::Options {
-            ttl: SESSION,
+            ttl: SESSION_TIMEOUT,
             user: self.options.user.clone(),
             detached: false,
         };
-        let client = answered(Client::connect(&self.options.servers, &options)).await?;
-        let (tell, told) = unbounded_channel();
+        let client = with_timeout(Client::connect(&self.options.servers, &options)).await?;
+        let (sender, events) = unbounded_channel();
         let mut watches = JoinSet::new();
-        let mut tells = true;
+        let mut has_watches = true;
         for root in &self.roots {
-            match answered(client.watch(root)).await {
+            match with_timeout(client.watch(root)).await {
                 Ok(watcher) => {
-                    watches.spawn(hand_on(watcher, tell.clone()));
+                    watches.spawn(forward(watcher, sender.clone()));
                 }
                 Err(Error::Unimplemented) => {
-                    tells = false;
+                    has_watches = false;
                     tracing::warn!(
                         "ZooKeeper before 3.6 has no recursive watches; reading all nodes every {:?}",
                         self.options.poll
@@ -144,19 +146,19 @@ impl ZooKeeperReader {
                 Err(error) => return Err(error),
             }
         }
-        if !tells {
+        if !has_watches {
             watches.abort_all();
             // Keep the channel open: the receiver treats a closed one as a lost connection.
             watches.spawn(async move {
-                let _kept = tell;
+                let _kept = sender;
                 std::future::pending::<()>().await;
             });
         }
-        Ok(Open {
+        Ok(Session {
             client,
-            told,
+            events,
             _watches: watches,
-            tells,
+            has_watches,
             nodes: BTreeMap::new(),
             dirty: BTreeSet::new(),
             complete: None,
@@ -181,42 +183,42 @@ impl ZooKeeperReader {
         Ok(leaves(&open.nodes))
     }
 
-    async fn change(&mut self) -> Result<(), Trouble> {
+    async fn change(&mut self) -> Result<(), SourceError> {
         let Some(open) = &mut self.open else {
             return Ok(());
         };
-        let wait = if open.tells {
-            LOOK_AGAIN
+        let wait = if open.has_watches {
+            FULL_READ_INTERVAL
         } else {
-            self.options.poll.min(LOOK_AGAIN)
+            self.options.poll.min(FULL_READ_INTERVAL)
         };
         let read = open.complete.unwrap_or_else(Instant::now);
-        let mut told = match timeout_at(read + wait, open.told.recv()).await {
-            Ok(told) => Some(told.unwrap_or(Told::Over)),
+        let mut event = match timeout_at(read + wait, open.events.recv()).await {
+            Ok(event) => Some(event.unwrap_or(WatchEvent::Disconnected)),
             Err(_) => {
                 open.complete = None;
                 None
             }
         };
         // Batch all queued events into one change.
-        while let Some(one) = told {
+        while let Some(one) = event {
             match one {
-                Told::Node(path) => {
+                WatchEvent::Node(path) => {
                     open.dirty.insert(path);
                 }
-                Told::Over => return Err(trouble(&Error::ConnectionLoss)),
+                WatchEvent::Disconnected => return Err(trouble(&Error::ConnectionLoss)),
             }
-            told = open.told.try_recv().ok();
+            event = open.events.try_recv().ok();
         }
         Ok(())
     }
 }
 
-impl Open {
+impl Session {
     /// Rereads the changed nodes.
     async fn refresh(&mut self) -> Result<(), Error> {
         let paths: Vec<String> = std::mem::take(&mut self.dirty).into_iter().collect();
-        for some in paths.chunks(ASKED_MAX) {
+        for some in paths.chunks(IN_FLIGHT_MAX) {
             let values = some.iter().map(|path| value(&self.client, path));
             let values = try_join_all(values).await?;
             for (path, value) in some.iter().zip(values) {
@@ -231,12 +233,15 @@ impl Open {
 }
 
 /// Forwards watch events until the session ends.
-async fn hand_on(mut watcher: Watch, tell: tokio::sync::mpsc::UnboundedSender<Told>) {
+async fn forward(mut watcher: Watch, sender: tokio::sync::mpsc::UnboundedSender<WatchEvent>) {
     loop {
-        let told = watcher.changed().await.map_or(Told::Over, Told::Node);
-        let over = matches!(told, Told::Over);
+        let event = watcher
+            .changed()
+            .await
+            .map_or(WatchEvent::Disconnected, WatchEvent::Node);
+        let over = matches!(event, WatchEvent::Disconnected);
         // Sending fails only if the session was dropped.
-        if tell.send(told).is_err() || over {
+        if sender.send(event).is_err() || over {
             return;
         }
     }
@@ -244,7 +249,7 @@ async fn hand_on(mut watcher: Watch, tell: tokio::sync::mpsc::UnboundedSender<To
 
 /// A node's value and number of children; `None` if the node does not exist.
 async fn value(client: &Client, path: &str) -> Result<Option<(Vec<u8>, i32)>, Error> {
-    match answered(client.get_data(path)).await {
+    match with_timeout(client.get_data(path)).await {
         Ok((value, stat)) => Ok(Some((value, stat.num_children))),
         Err(Error::NoNode) => Ok(None),
         Err(error) => Err(error),
@@ -256,7 +261,7 @@ async fn walk(client: &Client, roots: &[String]) -> Result<BTreeMap<String, Vec<
     let mut nodes = BTreeMap::new();
     let mut ahead: Vec<String> = roots.to_vec();
     while !ahead.is_empty() {
-        let some = ahead.split_off(ahead.len().saturating_sub(ASKED_MAX));
+        let some = ahead.split_off(ahead.len().saturating_sub(IN_FLIGHT_MAX));
         let values = try_join_all(some.iter().map(|path| value(client, path))).await?;
         let mut folders = Vec::new();
         for (path, value) in some.into_iter().zip(values) {
@@ -277,7 +282,7 @@ async fn walk(client: &Client, roots: &[String]) -> Result<BTreeMap<String, Vec<
 }
 
 async fn children(client: &Client, path: &str) -> Result<Vec<String>, Error> {
-    match answered(client.list_children(path)).await {
+    match with_timeout(client.list_children(path)).await {
         // The node was deleted meanwhile; the watch reports that.
         Err(Error::NoNode) => Ok(Vec::new()),
         other => other,
@@ -302,7 +307,7 @@ fn leaves(nodes: &BTreeMap<String, Vec<u8>>) -> Keys {
 }
 
 impl Reader for ZooKeeperReader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, Trouble>> {
+    fn read(&mut self) -> BoxFuture<'_, Result<Vec<Part>, SourceError>> {
         async {
             let keys = self.all().await.map_err(|error| trouble(&error));
             if keys.is_err() {
@@ -314,7 +319,7 @@ impl Reader for ZooKeeperReader {
         .boxed()
     }
 
-    fn moved(&mut self) -> BoxFuture<'_, Result<(), Trouble>> {
+    fn wait_for_change(&mut self) -> BoxFuture<'_, Result<(), SourceError>> {
         async {
             let moved = self.change().await;
             if moved.is_err() {

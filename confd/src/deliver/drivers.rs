@@ -52,7 +52,7 @@ async fn perform(
             action,
             socket,
         } => http::docker(label, action, socket).await,
-        Driver::Http { url, method } => http::ask(method, url).await.map(drop),
+        Driver::Http { url, method } => http::request(method, url).await.map(drop),
         Driver::Nginx(settings) => process::nginx(settings, resource).await,
         Driver::HaproxyMaster { socket } => haproxy::master(socket).await,
         Driver::HaproxyRuntime { socket, master } => {
@@ -86,10 +86,10 @@ pub(crate) async fn verify(
     let mut last = fault("no response within reload_cmd_timeout");
     let asking = async {
         loop {
-            match http::ask("GET", url).await {
-                Ok(answer) if is_wanted(&answer) => return,
-                Ok(answer) => {
-                    let said: String = answer.trim().chars().take(SHOWN_CHARS_MAX).collect();
+            match http::request("GET", url).await {
+                Ok(response) if is_wanted(&response) => return,
+                Ok(response) => {
+                    let said: String = response.trim().chars().take(SHOWN_CHARS_MAX).collect();
                     last = hinted(
                         format!("{url}: the response {said:?} does not appear in the file"),
                         "the service still uses an older file, or the URL does not return config_hash()",
@@ -108,7 +108,7 @@ pub(crate) async fn verify(
 
 /// Returns the body of a GET response. Fails unless the status is 2xx.
 pub(crate) async fn fetch(url: &str) -> Result<String, Fault> {
-    http::ask("GET", url).await
+    http::request("GET", url).await
 }
 
 /// How much of a response an error message shows. Enough for the expected hash.

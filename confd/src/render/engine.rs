@@ -18,7 +18,7 @@ use std::sync::Arc;
 use jiff::ZonedDateTime;
 
 pub use self::gotmpl::GoTemplates;
-pub use self::outside::{EmptyHost, Outside, Service};
+pub use self::outside::{EmptyHost, Outside, SrvRecord};
 pub(crate) use self::quote::{shell_quote, written};
 pub use self::tera::Tera;
 use crate::render::reads::ReadSet;

@@ -2,13 +2,13 @@
 //! [`Args`] declares both the flags and the environment variables.
 
 mod access;
-mod again;
 mod discovery;
 mod error;
 mod exec;
 mod file;
 mod front;
 mod redis_address;
+mod reload;
 mod report;
 mod request;
 mod resources;
@@ -24,12 +24,12 @@ use store_client::connect;
 use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint};
 
 pub use self::access::Access;
-pub use self::again::Origin;
 pub use self::error::ConfigError;
 pub use self::exec::Exec;
 use self::file::File;
 pub(crate) use self::file::takes;
 pub use self::front::FrontArgs;
+pub use self::reload::Origin;
 pub use self::request::{Request, Verb};
 use self::resources::time;
 pub(crate) use self::schema::schema;
@@ -40,7 +40,7 @@ use crate::decide::resource;
 use crate::render::glob::Glob;
 use crate::render::hash::ContentHash;
 use crate::settings::dialect;
-use crate::settings::front::{Front, Wish};
+use crate::settings::front::{Front, ProxyOptions};
 
 pub const CONFDIR_DEFAULT: &str = "/etc/confd";
 /// Where the state of applied files is kept.
@@ -257,7 +257,7 @@ pub struct Config {
     /// The service to start after the first render and then supervise.
     pub child: Option<crate::decide::child::Settings>,
     /// The proxy requested with `--proxy`.
-    pub wish: Option<Wish>,
+    pub wish: Option<ProxyOptions>,
     /// That proxy with its program, folder and ports resolved; see [`crate::with_front`].
     pub front: Option<Front>,
     /// Where the status is served.

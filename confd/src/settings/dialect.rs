@@ -190,7 +190,7 @@ pub fn translate(words: impl IntoIterator<Item = OsString>) -> Translated {
             out.words.extend(words);
             break;
         }
-        let Some(given) = Given::read(&word) else {
+        let Some(given) = LongFlag::read(&word) else {
             let text = word.to_str().unwrap_or_default();
             let is_flag = text.starts_with('-');
             if !is_flag && std::mem::take(&mut is_first) && SUBCOMMANDS.contains(&text) {
@@ -271,12 +271,12 @@ fn takes_value(ours: &clap::Command, name: &str) -> bool {
 }
 
 /// A long flag as it was given.
-struct Given<'a> {
+struct LongFlag<'a> {
     name: &'a str,
     value: Option<&'a str>,
 }
 
-impl<'a> Given<'a> {
+impl<'a> LongFlag<'a> {
     /// `--name`, `-name`, with or without `=value`; not `-n`, which is a short one.
     fn read(word: &'a OsString) -> Option<Self> {
         let word = word.to_str()?;

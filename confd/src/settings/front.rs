@@ -17,10 +17,10 @@ use crate::render::engine::{Sources, shell_quote};
 /// Name of the resource.
 pub(crate) const NAME: &str = "proxy";
 /// How long requests in flight may take to finish at shutdown.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Upstream timeout. Long enough for a request that takes a full minute.
-const SILENCE_MAX: &str = "75s";
+const UPSTREAM_TIMEOUT: &str = "75s";
 /// How long connections outlive a reload. Any container may cause one, which must not end the WebSockets of the others.
 const OLD_WORKERS_MAX: &str = "1h";
 
@@ -47,7 +47,7 @@ impl Proxy {
 
 /// The proxy settings from the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wish {
+pub struct ProxyOptions {
     /// `None` selects the first installed one.
     pub proxy: Option<Proxy>,
     /// HTTP address; `None` means port 80, or else the first free port from 8080.
@@ -149,7 +149,7 @@ impl Front {
             command,
             change: Some("HUP"),
             end,
-            patience: PATIENCE,
+            patience: STOP_TIMEOUT,
             env_file: None,
             only: Some(NAME.to_owned()),
         }
@@ -175,7 +175,7 @@ impl Front {
         let vars = &mut resource["vars"];
         vars["listen"] = json!(self.listen.to_string());
         vars["routes"] = json!([]);
-        vars["timeout"] = json!(SILENCE_MAX);
+        vars["timeout"] = json!(UPSTREAM_TIMEOUT);
         if let (Some((address, _)), Some(certificates)) = (&self.tls, certificates) {
             vars["listen_tls"] = json!(address.to_string());
             vars["tls_port"] = json!(address.port());

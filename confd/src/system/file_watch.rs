@@ -6,49 +6,49 @@ use std::time::Duration;
 use notify::{Config, ErrorKind, Event, PollWatcher, Watcher, recommended_watcher};
 
 /// Polling a few hundred files every 10 s causes no load, and a saved file waits at most that long.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(10);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Dropping the watcher stops it.
 pub(crate) type FileWatcher = Box<dyn Watcher + Send>;
 
 /// The warning that the watcher fell back to polling.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Slow {
+pub(crate) struct PollingFallback {
     pub(crate) message: String,
     pub(crate) hint: &'static str,
 }
 
-/// Calls `tell` for each change. `begin` registers the paths with the watcher; it is called again on a fallback to
+/// Calls `on_event` for each change. `begin` registers the paths with the watcher; it is called again on a fallback to
 /// polling.
 pub(crate) fn watch<T>(
-    tell: impl Fn(notify::Result<Event>) + Send + Sync + 'static,
+    on_event: impl Fn(notify::Result<Event>) + Send + Sync + 'static,
     begin: impl FnMut(&mut dyn Watcher) -> notify::Result<T>,
-) -> notify::Result<(FileWatcher, T, Option<Slow>)> {
-    watch_every(LOOK_AGAIN, tell, begin)
+) -> notify::Result<(FileWatcher, T, Option<PollingFallback>)> {
+    watch_every(POLL_INTERVAL, on_event, begin)
 }
 
 fn watch_every<T>(
     interval: Duration,
-    tell: impl Fn(notify::Result<Event>) + Send + Sync + 'static,
+    on_event: impl Fn(notify::Result<Event>) + Send + Sync + 'static,
     mut begin: impl FnMut(&mut dyn Watcher) -> notify::Result<T>,
-) -> notify::Result<(FileWatcher, T, Option<Slow>)> {
-    let tell = Arc::new(tell);
-    let told = tell.clone();
+) -> notify::Result<(FileWatcher, T, Option<PollingFallback>)> {
+    let on_event = Arc::new(on_event);
+    let told = on_event.clone();
     let native = recommended_watcher(move |event| told(event)).and_then(|mut watcher| {
         let begun = begin(&mut watcher)?;
         Ok((watcher, begun))
     });
     let (error, hint) = match native {
         Ok((watcher, begun)) => return Ok((Box::new(watcher), begun, None)),
-        Err(error) => match used_up(&error) {
+        Err(error) => match limit_hint(&error) {
             Some(hint) => (error, hint),
             None => return Err(error),
         },
     };
     let config = Config::default().with_poll_interval(interval);
-    let mut watcher = PollWatcher::new(move |event| tell(event), config)?;
+    let mut watcher = PollWatcher::new(move |event| on_event(event), config)?;
     let begun = begin(&mut watcher)?;
-    let slow = Slow {
+    let slow = PollingFallback {
         message: format!("cannot use inotify, checking files every {interval:?} instead: {error}"),
         hint,
     };
@@ -56,7 +56,7 @@ fn watch_every<T>(
 }
 
 /// Returns a hint if the error is an exhausted inotify limit (inotify(7), "/proc interfaces" and "Errors").
-fn used_up(error: &notify::Error) -> Option<&'static str> {
+fn limit_hint(error: &notify::Error) -> Option<&'static str> {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
     match &error.kind {
@@ -81,11 +81,11 @@ mod tests {
     #[test]
     fn without_inotify_files_are_looked_at() {
         let home = tempfile::tempdir().unwrap();
-        let (tell, told) = mpsc::channel();
+        let (on_event, told) = mpsc::channel();
         let mut tries = 0;
         let watched = watch_every(
             Duration::from_millis(50),
-            move |event| drop(tell.send(event)),
+            move |event| drop(on_event.send(event)),
             |watcher| {
                 tries += 1;
                 match tries {
@@ -111,7 +111,7 @@ mod tests {
             ),
             (ErrorKind::PathNotFound, None),
         ] {
-            let hint = used_up(&notify::Error::new(kind));
+            let hint = limit_hint(&notify::Error::new(kind));
             assert_eq!(hint.is_some(), setting.is_some());
             assert!(hint.is_none_or(|hint| hint.contains(setting.unwrap())));
         }

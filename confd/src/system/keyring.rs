@@ -14,9 +14,9 @@ use base64::engine::general_purpose::STANDARD;
 use crate::render::hash::ContentHash;
 
 /// Decrypted values by the hash of keyring and message, cached because each takes GnuPG 0.1 s. Also used for redaction.
-static OPENED: Mutex<BTreeMap<ContentHash, String>> = Mutex::new(BTreeMap::new());
+static DECRYPTED: Mutex<BTreeMap<ContentHash, String>> = Mutex::new(BTreeMap::new());
 /// The cache is cleared when it reaches this size.
-const OPENED_MAX: usize = 10_000;
+const DECRYPTED_MAX: usize = 10_000;
 
 /// Imports the keys, decrypts the message, and stops the agent that GnuPG leaves running.
 const SCRIPT: &str = r#"gpg --batch --quiet --import "$KEYRING" >&2 &&
@@ -30,8 +30,8 @@ pub(crate) fn open(keyring: &Path, sealed: &str) -> Result<String, String> {
     let keys = std::fs::read(keyring)
         .map_err(|error| format!("read the keyring {}: {error}", keyring.display()))?;
     let hash = ContentHash::of(&[&keys[..], sealed.as_bytes()].concat());
-    if let Some(opened) = opened().get(&hash) {
-        return Ok(opened.clone());
+    if let Some(decrypted) = decrypted().get(&hash) {
+        return Ok(decrypted.clone());
     }
     // Go skips line breaks.
     let message = STANDARD
@@ -40,21 +40,21 @@ pub(crate) fn open(keyring: &Path, sealed: &str) -> Result<String, String> {
     let home =
         Home::new(&hash).map_err(|error| format!("create a home directory for GnuPG: {error}"))?;
     let text = run(keyring, &home.0, &message)?;
-    let mut opened = opened();
-    if opened.len() >= OPENED_MAX {
-        opened.clear();
+    let mut decrypted = decrypted();
+    if decrypted.len() >= DECRYPTED_MAX {
+        decrypted.clear();
     }
-    opened.insert(hash, text.clone());
+    decrypted.insert(hash, text.clone());
     Ok(text)
 }
 
 /// All cached plaintexts, for redaction.
 pub(crate) fn secrets() -> Vec<String> {
-    opened().values().cloned().collect()
+    decrypted().values().cloned().collect()
 }
 
-fn opened() -> std::sync::MutexGuard<'static, BTreeMap<ContentHash, String>> {
-    OPENED.lock().unwrap_or_else(PoisonError::into_inner)
+fn decrypted() -> std::sync::MutexGuard<'static, BTreeMap<ContentHash, String>> {
+    DECRYPTED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A private temporary directory, removed on drop.
@@ -88,8 +88,8 @@ fn run(keyring: &Path, home: &Path, message: &[u8]) -> Result<String, String> {
         .output()
         .map_err(|error| format!("run GnuPG: {error}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let line = said.lines().find(|line| !line.trim().is_empty());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let line = stderr.lines().find(|line| !line.trim().is_empty());
         return Err(format!(
             "cannot decrypt the value: {}",
             line.unwrap_or("GnuPG failed without a message")

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use store_discovery::srv::{self, Found};
 
-use crate::render::engine::{Outside, Service};
+use crate::render::engine::{Outside, SrvRecord};
 use crate::system::keyring;
 
 /// The real host.
@@ -31,7 +31,7 @@ impl Outside for Machine {
         }
     }
 
-    fn services(&self, record: &str) -> Vec<Service> {
+    fn services(&self, record: &str) -> Vec<SrvRecord> {
         let record = record.to_owned();
         // Use a separate thread and runtime: the caller may be on the agent's runtime and must not block on another of
         // its tasks.
@@ -59,9 +59,9 @@ impl Outside for Machine {
 }
 
 /// Resolves SRV records with the system's name servers.
-async fn look_up(record: &str) -> Vec<Service> {
+async fn look_up(record: &str) -> Vec<SrvRecord> {
     let found = srv::named(record, false, None).await.unwrap_or_default();
-    let service = |one: Found| Service {
+    let service = |one: Found| SrvRecord {
         // Go returns fully qualified names, with a trailing dot.
         target: format!("{}.", one.host),
         port: one.port,

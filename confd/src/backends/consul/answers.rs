@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::backends::diff::Keys;
-use crate::backends::trouble::{Reason, Trouble};
+use crate::backends::trouble::{Reason, SourceError};
 
 /// The keys under a prefix at one index.
 #[derive(Debug, Clone)]
@@ -28,17 +28,17 @@ pub(super) struct Listing {
 /// One entry of a KV response.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shown {
+struct KvPair {
     key: String,
     /// Base64; `None` for an empty value.
     value: Option<String>,
 }
 
 /// Parses the status and headers of a listing into `(index, is_filtered, has_keys)`.
-fn head(answer: &Response, name: &str) -> Result<(u64, bool, bool), Trouble> {
-    let index = answer.header("x-consul-index");
+fn head(response: &Response, name: &str) -> Result<(u64, bool, bool), SourceError> {
+    let index = response.header("x-consul-index");
     let index = index.and_then(|index| index.parse::<u64>().ok());
-    let is_there = match (answer.status, index) {
+    let is_there = match (response.status, index) {
         (200, Some(_)) => true,
         (404, Some(_)) => false,
         // A response without an index is not from Consul, which sets one on every such endpoint
@@ -46,14 +46,14 @@ fn head(answer: &Response, name: &str) -> Result<(u64, bool, bool), Trouble> {
         (200 | 404, None) => {
             let what = format!(
                 "status {} without an X-Consul-Index header: {}",
-                answer.status,
-                answer.excerpt()
+                response.status,
+                response.excerpt()
             );
             return Err(invalid(name, &what));
         }
-        _ => return Err(refused(answer, name)),
+        _ => return Err(refused(response, name)),
     };
-    let filtered = answer.header("x-consul-results-filtered-by-acls");
+    let filtered = response.header("x-consul-results-filtered-by-acls");
     Ok((
         index.unwrap_or_default().max(1),
         filtered == Some("true"),
@@ -61,8 +61,8 @@ fn head(answer: &Response, name: &str) -> Result<(u64, bool, bool), Trouble> {
     ))
 }
 
-fn invalid(name: &str, why: &str) -> Trouble {
-    let trouble = Trouble::hinted(
+fn invalid(name: &str, why: &str) -> SourceError {
+    let trouble = SourceError::hinted(
         format!("Consul at {name}: {why}"),
         "is there another service or a proxy at this address?",
     );
@@ -70,37 +70,37 @@ fn invalid(name: &str, why: &str) -> Trouble {
 }
 
 /// Converts an error response.
-fn refused(answer: &Response, name: &str) -> Trouble {
+fn refused(response: &Response, name: &str) -> SourceError {
     let message = format!(
         "Consul at {name}: status {}: {}",
-        answer.status,
-        answer.excerpt()
+        response.status,
+        response.excerpt()
     );
-    match answer.status {
-        401 | 403 => Trouble::hinted(
+    match response.status {
+        401 | 403 => SourceError::hinted(
             message,
             "set a token that may list these keys with --auth-token or CONSUL_HTTP_TOKEN",
         )
         .because(Reason::Refused),
         // A rate or connection limit, no leader, or a proxy without an upstream
         // (https://developer.hashicorp.com/consul/docs/agent/limits).
-        429 | 500..=599 => Trouble {
-            wait: http_client::retry_after(&answer.headers),
-            ..Trouble::new(message).because(Reason::Busy)
+        429 | 500..=599 => SourceError {
+            wait: http_client::retry_after(&response.headers),
+            ..SourceError::new(message).because(Reason::Busy)
         },
-        _ => Trouble::new(message).because(Reason::Invalid),
+        _ => SourceError::new(message).because(Reason::Invalid),
     }
 }
 
-pub(super) fn listing(answer: &Response, name: &str) -> Result<Listing, Trouble> {
-    let (index, is_filtered, is_there) = head(answer, name)?;
-    let shown: Vec<Shown> = match is_there {
-        true => serde_json::from_slice(&answer.body)
+pub(super) fn listing(response: &Response, name: &str) -> Result<Listing, SourceError> {
+    let (index, is_filtered, is_there) = head(response, name)?;
+    let shown: Vec<KvPair> = match is_there {
+        true => serde_json::from_slice(&response.body)
             .map_err(|error| invalid(name, &format!("invalid response: {error}")))?,
         false => Vec::new(),
     };
     let mut keys = Keys::new();
-    for Shown { key, value } in shown {
+    for KvPair { key, value } in shown {
         let value = STANDARD
             .decode(value.unwrap_or_default())
             .map_err(|error| invalid(name, &format!("the value of {key}: {error}")))?;
@@ -115,8 +115,8 @@ pub(super) fn listing(answer: &Response, name: &str) -> Result<Listing, Trouble>
 }
 
 /// Returns the index of a keys-only listing and whether ACLs filtered it.
-pub(super) fn names(answer: &Response, name: &str) -> Result<(u64, bool), Trouble> {
-    head(answer, name).map(|(index, is_filtered, _)| (index, is_filtered))
+pub(super) fn names(response: &Response, name: &str) -> Result<(u64, bool), SourceError> {
+    head(response, name).map(|(index, is_filtered, _)| (index, is_filtered))
 }
 
 /// The body of a transaction that probes read access to `key`.
@@ -125,17 +125,17 @@ pub(super) fn right_to_read(key: &str) -> Value {
 }
 
 /// Interprets the probe's response. Only success or an index error proves read access.
-pub(super) fn may_read(answer: &Response, name: &str) -> Result<bool, Trouble> {
-    match answer.status {
+pub(super) fn may_read(response: &Response, name: &str) -> Result<bool, SourceError> {
+    match response.status {
         200 => Ok(true),
         409 => {
-            let said: Value = serde_json::from_slice(&answer.body)
+            let body: Value = serde_json::from_slice(&response.body)
                 .map_err(|error| invalid(name, &format!("invalid response: {error}")))?;
-            let what = said.pointer("/Errors/0/What").and_then(Value::as_str);
+            let what = body.pointer("/Errors/0/What").and_then(Value::as_str);
             Ok(what.is_some_and(|what| what.contains("index")))
         }
         401 | 403 => Ok(false),
-        _ => Err(refused(answer, name)),
+        _ => Err(refused(response, name)),
     }
 }
 
@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(status: u16, headers: &[(&'static str, &str)], body: &str) -> Response {
+    fn response(status: u16, headers: &[(&'static str, &str)], body: &str) -> Response {
         let pair = |(name, value): &(&'static str, &str)| {
             (
                 HeaderName::from_static(name),
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn answers_are_keys_with_an_index() {
         let body = r#"[{"Key":"app/name","Value":"eA=="},{"Key":"app/folder/","Value":null}]"#;
-        let known = listing(&answer(200, &[("x-consul-index", "7")], body), "c").unwrap();
+        let known = listing(&response(200, &[("x-consul-index", "7")], body), "c").unwrap();
         assert_eq!((known.index, known.is_filtered), (7, false));
         let shown: Vec<_> = known
             .keys
@@ -176,7 +176,7 @@ mod tests {
                 (&b"/app/name"[..], &b"x"[..])
             ]
         );
-        let known = listing(&answer(404, &[("x-consul-index", "0")], ""), "c").unwrap();
+        let known = listing(&response(404, &[("x-consul-index", "0")], ""), "c").unwrap();
         assert!(known.keys.is_empty() && known.index == 1);
     }
 
@@ -201,7 +201,9 @@ mod tests {
                 Reason::Invalid,
             ),
         ] {
-            let trouble = listing(&answer(status, headers, body), "c").err().unwrap();
+            let trouble = listing(&response(status, headers, body), "c")
+                .err()
+                .unwrap();
             assert_eq!(trouble.reason, reason, "{status} {body}");
             assert_eq!(trouble.wait.is_some(), status == 429);
         }
@@ -214,11 +216,11 @@ mod tests {
             ("x-consul-results-filtered-by-acls", "true"),
         ];
         assert!(
-            listing(&answer(404, &headers, ""), "c")
+            listing(&response(404, &headers, ""), "c")
                 .unwrap()
                 .is_filtered
         );
-        assert!(names(&answer(200, &headers, "[]"), "c").unwrap().1);
+        assert!(names(&response(200, &headers, "[]"), "c").unwrap().1);
     }
 
     /// Answers recorded from Consul 1.8.7 with `default_policy` deny.
@@ -242,10 +244,10 @@ mod tests {
             (200, json!({"Results": []}), true),
             (403, json!("ACL not found"), false),
         ] {
-            let answer = answer(status, &[], &body.to_string());
-            assert_eq!(may_read(&answer, "c").unwrap(), may, "{body}");
+            let response = response(status, &[], &body.to_string());
+            assert_eq!(may_read(&response, "c").unwrap(), may, "{body}");
         }
-        assert!(may_read(&answer(409, &[], "<html>"), "c").is_err());
-        assert!(may_read(&answer(500, &[], "No cluster leader"), "c").is_err());
+        assert!(may_read(&response(409, &[], "<html>"), "c").is_err());
+        assert!(may_read(&response(500, &[], "No cluster leader"), "c").is_err());
     }
 }

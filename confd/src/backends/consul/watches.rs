@@ -10,7 +10,7 @@ pub(super) const WATCHES_MAX: usize = 8;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Watch {
     /// The common prefix of its folders.
-    pub(super) beginning: String,
+    pub(super) key_prefix: String,
     /// Indexes into the sorted list of folders.
     pub(super) folders: Range<usize>,
 }
@@ -23,8 +23,8 @@ impl Watch {
 }
 
 /// Plans the queries for sorted prefixes. The neighbours with the longest common prefix share a query.
-pub(super) fn plan(beginnings: &[&str]) -> Vec<Watch> {
-    let shared = beginnings.windows(2).enumerate();
+pub(super) fn plan(key_prefixes: &[&str]) -> Vec<Watch> {
+    let shared = key_prefixes.windows(2).enumerate();
     let mut cuts: Vec<(usize, usize)> = shared
         .map(|(at, pair)| (common(pair[0], pair[1]).len(), at + 1))
         .collect();
@@ -33,13 +33,13 @@ pub(super) fn plan(beginnings: &[&str]) -> Vec<Watch> {
     cuts.truncate(WATCHES_MAX - 1);
     cuts.sort_unstable();
     let starts = std::iter::once(0).chain(cuts.iter().copied());
-    let ends = cuts.iter().copied().chain([beginnings.len()]);
+    let ends = cuts.iter().copied().chain([key_prefixes.len()]);
     starts
         .zip(ends)
         .filter(|(start, end)| start < end)
         .map(|(start, end)| Watch {
             // In a sorted list, the common prefix of the first and last item is common to all.
-            beginning: common(beginnings[start], beginnings[end - 1]).to_owned(),
+            key_prefix: common(key_prefixes[start], key_prefixes[end - 1]).to_owned(),
             folders: start..end,
         })
         .collect()
@@ -62,7 +62,7 @@ mod tests {
     fn a_few_have_one_each_and_many_share() {
         assert!(plan(&[]).is_empty());
         let few = plan(&["app/", "db/", "dns/"]);
-        let shown: Vec<&str> = few.iter().map(|watch| &*watch.beginning).collect();
+        let shown: Vec<&str> = few.iter().map(|watch| &*watch.key_prefix).collect();
         assert_eq!(shown, ["app/", "db/", "dns/"]);
         assert!(few.iter().all(Watch::is_single));
 
@@ -71,14 +71,14 @@ mod tests {
         let names: Vec<&str> = many.iter().map(String::as_str).collect();
         let watches = plan(&names);
         assert_eq!(watches.len(), WATCHES_MAX);
-        assert_eq!(watches[WATCHES_MAX - 1].beginning, "web/");
+        assert_eq!(watches[WATCHES_MAX - 1].key_prefix, "web/");
         // Exactly one query covers each folder.
         let mut next = 0;
         for watch in &watches {
             assert_eq!(watch.folders.start, next);
             next = watch.folders.end;
             for name in &names[watch.folders.clone()] {
-                assert!(name.starts_with(&watch.beginning), "{name}: {watch:?}");
+                assert!(name.starts_with(&watch.key_prefix), "{name}: {watch:?}");
             }
         }
         assert_eq!(next, names.len());

@@ -167,10 +167,10 @@ async fn serve(mut client: impl AsyncRead + AsyncWrite + Unpin, says: Says, port
         Says::CutShort(bytes) | Says::Stalls(bytes) => {
             let (from, mut to) = server.split();
             let (mut reader, mut writer) = tokio::io::split(client);
-            let mut beginning = from.take(bytes);
+            let mut key_prefix = from.take(bytes);
             tokio::select! {
                 _ = tokio::io::copy(&mut reader, &mut to) => {}
-                _ = tokio::io::copy(&mut beginning, &mut writer) => {}
+                _ = tokio::io::copy(&mut key_prefix, &mut writer) => {}
             }
             if matches!(says, Says::Stalls(_)) {
                 std::future::pending::<()>().await;

@@ -20,7 +20,7 @@ impl Names {
     }
 
     /// Converts a path prefix to a key prefix.
-    pub(super) fn beginning(&self, path: &str) -> String {
+    pub(super) fn key_prefix(&self, path: &str) -> String {
         if self.separator == "/" {
             // An empty prefix matches all keys, including those without a leading slash.
             return path.to_owned();
@@ -51,9 +51,9 @@ impl Names {
 }
 
 /// The glob pattern for all keys with this prefix.
-pub(super) fn pattern(beginning: &str) -> String {
-    let mut pattern = String::with_capacity(beginning.len() + 1);
-    for letter in beginning.chars() {
+pub(super) fn pattern(key_prefix: &str) -> String {
+    let mut pattern = String::with_capacity(key_prefix.len() + 1);
+    for letter in key_prefix.chars() {
         if matches!(letter, '*' | '?' | '[' | ']' | '\\' | '^') {
             pattern.push('\\');
         }
@@ -64,12 +64,12 @@ pub(super) fn pattern(beginning: &str) -> String {
 }
 
 /// The channel pattern for notifications about keys with this prefix.
-pub(super) fn notices(database: i64, beginning: &str) -> String {
-    format!("__keyspace@{database}__:{}", pattern(beginning))
+pub(super) fn channel_pattern(database: i64, key_prefix: &str) -> String {
+    format!("__keyspace@{database}__:{}", pattern(key_prefix))
 }
 
 /// Extracts the key from the name of a notification channel.
-pub(super) fn noticed(channel: &str) -> Option<Vec<u8>> {
+pub(super) fn key_of_channel(channel: &str) -> Option<Vec<u8>> {
     let (_, key) = channel.split_once("__:")?;
     Some(key.as_bytes().to_vec())
 }
@@ -96,7 +96,7 @@ mod tests {
             ("::", "/app/db/x", "app::db::x"),
         ] {
             let names = Names::new(separator);
-            assert_eq!(names.beginning(path), key);
+            assert_eq!(names.key_prefix(path), key);
             assert_eq!(names.path(key.as_bytes()), path.as_bytes());
             let field = format!("{path}/user");
             assert_eq!(
@@ -104,7 +104,7 @@ mod tests {
                 field.as_bytes()
             );
         }
-        assert_eq!(Names::new(":").beginning("/"), "");
+        assert_eq!(Names::new(":").key_prefix("/"), "");
         assert_eq!(Names::new("/").path(b"\xff"), b"\xff");
     }
 
@@ -112,12 +112,12 @@ mod tests {
     fn patterns_and_channels() {
         assert_eq!(pattern(""), "*");
         assert_eq!(pattern("/a[b]*?\\"), "/a\\[b\\]\\*\\?\\\\*");
-        assert_eq!(notices(3, "/a"), "__keyspace@3__:/a*");
+        assert_eq!(channel_pattern(3, "/a"), "__keyspace@3__:/a*");
         assert_eq!(
-            noticed("__keyspace@3__:/a/b__:c"),
+            key_of_channel("__keyspace@3__:/a/b__:c"),
             Some(b"/a/b__:c".to_vec())
         );
-        assert_eq!(noticed("other"), None);
+        assert_eq!(key_of_channel("other"), None);
     }
 
     #[test]

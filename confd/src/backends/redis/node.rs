@@ -29,11 +29,11 @@ pub(super) struct Node {
     client: Client,
     connection: MultiplexedConnection,
     /// Whether the server belongs to a cluster.
-    pub(super) is_part: bool,
+    pub(super) in_cluster: bool,
 }
 
 /// The value of a key.
-pub(super) enum Held {
+pub(super) enum StoredValue {
     Text(Vec<u8>),
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
 }
@@ -45,7 +45,10 @@ pub(super) fn shown(server: &Client) -> String {
 }
 
 impl Node {
-    pub(super) async fn connect(client: Client, beginnings: &[String]) -> Result<Self, RedisError> {
+    pub(super) async fn connect(
+        client: Client,
+        key_prefixes: &[String],
+    ) -> Result<Self, RedisError> {
         let bounds = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(CALL_TIMEOUT))
             .set_response_timeout(Some(CALL_TIMEOUT));
@@ -56,21 +59,21 @@ impl Node {
             name: shown(&client),
             client,
             connection,
-            is_part: false,
+            in_cluster: false,
         };
-        node.is_part = node.is_part_of_cluster(beginnings).await?;
+        node.in_cluster = node.is_part_of_cluster(key_prefixes).await?;
         Ok(node)
     }
 
     /// Since Redis 6, `HELLO` reports the mode (<https://redis.io/docs/latest/commands/hello/>). If that is
     /// unavailable, probes keys in different slots: a cluster node rejects keys that belong to other nodes.
-    async fn is_part_of_cluster(&mut self, beginnings: &[String]) -> Result<bool, RedisError> {
+    async fn is_part_of_cluster(&mut self, key_prefixes: &[String]) -> Result<bool, RedisError> {
         if let Some(mode) = self.hello("mode").await? {
             return Ok(mode == "cluster");
         }
-        let beginning = beginnings.first().map_or("", String::as_str);
+        let key_prefix = key_prefixes.first().map_or("", String::as_str);
         for number in 0..PROBED_MAX {
-            let key = format!("{beginning}{{{number}}}");
+            let key = format!("{key_prefix}{{{number}}}");
             let mut asked = cmd("TYPE");
             asked.arg(key);
             let asked = asked.query_async::<String>(&mut self.connection).await;
@@ -160,28 +163,28 @@ impl Node {
     /// Subscribes to notifications. The stream yields the changed keys until the connection closes.
     pub(super) async fn listen(
         &self,
-        beginnings: &[String],
+        key_prefixes: &[String],
     ) -> Result<BoxStream<'static, Option<Vec<u8>>>, RedisError> {
         let listening = async {
             let mut listening = self.client.get_async_pubsub().await?;
             let database = self.client.get_connection_info().redis_settings().db();
-            for beginning in beginnings {
+            for key_prefix in key_prefixes {
                 listening
-                    .psubscribe(names::notices(database, beginning))
+                    .psubscribe(names::channel_pattern(database, key_prefix))
                     .await?;
             }
             Ok::<_, RedisError>(listening.into_on_message())
         };
-        let told = timeout(CALL_TIMEOUT, listening).await;
-        let told = told
+        let notifications = timeout(CALL_TIMEOUT, listening).await;
+        let notifications = notifications
             .unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()))?;
-        Ok(told
-            .map(|message| names::noticed(message.get_channel_name()))
+        Ok(notifications
+            .map(|message| names::key_of_channel(message.get_channel_name()))
             .boxed())
     }
 
     /// Whether notifications are enabled for every change to single keys.
-    pub(super) async fn tells(&mut self) -> bool {
+    pub(super) async fn notifies(&mut self) -> bool {
         let asked = cmd("CONFIG")
             .arg("GET")
             .arg("notify-keyspace-events")
@@ -212,7 +215,7 @@ impl Node {
 
     /// Lists the keys with this prefix, regardless of the user's read permissions. A finished scan returns every key
     /// that existed throughout (<https://redis.io/docs/latest/commands/scan/>, "Scan guarantees").
-    pub(super) async fn scan(&mut self, beginning: &str) -> Result<Vec<Vec<u8>>, RedisError> {
+    pub(super) async fn scan(&mut self, key_prefix: &str) -> Result<Vec<Vec<u8>>, RedisError> {
         let mut found = Vec::new();
         let mut cursor = 0_u64;
         let mut cursors = BTreeSet::new();
@@ -220,7 +223,7 @@ impl Node {
             let (next, names): (u64, Vec<Vec<u8>>) = cmd("SCAN")
                 .arg(cursor)
                 .arg("MATCH")
-                .arg(names::pattern(beginning))
+                .arg(names::pattern(key_prefix))
                 .arg("COUNT")
                 .arg(SCAN_COUNT)
                 .query_async(&mut self.connection)
@@ -240,7 +243,7 @@ impl Node {
     pub(super) async fn values(
         &mut self,
         keys: &[Vec<u8>],
-    ) -> Result<Vec<Option<Held>>, RedisError> {
+    ) -> Result<Vec<Option<StoredValue>>, RedisError> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
@@ -250,7 +253,7 @@ impl Node {
         }
         let kinds: Vec<String> = kinds.query_async(&mut self.connection).await?;
         let mut values = pipe();
-        if !self.is_part {
+        if !self.in_cluster {
             values.atomic();
         }
         let mut asked = 0;
@@ -272,12 +275,12 @@ impl Node {
             found.push(match kind.as_str() {
                 "string" => {
                     let value = values.next().unwrap_or_default();
-                    redis::from_redis_value::<Option<Vec<u8>>>(value)?.map(Held::Text)
+                    redis::from_redis_value::<Option<Vec<u8>>>(value)?.map(StoredValue::Text)
                 }
                 "hash" => {
                     let value = values.next().unwrap_or_default();
                     let fields: BTreeMap<Vec<u8>, Vec<u8>> = redis::from_redis_value(value)?;
-                    Some(Held::Hash(fields.into_iter().collect()))
+                    Some(StoredValue::Hash(fields.into_iter().collect()))
                 }
                 _ => None,
             });

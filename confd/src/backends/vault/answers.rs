@@ -5,34 +5,38 @@
 use http_client::Response;
 use serde_json::Value;
 
-use crate::backends::trouble::{Reason, Trouble};
+use crate::backends::trouble::{Reason, SourceError};
 
 /// Returns the JSON body, or `None` if nothing is stored at the path.
-pub(super) fn judged(answer: &Response, name: &str, path: &str) -> Result<Option<Value>, Trouble> {
-    let said = serde_json::from_slice::<Value>(&answer.body).ok();
-    let fault = said
+pub(super) fn parse_response(
+    answer: &Response,
+    name: &str,
+    path: &str,
+) -> Result<Option<Value>, SourceError> {
+    let json = serde_json::from_slice::<Value>(&answer.body).ok();
+    let fault = json
         .as_ref()
-        .and_then(|said| said.pointer("/errors/0")?.as_str());
+        .and_then(|json| json.pointer("/errors/0")?.as_str());
     let message = || {
         let text = fault.map_or_else(|| answer.excerpt(), str::to_owned);
         format!("Vault at {name}: {path}: status {}: {text}", answer.status)
     };
     let invalid = || {
         let hint = "is there another service or a proxy at this address?";
-        Trouble::hinted(message(), hint).because(Reason::Invalid)
+        SourceError::hinted(message(), hint).because(Reason::Invalid)
     };
-    let busy = |hint: Option<&str>| Trouble {
+    let busy = |hint: Option<&str>| SourceError {
         hint: hint.map(str::to_owned),
         wait: http_client::retry_after(&answer.headers),
-        ..Trouble::new(message()).because(Reason::Busy)
+        ..SourceError::new(message()).because(Reason::Busy)
     };
     match answer.status {
         204 => Ok(None),
         // For a missing secret, Vault's 404 lists no errors; a deleted KV 2 secret comes with metadata. An error means
         // that the mount is missing.
-        404 => match (&said, fault) {
+        404 => match (&json, fault) {
             (Some(Value::Object(_)), None) => Ok(None),
-            (Some(_), Some(_)) => Err(Trouble::hinted(
+            (Some(_), Some(_)) => Err(SourceError::hinted(
                 message(),
                 "no secrets engine is mounted there; the last known keys stay in use",
             )
@@ -40,12 +44,12 @@ pub(super) fn judged(answer: &Response, name: &str, path: &str) -> Result<Option
             _ => Err(invalid()),
         },
         // The path does not support this operation, so it stores nothing.
-        405 if said.is_some() => Ok(None),
-        200..=299 => match &said {
+        405 if json.is_some() => Ok(None),
+        200..=299 => match &json {
             Some(value) => Ok(Some(value.clone())),
             None => Err(invalid()),
         },
-        401 | 403 => Err(Trouble::hinted(
+        401 | 403 => Err(SourceError::hinted(
             message(),
             "the token has expired, or its policy lacks read and list on this path",
         )
@@ -149,14 +153,19 @@ mod tests {
             (500, r#"{"errors":["internal error"]}"#, Err(Reason::Busy)),
             (503, r#"{"errors":["Vault is sealed"]}"#, Err(Reason::Busy)),
         ] {
-            let judged = judged(&answer(status, None, body), "v", "kv/a");
+            let judged = parse_response(&answer(status, None, body), "v", "kv/a");
             let judged = judged
                 .map(|value| value.is_some())
                 .map_err(|trouble| trouble.reason);
             assert_eq!(judged, what, "{status} {body}");
         }
         let limited = answer(429, Some(("retry-after", "3")), "");
-        assert!(judged(&limited, "v", "p").unwrap_err().wait.is_some());
+        assert!(
+            parse_response(&limited, "v", "p")
+                .unwrap_err()
+                .wait
+                .is_some()
+        );
     }
 
     #[test]

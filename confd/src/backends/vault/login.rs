@@ -95,20 +95,20 @@ impl Login {
 
 /// A token with its TTL.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Granted {
+pub(super) struct IssuedToken {
     pub(super) token: String,
     /// Time to live; `None` if the token never expires.
-    pub(super) lives: Option<Duration>,
+    pub(super) ttl: Option<Duration>,
     pub(super) renewable: bool,
 }
 
-impl Granted {
+impl IssuedToken {
     /// Parses a login or renewal response.
     pub(super) fn read(answer: &Value) -> Option<Self> {
         let auth = answer.get("auth")?;
         Some(Self {
             token: auth.get("client_token")?.as_str()?.to_owned(),
-            lives: seconds(auth.get("lease_duration")),
+            ttl: seconds(auth.get("lease_duration")),
             renewable: auth.get("renewable").and_then(Value::as_bool) == Some(true),
         })
     }
@@ -118,14 +118,14 @@ impl Granted {
         let data = answer.get("data")?;
         Some(Self {
             token: token.to_owned(),
-            lives: seconds(data.get("ttl")),
+            ttl: seconds(data.get("ttl")),
             renewable: data.get("renewable").and_then(Value::as_bool) == Some(true),
         })
     }
 
     /// When to renew: after two thirds of the TTL, which leaves time to retry.
-    pub(super) fn care(&self) -> Option<Duration> {
-        self.lives.map(|lives| lives * 2 / 3)
+    pub(super) fn renew_after(&self) -> Option<Duration> {
+        self.ttl.map(|ttl| ttl * 2 / 3)
     }
 }
 
@@ -206,12 +206,12 @@ mod tests {
     fn what_is_said_of_a_token() {
         let answer =
             json!({"auth": {"client_token": "t", "lease_duration": 60, "renewable": true}});
-        let granted = Granted::read(&answer).unwrap();
-        assert_eq!(granted.care(), Some(Duration::from_secs(40)));
+        let granted = IssuedToken::read(&answer).unwrap();
+        assert_eq!(granted.renew_after(), Some(Duration::from_secs(40)));
         assert!(granted.renewable);
         let answer = json!({"data": {"ttl": 0, "renewable": false}});
-        let granted = Granted::looked_up("root", &answer).unwrap();
-        assert_eq!(granted.care(), None);
-        assert!(Granted::read(&json!({"auth": null})).is_none());
+        let granted = IssuedToken::looked_up("root", &answer).unwrap();
+        assert_eq!(granted.renew_after(), None);
+        assert!(IssuedToken::read(&json!({"auth": null})).is_none());
     }
 }

@@ -61,7 +61,7 @@ impl Mount {
 }
 
 /// Adds the keys of a secret. `path` has a leading slash.
-pub(super) fn plant(path: &str, secret: &Map<String, Value>, keys: &mut Keys) {
+pub(super) fn insert_secret(path: &str, secret: &Map<String, Value>, keys: &mut Keys) {
     if let (1, Some(Value::String(text))) = (secret.len(), secret.get("value")) {
         keys.insert(Bytes::from(path.to_owned()), Bytes::from(text.clone()));
         return;
@@ -90,7 +90,7 @@ fn flatten(path: &str, values: &Map<String, Value>, keys: &mut Keys) {
 }
 
 /// Adds only the keys at and below `path`, which names a field of the secret.
-pub(super) fn plant_field(
+pub(super) fn insert_field(
     secret_path: &str,
     secret: &Map<String, Value>,
     path: &str,
@@ -146,7 +146,7 @@ mod tests {
             (json!({}), vec![("/s/a", "{}")]),
         ] {
             let mut keys = Keys::new();
-            plant("/s/a", secret.as_object().unwrap(), &mut keys);
+            insert_secret("/s/a", secret.as_object().unwrap(), &mut keys);
             let shown: Vec<_> = keys
                 .iter()
                 .map(|(key, value)| {
@@ -169,7 +169,7 @@ mod tests {
             ("/s/a/none", vec![]),
         ] {
             let mut keys = Keys::new();
-            plant_field("/s/a", secret.as_object().unwrap(), path, &mut keys);
+            insert_field("/s/a", secret.as_object().unwrap(), path, &mut keys);
             let expected = expected.into_iter();
             let expected: Keys = expected
                 .map(|(key, value)| (key.into(), value.into()))

@@ -12,12 +12,12 @@ use store_client::mirror::KeyRange;
 use tokio::time::Instant;
 
 use super::answers;
-use super::login::Granted;
-use super::secrets::{Mount, plant, plant_field};
-use crate::backends::complete::Answer;
+use super::login::IssuedToken;
+use super::secrets::{Mount, insert_field, insert_secret};
+use crate::backends::complete::ReadResult;
 use crate::backends::diff::Keys;
 use crate::backends::prefix;
-use crate::backends::trouble::{Reason, Trouble};
+use crate::backends::trouble::{Reason, SourceError};
 
 /// An unsealed server responds within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,13 +54,13 @@ impl Root {
 }
 
 /// The current server and token. The token is valid on all servers of the cluster.
-pub(super) struct Open {
+pub(super) struct Session {
     pub(super) client: Client,
     pub(super) trust: TlsFiles,
     pub(super) headers: HeaderMap,
-    pub(super) granted: Option<Granted>,
+    pub(super) granted: Option<IssuedToken>,
     /// When to renew or replace the token; `None` for never.
-    pub(super) care: Option<Instant>,
+    pub(super) renew_at: Option<Instant>,
     /// Cache of mount lookups.
     pub(super) mounts: Vec<Mount>,
     /// When the token was obtained.
@@ -73,25 +73,25 @@ pub(super) fn quoted(path: &str) -> String {
     utf8_percent_encode(path, PATH).to_string()
 }
 
-pub(super) fn is_denied(trouble: &Trouble) -> bool {
+pub(super) fn is_denied(trouble: &SourceError) -> bool {
     trouble.reason == Reason::Refused
 }
 
-impl Open {
+impl Session {
     /// Sends one request and follows redirects. Returns `None` if nothing is stored at the path.
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &mut self,
         method: Method,
         path: &str,
         body: &Value,
-    ) -> Result<Option<Value>, Trouble> {
+    ) -> Result<Option<Value>, SourceError> {
         let mut headers = HeaderMap::new();
         // Vault Proxy may require this header as protection against request forgery.
         headers.insert("x-vault-request", HeaderValue::from_static("true"));
         if let Some(granted) = &self.granted {
             let token = HeaderValue::from_str(&granted.token);
             let token = token.map_err(|_| {
-                Trouble::new("Vault: the token is not a valid HTTP header value")
+                SourceError::new("Vault: the token is not a valid HTTP header value")
                     .because(Reason::Invalid)
             })?;
             headers.insert("x-vault-token", token);
@@ -101,7 +101,7 @@ impl Open {
             body => Bytes::from(body.to_string()),
         };
         let uri = format!("/v1/{path}");
-        let mut sent_on = 0;
+        let mut redirects = 0;
         loop {
             let name = self.client.name();
             let answer = self
@@ -110,30 +110,30 @@ impl Open {
                 .await;
             let answer = answer.map_err(|why| {
                 let message = format!("Vault at {name}: {why}");
-                Trouble::hinted(
+                SourceError::hinted(
                     message,
                     "check that Vault is running there, or set other addresses with --node",
                 )
             })?;
             let active = answers::redirect(&answer, name.starts_with("https://"));
-            let Some(active) = active.filter(|_| sent_on < REDIRECTS_MAX) else {
-                return answers::judged(&answer, &name, path);
+            let Some(active) = active.filter(|_| redirects < REDIRECTS_MAX) else {
+                return answers::parse_response(&answer, &name, path);
             };
-            sent_on += 1;
+            redirects += 1;
             let target = http_client::target(&active, "https", 8200);
             let target =
-                target.map_err(|error| Trouble::new(format!("Vault at {name}: {error}")))?;
+                target.map_err(|error| SourceError::new(format!("Vault at {name}: {error}")))?;
             let client = Client::new(target, &self.trust, self.headers.clone());
-            self.client = client.map_err(|why| Trouble::new(format!("Vault: {why}")))?;
+            self.client = client.map_err(|why| SourceError::new(format!("Vault: {why}")))?;
         }
     }
 
-    pub(super) async fn get(&mut self, path: &str) -> Result<Option<Value>, Trouble> {
-        self.ask(Method::GET, path, &Value::Null).await
+    pub(super) async fn get(&mut self, path: &str) -> Result<Option<Value>, SourceError> {
+        self.request(Method::GET, path, &Value::Null).await
     }
 
     /// Looks up the mount of a path. Assumes KV 1 if the token may not look it up.
-    async fn mount(&mut self, path: &str) -> Result<Mount, Trouble> {
+    async fn mount(&mut self, path: &str) -> Result<Mount, SourceError> {
         if let Some(mount) = self.mounts.iter().find(|mount| mount.holds(path)) {
             return Ok(mount.clone());
         }
@@ -153,10 +153,10 @@ impl Open {
     }
 
     /// Reads all secrets at and below a path.
-    pub(super) async fn walk(&mut self, root: &Root) -> Result<Answer, Trouble> {
+    pub(super) async fn walk(&mut self, root: &Root) -> Result<ReadResult, SourceError> {
         let path = root.path.trim_matches('/');
         if path.is_empty() {
-            return Err(Trouble::hinted(
+            return Err(SourceError::hinted(
                 "Vault: a resource cannot read from the root path",
                 "include at least the mount, as in keys: [/secret]",
             )
@@ -171,7 +171,7 @@ impl Open {
                 self.field(&mount, path, &mut keys).await?;
                 return match keys.is_empty() {
                     true => Err(trouble),
-                    false => Ok(Answer::Whole(keys)),
+                    false => Ok(ReadResult::Whole(keys)),
                 };
             }
             other => other?,
@@ -183,7 +183,7 @@ impl Open {
             folders += 1;
             if folders > FOLDERS_MAX {
                 let message = format!("Vault: more than {FOLDERS_MAX} folders below {path}");
-                return Err(Trouble::new(message).because(Reason::Invalid));
+                return Err(SourceError::new(message).because(Reason::Invalid));
             }
             let names = match self.list(&mount, &folder).await {
                 Ok(names) => names,
@@ -219,18 +219,18 @@ impl Open {
             if !shows_all && hidden.is_none() && self.list(&mount, &folder).await? != names {
                 let name = self.client.name();
                 let message = format!("Vault at {name}: {folder} changed while it was read");
-                return Err(Trouble::new(message).because(Reason::Busy));
+                return Err(SourceError::new(message).because(Reason::Busy));
             }
         }
         if keys.is_empty() && !root.is_only_folder {
             self.field(&mount, path, &mut keys).await?;
             if !keys.is_empty() {
-                return Ok(Answer::Whole(keys));
+                return Ok(ReadResult::Whole(keys));
             }
             // Vault checks the policy before it looks for a secret, so its 404 proves that the path itself holds none.
             if let Some(why) = hidden.take_if(|why| why.reason == Reason::Unconfirmed) {
                 let hint = Some(HINT.to_owned());
-                return Ok(Answer::Unlisted(Trouble { hint, ..why }));
+                return Ok(ReadResult::Unlisted(SourceError { hint, ..why }));
             }
         }
         if hidden.is_none() && keys.is_empty() && !self.may_list(&mount, path).await? {
@@ -238,13 +238,13 @@ impl Open {
                 "Vault at {}: {path}: the path is empty, or hidden from this token",
                 self.client.name()
             );
-            hidden = Some(Trouble::new(message).because(Reason::Unconfirmed));
+            hidden = Some(SourceError::new(message).because(Reason::Unconfirmed));
         }
         Ok(match hidden {
-            None => Answer::Whole(keys),
-            Some(why) => Answer::Partial {
+            None => ReadResult::Whole(keys),
+            Some(why) => ReadResult::Partial {
                 shown: keys,
-                why: Trouble {
+                why: SourceError {
                     hint: Some(HINT.to_owned()),
                     ..why
                 },
@@ -254,9 +254,9 @@ impl Open {
 
     /// Names right below a folder; those of folders end with a slash
     /// (<https://developer.hashicorp.com/vault/api-docs/secret/kv/kv-v2>, "List secrets").
-    async fn list(&mut self, mount: &Mount, folder: &str) -> Result<Vec<String>, Trouble> {
+    async fn list(&mut self, mount: &Mount, folder: &str) -> Result<Vec<String>, SourceError> {
         let at = quoted(&mount.list(folder));
-        let list = self.ask(method_list(), &at, &Value::Null).await?;
+        let list = self.request(method_list(), &at, &Value::Null).await?;
         let names = list
             .as_ref()
             .and_then(|list| list.pointer("/data/keys")?.as_array());
@@ -266,19 +266,27 @@ impl Open {
     }
 
     /// Whether the token may list the path, which proves that an empty result is really empty.
-    async fn may_list(&mut self, mount: &Mount, path: &str) -> Result<bool, Trouble> {
+    async fn may_list(&mut self, mount: &Mount, path: &str) -> Result<bool, SourceError> {
         let folder = format!("{}/", mount.list(path).trim_end_matches('/'));
         let body = serde_json::json!({"paths": [folder]});
-        match self.ask(Method::POST, "sys/capabilities-self", &body).await {
+        match self
+            .request(Method::POST, "sys/capabilities-self", &body)
+            .await
+        {
             Ok(answer) => Ok(answer.as_ref().is_some_and(answers::may_list)),
             Err(trouble) if is_denied(&trouble) => Ok(false),
             Err(other) => Err(other),
         }
     }
 
-    async fn secret(&mut self, mount: &Mount, path: &str, keys: &mut Keys) -> Result<(), Trouble> {
+    async fn secret(
+        &mut self,
+        mount: &Mount,
+        path: &str,
+        keys: &mut Keys,
+    ) -> Result<(), SourceError> {
         if let Some(secret) = self.read(mount, path).await? {
-            plant(&format!("/{path}"), &secret, keys);
+            insert_secret(&format!("/{path}"), &secret, keys);
         }
         Ok(())
     }
@@ -287,7 +295,7 @@ impl Open {
         &mut self,
         mount: &Mount,
         path: &str,
-    ) -> Result<Option<Map<String, Value>>, Trouble> {
+    ) -> Result<Option<Map<String, Value>>, SourceError> {
         let (at, versioned) = mount.secret(path);
         if at.ends_with('/') || !mount.holds(path) {
             // The mount itself holds no secret.
@@ -302,13 +310,18 @@ impl Open {
     }
 
     /// Reads the last element of `path` as a field of the parent secret.
-    async fn field(&mut self, mount: &Mount, path: &str, keys: &mut Keys) -> Result<(), Trouble> {
+    async fn field(
+        &mut self,
+        mount: &Mount,
+        path: &str,
+        keys: &mut Keys,
+    ) -> Result<(), SourceError> {
         let Some((above, _)) = path.rsplit_once('/') else {
             return Ok(());
         };
         match self.read(mount, above).await {
             Ok(Some(secret)) => {
-                plant_field(&format!("/{above}"), &secret, &format!("/{path}"), keys);
+                insert_field(&format!("/{above}"), &secret, &format!("/{path}"), keys);
                 Ok(())
             }
             Ok(None) => Ok(()),
@@ -318,26 +331,26 @@ impl Open {
     }
 
     /// Extends the token's TTL.
-    pub(super) async fn renew(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn renew(&mut self) -> Result<(), SourceError> {
         let renewed = self
-            .ask(
+            .request(
                 Method::POST,
                 "auth/token/renew-self",
                 &serde_json::json!({}),
             )
             .await?;
-        if let Some(granted) = renewed.as_ref().and_then(Granted::read) {
+        if let Some(granted) = renewed.as_ref().and_then(IssuedToken::read) {
             self.take(granted);
         }
         Ok(())
     }
 
-    pub(super) fn take(&mut self, granted: Granted) {
+    pub(super) fn take(&mut self, granted: IssuedToken) {
         if self.granted.as_ref().map(|held| &held.token) != Some(&granted.token) {
             self.since = Instant::now();
             self.proven = false;
         }
-        self.care = granted.care().map(|wait| Instant::now() + wait);
+        self.renew_at = granted.renew_after().map(|wait| Instant::now() + wait);
         self.granted = Some(granted);
     }
 }

@@ -37,20 +37,20 @@ pub(super) async fn send_command(socket: &Path, command: &str) -> Result<String,
         stream.write_all(format!("{command}\n").as_bytes()).await?;
         // Before haproxy 2.7, the master waits for more commands until the client closes its side.
         stream.shutdown().await?;
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         match stream
             .take(RESPONSE_BYTES_MAX)
-            .read_to_end(&mut answer)
+            .read_to_end(&mut response)
             .await
         {
             // A master that re-executes itself resets the connection.
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => Ok(0),
             other => other,
         }?;
-        Ok(String::from_utf8_lossy(&answer).into_owned())
+        Ok(String::from_utf8_lossy(&response).into_owned())
     };
     match tokio::time::timeout(RESPONSE_TIMEOUT, talk).await {
-        Ok(answer) => answer.map_err(failed),
+        Ok(response) => response.map_err(failed),
         Err(_) => Err(failed(std::io::ErrorKind::TimedOut.into())),
     }
 }
@@ -76,7 +76,7 @@ pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 // The socket is unavailable while the master re-executes.
                 found = match send_command(socket, "show proc").await {
-                    Ok(answer) => judged(&before, &processes(&answer)),
+                    Ok(response) => judged(&before, &processes(&response)),
                     Err(_) => Verdict::Unsaid,
                 };
             }
@@ -97,12 +97,12 @@ pub(super) async fn runtime(
     let mut leaving = Vec::new();
     for one in moves {
         for command in one.commands() {
-            let answer = send_command(socket, &command)
+            let response = send_command(socket, &command)
                 .await
                 .map_err(|fault| fault.message)?;
             // Other commands may print text on success, so their effect is verified against the server states below.
-            if command.starts_with("add server") && !answer.contains("registered") {
-                return Err(format!("{command}: {}", answer.trim()));
+            if command.starts_with("add server") && !response.contains("registered") {
+                return Err(format!("{command}: {}", response.trim()));
             }
         }
         if let Move::Remove { server } = one {
@@ -142,16 +142,16 @@ async fn remove(socket: &Path, leaving: &[String]) -> Result<(), String> {
     let end = Instant::now() + REMOVAL_TIMEOUT;
     for server in leaving {
         loop {
-            let answer = send_command(socket, &format!("del server {server}")).await;
-            let answer = answer.map_err(|fault| fault.message)?;
-            if answer.contains("deleted") || answer.contains("No such server") {
+            let response = send_command(socket, &format!("del server {server}")).await;
+            let response = response.map_err(|fault| fault.message)?;
+            if response.contains("deleted") || response.contains("No such server") {
                 break;
             }
             if Instant::now() >= end {
                 tracing::info!(
                     server,
                     "cannot delete the server, so it stays in maintenance: {}",
-                    answer.trim()
+                    response.trim()
                 );
                 break;
             }
@@ -162,12 +162,12 @@ async fn remove(socket: &Path, leaving: &[String]) -> Result<(), String> {
 }
 
 async fn states(socket: &Path) -> Result<BTreeMap<String, Running>, Fault> {
-    let answer = send_command(socket, "show servers state").await?;
-    let states = running(&answer);
-    match states.is_empty() && !answer.starts_with('1') {
+    let response = send_command(socket, "show servers state").await?;
+    let states = running(&response);
+    match states.is_empty() && !response.starts_with('1') {
         true => Err(fault(format!(
             "unexpected response from haproxy: {:?}",
-            answer.trim()
+            response.trim()
         ))),
         false => Ok(states),
     }
@@ -187,14 +187,14 @@ mod tests {
     ) -> std::thread::JoinHandle<()> {
         let listener = UnixListener::bind(socket).unwrap();
         std::thread::spawn(move || {
-            for (command, answer) in answers {
+            for (command, response) in answers {
                 let (mut stream, _) = listener.accept().unwrap();
                 let mut line = String::new();
                 BufReader::new(stream.try_clone().unwrap())
                     .read_line(&mut line)
                     .unwrap();
                 assert_eq!(line.trim(), command);
-                stream.write_all(answer.as_bytes()).unwrap();
+                stream.write_all(response.as_bytes()).unwrap();
             }
         })
     }

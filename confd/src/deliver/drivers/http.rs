@@ -15,10 +15,10 @@ use crate::decide::reload::DockerAction;
 use crate::decide::resource::socket_file;
 
 /// Long enough for a service that reloads before it responds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a request and returns the response body. Fails unless the status is 2xx.
-pub(super) async fn ask(method: &str, url: &str) -> Result<String, Fault> {
+pub(super) async fn request(method: &str, url: &str) -> Result<String, Fault> {
     let failed = |cause: String| {
         hinted(
             format!("{method} {url}: {cause}"),
@@ -27,14 +27,14 @@ pub(super) async fn ask(method: &str, url: &str) -> Result<String, Fault> {
     };
     let (target, path) = parse(url).map_err(fault)?;
     let client = Client::new(target, &TlsFiles::default(), HeaderMap::new()).map_err(failed)?;
-    let answer = send(&client, method, &path).await.map_err(failed)?;
-    if answer.is_success() {
-        return Ok(String::from_utf8_lossy(&answer.body).into_owned());
+    let response = send(&client, method, &path).await.map_err(failed)?;
+    if response.is_success() {
+        return Ok(String::from_utf8_lossy(&response.body).into_owned());
     }
     Err(fault(format!(
         "{method} {url}: status {}: {}",
-        answer.status,
-        answer.excerpt()
+        response.status,
+        response.excerpt()
     )))
 }
 
@@ -42,7 +42,7 @@ pub(super) async fn ask(method: &str, url: &str) -> Result<String, Fault> {
 pub(crate) fn parse(url: &str) -> Result<(Target, String), String> {
     if let Some(socket) = socket_file(url) {
         let (socket, path) = socket?;
-        return Ok((through(Path::new(socket), "localhost"), path.to_owned()));
+        return Ok((unix_target(Path::new(socket), "localhost"), path.to_owned()));
     }
     let bad = || format!("{url:?} does not begin with http:// or https:// and a host");
     let uri: Uri = url
@@ -59,7 +59,7 @@ pub(crate) fn parse(url: &str) -> Result<(Target, String), String> {
 }
 
 /// The target for a Unix socket.
-fn through(socket: &Path, authority: &str) -> Target {
+fn unix_target(socket: &Path, authority: &str) -> Target {
     Target {
         secure: Some(false),
         place: Place::File(socket.to_owned()),
@@ -77,7 +77,7 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
         )
     };
     let client = Client::new(
-        through(socket, "docker"),
+        unix_target(socket, "docker"),
         &TlsFiles::default(),
         HeaderMap::new(),
     )
@@ -102,13 +102,13 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
             DockerAction::Signal(signal) => format!("/containers/{id}/kill?signal=SIG{signal}"),
             DockerAction::Restart => format!("/containers/{id}/restart"),
         };
-        let answer = call("POST", path).await?;
+        let response = call("POST", path).await?;
         // 404, 409: the container has stopped meanwhile and reads the file on its next start.
-        if !matches!(answer.status, 200..=299 | 404 | 409) {
+        if !matches!(response.status, 200..=299 | 404 | 409) {
             return Err(fault(format!(
                 "Docker on container {id}: status {}: {}",
-                answer.status,
-                answer.excerpt()
+                response.status,
+                response.excerpt()
             )));
         }
     }
@@ -131,7 +131,7 @@ async fn send(client: &Client, method: &str, path: &str) -> Result<Response, Str
     let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
     let headers = HeaderMap::new();
     client
-        .send_timeout(method, path, &headers, Bytes::new(), ANSWER_TIMEOUT)
+        .send_timeout(method, path, &headers, Bytes::new(), RESPONSE_TIMEOUT)
         .await
         .map_err(|error| error.to_string())
 }
@@ -174,14 +174,14 @@ mod tests {
             let accept = || listener.accept().unwrap().0;
             serving(accept, &[(204, ""), (500, "\nyaml: line 3\nmore\n")])
         });
-        ask("POST", &url).await.unwrap();
-        let error = ask("POST", &url).await.unwrap_err();
+        request("POST", &url).await.unwrap();
+        let error = request("POST", &url).await.unwrap_err();
         assert_eq!(
             error.message,
             format!("POST {url}: status 500: yaml: line 3")
         );
         assert_eq!(server.join().unwrap()[0], "POST /-/reload?x=1 HTTP/1.1");
-        assert!(ask("POST", &url).await.is_err(), "nobody is there");
+        assert!(request("POST", &url).await.is_err(), "nobody is there");
         let (target, path) = parse("https://x/y?z").unwrap();
         assert_eq!(
             (target.secure, target.authority.as_str(), path.as_str()),
@@ -207,8 +207,8 @@ mod tests {
             serving(|| listener.accept().unwrap().0, &[(200, "a"), (200, "b")])
         });
         let url = format!("http://unix:{}", socket.display());
-        assert_eq!(ask("GET", &format!("{url}:/hash")).await.unwrap(), "a");
-        assert_eq!(ask("GET", &url).await.unwrap(), "b");
+        assert_eq!(request("GET", &format!("{url}:/hash")).await.unwrap(), "a");
+        assert_eq!(request("GET", &url).await.unwrap(), "b");
         let asked = server.join().unwrap();
         assert_eq!(asked, ["GET /hash HTTP/1.1", "GET / HTTP/1.1"]);
     }

@@ -9,7 +9,7 @@
 use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
-use super::outside::{Service, sorted_services, srv_name};
+use super::outside::{SrvRecord, sorted_services, srv_name};
 use super::routes::{self, Certificate, FixedRoute, certificate_for};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
@@ -328,7 +328,7 @@ fn lookup_srv(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         let record = srv_name(service, proto, name);
         Ok(sorted_services(frame.outside().services(&record)))
     })?;
-    let value = |one: Service| {
+    let value = |one: SrvRecord| {
         map_of([
             ("target", Value::from(one.target)),
             ("port", Value::from(one.port)),

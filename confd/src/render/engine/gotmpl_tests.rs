@@ -3,7 +3,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use store_client::mirror::{ChangeKind, Entry, Snapshot};
 
-use super::super::{EngineName, Outside, Service, for_file};
+use super::super::{EngineName, Outside, SrvRecord, for_file};
 use super::*;
 use crate::render::tree::Scope;
 
@@ -23,8 +23,8 @@ impl Outside for Known {
         }
     }
 
-    fn services(&self, record: &str) -> Vec<Service> {
-        let service = |target: &str, port| Service {
+    fn services(&self, record: &str) -> Vec<SrvRecord> {
+        let service = |target: &str, port| SrvRecord {
             target: format!("{target}."),
             port,
             priority: 1,

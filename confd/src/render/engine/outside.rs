@@ -12,7 +12,7 @@ pub trait Outside: Send + Sync + std::fmt::Debug {
     fn addresses(&self, host: &str) -> Vec<IpAddr>;
 
     /// Resolves SRV records (RFC 2782); empty if the lookup fails.
-    fn services(&self, _record: &str) -> Vec<Service> {
+    fn services(&self, _record: &str) -> Vec<SrvRecord> {
         Vec::new()
     }
 
@@ -29,7 +29,7 @@ pub trait Outside: Send + Sync + std::fmt::Debug {
 
 /// An SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Service {
+pub struct SrvRecord {
     /// The host name, with a trailing dot.
     pub target: String,
     pub port: u16,
@@ -48,9 +48,9 @@ pub(super) fn srv_name(service: &str, proto: &str, name: &str) -> String {
 }
 
 /// Sorts by the concatenation of target, port, priority and weight, as confd does.
-pub(super) fn sorted_services(mut services: Vec<Service>) -> Vec<Service> {
+pub(super) fn sorted_services(mut services: Vec<SrvRecord>) -> Vec<SrvRecord> {
     services.sort_by_cached_key(|one| {
-        let Service {
+        let SrvRecord {
             target,
             port,
             priority,

@@ -42,7 +42,7 @@ pub(super) const WITH_SERVERS: &[&str] = &[
     "zookeeper",
 ];
 /// Unsupported backends of confd and its fork, each with a hint.
-const ELSEWHERE: &[(&str, &str)] = &[
+const UNSUPPORTED: &[(&str, &str)] = &[
     (
         "rancher",
         "its metadata service was part of Rancher 1, which is discontinued",
@@ -157,7 +157,7 @@ pub(super) fn refuse_unknown(name: &str) -> Result<(), ConfigError> {
         return Ok(());
     }
     let known = || format!("known: {}", BACKENDS.join(", "));
-    Err(match ELSEWHERE.iter().find(|(other, _)| *other == name) {
+    Err(match UNSUPPORTED.iter().find(|(other, _)| *other == name) {
         Some((_, instead)) => fault(name, "is not supported", instead),
         None => match crate::render::spelling::nearest(name, BACKENDS.iter().copied()) {
             Some(near) => fault(name, "is not known", &format!("did you mean {near:?}?")),

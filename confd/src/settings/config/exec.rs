@@ -8,7 +8,7 @@ use crate::decide::child::Settings;
 use crate::decide::reload;
 
 /// 10 s: as long as Docker waits before it kills a container.
-const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Flags of the service.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -70,7 +70,7 @@ impl Exec {
             },
         };
         let patience = match patience {
-            None => PATIENCE_DEFAULT,
+            None => KILL_TIMEOUT_DEFAULT,
             Some(text) => {
                 let time = store_duration::setting(&text);
                 time.ok_or_else(|| bad("--exec-kill-timeout", text, "is not a duration"))?
@@ -114,7 +114,7 @@ mod tests {
         let some = settings(&["nginx"]).unwrap().unwrap();
         assert_eq!(
             (some.change, some.patience),
-            (Some("HUP"), PATIENCE_DEFAULT)
+            (Some("HUP"), KILL_TIMEOUT_DEFAULT)
         );
         let some = settings(&["x", "SIGUSR1", "3s"]).unwrap().unwrap();
         assert_eq!((some.change, some.patience.as_secs()), (Some("USR1"), 3));

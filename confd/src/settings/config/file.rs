@@ -122,7 +122,7 @@ fn yaml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
 /// Whether the file accepts this key, even if the key has no effect.
 pub(crate) fn takes(key: &str) -> bool {
     let table = toml::Table::from_iter([(key.to_owned(), toml::Value::from(""))]);
-    File::knowing(
+    File::from_table(
         String::new(),
         table,
         &[FILE_KEYS, BACKEND_KEYS].concat(),
@@ -171,7 +171,7 @@ impl File {
             true => toml(&name, &text)?,
             false => yaml(&name, &text)?,
         };
-        let mut file = Self::knowing(name, table, &[FILE_KEYS, BACKEND_KEYS].concat(), lenient)?;
+        let mut file = Self::from_table(name, table, &[FILE_KEYS, BACKEND_KEYS].concat(), lenient)?;
         if is_missing && named.is_some() {
             let note = format!("configuration file {} does not exist", file.name);
             file.notes.push(note);
@@ -200,7 +200,7 @@ impl File {
 
     /// Wraps the table of one backend. `name` identifies it in messages.
     pub(super) fn of_backend(name: String, table: toml::Table) -> Result<Self, ConfigError> {
-        Self::knowing(name, table, BACKEND_KEYS, false)
+        Self::from_table(name, table, BACKEND_KEYS, false)
     }
 
     /// The tables `[backends.NAME]`.
@@ -222,7 +222,7 @@ impl File {
     }
 
     /// Checks the keys against `known` and resolves aliases. With `lenient`, an unknown key is only a warning.
-    fn knowing(
+    fn from_table(
         name: String,
         table: toml::Table,
         known: &[&str],

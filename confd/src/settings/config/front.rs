@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::ConfigError;
-use crate::settings::front::{Proxy, Wish};
+use crate::settings::front::{Proxy, ProxyOptions};
 
 /// Flags of the built-in proxy.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -26,7 +26,7 @@ pub struct FrontArgs {
 
 impl FrontArgs {
     /// Validates the flags. Returns `None` without `--proxy`.
-    pub(super) fn wish(&self, onetime: bool) -> Result<Option<Wish>, ConfigError> {
+    pub(super) fn wish(&self, onetime: bool) -> Result<Option<ProxyOptions>, ConfigError> {
         let bad = |option, value: &str, problem| {
             Err(ConfigError::Value {
                 option,
@@ -62,7 +62,7 @@ impl FrontArgs {
             },
         };
         let certificates = self.proxy_certs.clone();
-        Ok(Some(Wish {
+        Ok(Some(ProxyOptions {
             proxy,
             listen,
             listen_tls,

@@ -6,10 +6,10 @@ use super::file::{BACKEND_KEYS, FILE_KEYS};
 
 /// The schema of one key.
 fn key(name: &str) -> Value {
-    let text = |says: &str, example: &str| json!({"type": "string", "description": says, "examples": [example]});
-    let flag = |says: &str| json!({"type": "boolean", "description": says, "examples": [true]});
-    let time = |says: &str, example: &str| json!({"type": ["string", "integer"], "description": says, "examples": [example]});
-    let list = |says: &str, example: &str| json!({"type": ["string", "array"], "items": {"type": "string"}, "description": says, "examples": [[example]]});
+    let text = |description: &str, example: &str| json!({"type": "string", "description": description, "examples": [example]});
+    let flag = |description: &str| json!({"type": "boolean", "description": description, "examples": [true]});
+    let time = |description: &str, example: &str| json!({"type": ["string", "integer"], "description": description, "examples": [example]});
+    let list = |description: &str, example: &str| json!({"type": ["string", "array"], "items": {"type": "string"}, "description": description, "examples": [[example]]});
     match name {
         "confdir" => text("Directory with conf.d/ and templates/", "/etc/confd"),
         "prefix" => text("Key prefix for all resources", "/production"),

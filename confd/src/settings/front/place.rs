@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-use super::{Front, Proxy, Wish};
+use super::{Front, Proxy, ProxyOptions};
 use crate::decide::resource::Account;
 use crate::deliver::accounts;
 use crate::render::hash::ContentHash;
@@ -18,13 +18,13 @@ use crate::settings::config::Config;
 
 const PORT: u16 = 80;
 /// The HTTP ports to try if port 80 is unavailable.
-const FURTHER: std::ops::Range<u16> = 8080..8180;
+const FALLBACK_PORTS: std::ops::Range<u16> = 8080..8180;
 /// The default HTTPS port and its fallbacks.
 const TLS: (u16, std::ops::Range<u16>) = (443, 8443..8543);
 /// Distributions install the proxies here, outside an ordinary user's PATH.
 const FOLDERS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 /// Time between SIGTERM and SIGKILL for a leftover proxy.
-const LEFT_BEHIND: Duration = Duration::from_secs(5);
+const LEFTOVER_KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the proxy cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +89,7 @@ pub fn with_front(config: Config) -> Result<Config, FrontError> {
     })
 }
 
-fn found(wish: &Wish, state_dir: Option<&Path>) -> Result<Front, FrontError> {
+fn found(wish: &ProxyOptions, state_dir: Option<&Path>) -> Result<Front, FrontError> {
     let wanted = wish
         .proxy
         .as_ref()
@@ -114,8 +114,8 @@ fn found(wish: &Wish, state_dir: Option<&Path>) -> Result<Front, FrontError> {
         why: None,
         program,
     };
-    end_left_behind(&front);
-    (front.listen, front.why) = address(wish.listen, (PORT, FURTHER))?;
+    stop_leftover(&front);
+    (front.listen, front.why) = address(wish.listen, (PORT, FALLBACK_PORTS))?;
     if let Some(folder) = &wish.certificates {
         std::fs::read_dir(folder).map_err(|source| FrontError::Certificates {
             folder: folder.clone(),
@@ -240,7 +240,7 @@ pub(crate) fn clear(front: &Front) {
 
 /// Stops a proxy that outlived a killed confd and still holds the port. It is identified by the PID file and by our
 /// folder in its command line.
-fn end_left_behind(front: &Front) {
+fn stop_leftover(front: &Front) {
     let text = std::fs::read_to_string(front.pid_file()).unwrap_or_default();
     let number = text
         .lines()
@@ -260,7 +260,7 @@ fn end_left_behind(front: &Front) {
     tracing::warn!("stopping the proxy left over from a previous run");
     // Fails only if the process has exited.
     let _ = kill_process(pid, Signal::TERM);
-    let end = Instant::now() + LEFT_BEHIND;
+    let end = Instant::now() + LEFTOVER_KILL_TIMEOUT;
     while is_ours() {
         if Instant::now() > end {
             let _ = kill_process(pid, Signal::KILL);

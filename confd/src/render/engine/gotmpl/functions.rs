@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use confd_gotemplate::{Failure, Layout, List, Map, Struct, Type, Value, Width, quote, shown};
 
 use super::super::frame::with_frame;
-use super::super::outside::{Service, sorted_services, srv_name};
+use super::super::outside::{SrvRecord, sorted_services, srv_name};
 use super::super::text;
 use super::arguments::{Arguments, Function, function, hinted, outside, string, texts, variadic};
 use super::{json, time};
@@ -356,7 +356,7 @@ fn services(args: &Arguments<'_>) -> Result {
     let found = with_frame(|frame| sorted_services(frame.outside().services(&record)))
         .ok_or_else(outside)?;
     let number = |number: u16| Value::Sized(Width::Uint16, number.into());
-    let value = |one: Service| {
+    let value = |one: SrvRecord| {
         let fields = [
             string(one.target),
             number(one.port),

@@ -32,7 +32,7 @@ pub(super) enum Reply {
 }
 
 /// The server; dropping it closes all connections with the next request.
-pub(super) struct Played {
+pub(super) struct MockHttp {
     address: SocketAddr,
     counts: Arc<Counts>,
 }
@@ -44,7 +44,7 @@ struct Counts {
     stop: AtomicBool,
 }
 
-impl Played {
+impl MockHttp {
     pub(super) fn start(answer: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
@@ -78,7 +78,7 @@ impl Played {
     }
 }
 
-impl Drop for Played {
+impl Drop for MockHttp {
     fn drop(&mut self) {
         self.counts.stop.store(true, Ordering::Relaxed);
         // Wake the accept loop.
