@@ -25,7 +25,7 @@ use crate::settings::front::place::{clear, with_front};
 /// Exit code for a failed start or check.
 const FAILED: u8 = 1;
 /// Exit code for invalid settings, the same as clap's.
-const MISUSED: u8 = 2;
+const USAGE: u8 = 2;
 
 /// Runs confd until a signal arrives or, with `--onetime`, until every resource has had its pass. Requires a tokio
 /// runtime; the caller sets up logging (see [`Config::log_level`]).
@@ -35,7 +35,7 @@ const MISUSED: u8 = 2;
 pub async fn main(args: Args) -> ExitCode {
     let config = match args.resolve() {
         Ok(config) => config,
-        Err(error) => return refuse(MISUSED, &error, error.hint().as_deref()),
+        Err(error) => return refuse(USAGE, &error, error.hint().as_deref()),
     };
     run(config).await
 }
@@ -61,7 +61,7 @@ pub async fn run(config: Config) -> ExitCode {
         Err(code) => return code,
     };
     let front = config.front.clone();
-    let (onetime, patience) = (config.onetime, config.startup_timeout);
+    let (onetime, timeout) = (config.onetime, config.startup_timeout);
     let connect_timeout = config.connect_timeout;
     let child = config.child.clone().filter(|_| !config.noop && !onetime);
     let mut signals = match Signals::new() {
@@ -79,7 +79,7 @@ pub async fn run(config: Config) -> ExitCode {
     let code = if onetime {
         tokio::select! {
             // Both arms only observe.
-            code = finish(&agent, patience, connect_timeout) => code,
+            code = finish(&agent, timeout, connect_timeout) => code,
             () = signals.end() => ExitCode::FAILURE,
         }
     } else {
@@ -196,20 +196,20 @@ async fn keep(
 ) {
     // Capacity 16: buffers signals that arrive while earlier ones are forwarded.
     let (order, orders) = mpsc::channel(16);
-    let mut others = match Others::new() {
-        Ok(others) => others,
+    let mut forwarded = match ForwardedSignals::new() {
+        Ok(forwarded) => forwarded,
         Err(error) => {
             tracing::warn!(%error, "cannot forward signals to the service");
-            Others::none()
+            ForwardedSignals::none()
         }
     };
-    let kept = supervise(settings, changes, orders);
-    tokio::pin!(kept);
+    let supervisor = supervise(settings, changes, orders);
+    tokio::pin!(supervisor);
     let mut ending = false;
     loop {
-        let told = tokio::select! {
+        let next = tokio::select! {
             // The future is pinned outside the loop, so it keeps its state.
-            () = &mut kept => return,
+            () = &mut supervisor => return,
             // Signals stay pending until taken.
             _ = signals.terminate.recv() => Order::Stop,
             _ = signals.interrupt.recv() => Order::Stop,
@@ -217,21 +217,21 @@ async fn keep(
                 agent.reload().await;
                 continue;
             }
-            other = others.next() => Order::Signal(other),
+            other = forwarded.next() => Order::Signal(other),
         };
-        if ending && told == Order::Stop {
+        if ending && next == Order::Stop {
             // A second signal skips the graceful shutdown.
             return;
         }
         // Fails if the supervisor has ended or its queue is full; the next signal then tries again.
-        ending |= order.try_send(told).is_ok() && told == Order::Stop;
+        ending |= order.try_send(next).is_ok() && next == Order::Stop;
     }
 }
 
 /// Signals that are only forwarded to the service.
-struct Others(Vec<(Signal, rustix::process::Signal)>);
+struct ForwardedSignals(Vec<(Signal, rustix::process::Signal)>);
 
-impl Others {
+impl ForwardedSignals {
     fn new() -> std::io::Result<Self> {
         use rustix::process::Signal as Number;
         let kinds = [
@@ -262,7 +262,7 @@ impl Others {
 }
 
 /// Waits until every resource has had its pass. Gives up on an unreachable store after `connect_timeout`.
-async fn finish(agent: &Agent, patience: Duration, connect_timeout: Duration) -> ExitCode {
+async fn finish(agent: &Agent, timeout: Duration, connect_timeout: Duration) -> ExitCode {
     let mut status = agent.status();
     let listed = async {
         let mut status = agent.status();
@@ -285,17 +285,17 @@ async fn finish(agent: &Agent, patience: Duration, connect_timeout: Duration) ->
         // An error means that the agent has ended, so stop waiting.
         let _ = status.wait_for(is_so).await;
     };
-    let waited_in_vain = tokio::select! {
+    let timed_out = tokio::select! {
         // Both arms only observe.
-        listed = tokio::time::timeout(patience, listed) => listed.err().map(|_| patience),
+        listed = tokio::time::timeout(timeout, listed) => listed.err().map(|_| timeout),
         () = is_out_of_reach => Some(connect_timeout),
     };
-    if let Some(patience) = waited_in_vain {
+    if let Some(timeout) = timed_out {
         let status = status.borrow();
         let reason = status.source.error.as_deref().unwrap_or("no answer");
         tracing::error!(
             hint = status.source.hint.as_deref(),
-            "no keys within {patience:?}: {reason}"
+            "no keys within {timeout:?}: {reason}"
         );
         return ExitCode::FAILURE;
     }

@@ -60,7 +60,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
                 _ => crate::decide::resource::schema(),
             };
             let schema = serde_json::to_string_pretty(&schema);
-            say(&(schema.unwrap_or_default() + "\n"));
+            print(&(schema.unwrap_or_default() + "\n"));
             Ok(0)
         }
         // `dev` runs the agent instead, see `preview`.
@@ -70,7 +70,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
     };
     result.map_or_else(
         |fault| {
-            complain(config, &fault);
+            print_error(config, &fault);
             ExitCode::from(FAILED)
         },
         ExitCode::from,
@@ -78,7 +78,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
 }
 
 #[expect(clippy::print_stderr, reason = "errors go to the terminal")]
-fn complain(config: &Config, fault: &Fault) {
+fn print_error(config: &Config, fault: &Fault) {
     eprintln!("error: {}", fault.message);
     if let Some(place) = excerpt::excerpt(&config.confdir, &fault.message) {
         eprint!("{place}");
@@ -89,7 +89,7 @@ fn complain(config: &Config, fault: &Fault) {
 }
 
 #[expect(clippy::print_stderr, reason = "notes must not mix with the output")]
-fn remark(text: &str) {
+fn print_note(text: &str) {
     eprintln!("note: {text}");
 }
 
@@ -129,8 +129,8 @@ pub(crate) async fn snapshot(config: &Config, units: &Units) -> Result<Snapshot,
     let ranges = good.flat_map(|unit| each::ranges(&unit.resource)).collect();
     let rest = Arc::from(run::backend(config));
     let resources = units.values().flatten().map(|unit| &*unit.resource);
-    let (ranges, chance) = (KeyRange::normalise(ranges), std::process::id().into());
-    let mut source = layers::open(&rest, config, resources, ranges, chance);
+    let (ranges, seed) = (KeyRange::normalise(ranges), std::process::id().into());
+    let mut source = layers::open(&rest, config, resources, ranges, seed);
     let is_whole = |keys: &Snapshot| {
         let mut good = units.values().flatten();
         good.all(|unit| scope(unit).may_render(keys))
@@ -163,7 +163,7 @@ pub(crate) async fn snapshot(config: &Config, units: &Units) -> Result<Snapshot,
     };
     match part.filter(is_named) {
         Some(part) => {
-            remark(&message);
+            print_note(&message);
             Ok(part)
         }
         None => Err(Fault { message, hint }),
@@ -206,11 +206,11 @@ fn rendered(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
 }
 
 /// Writes to stdout in one call. Ignores errors such as a closed pipe.
-fn say(text: &str) {
-    say_bytes(text.as_bytes());
+fn print(text: &str) {
+    print_bytes(text.as_bytes());
 }
 
-fn say_bytes(content: &[u8]) {
+fn print_bytes(content: &[u8]) {
     use std::io::Write as _;
     let _ = std::io::stdout().lock().write_all(content);
 }

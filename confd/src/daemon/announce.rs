@@ -21,7 +21,7 @@ const CONTENT_DIGITS: usize = 12;
 const RECOUNT: Duration = Duration::from_millis(250);
 
 /// Builds the summary from the agent's identity and status.
-struct Speaker {
+struct Summarizer {
     node: String,
     confdir: String,
     since: String,
@@ -31,7 +31,7 @@ struct Speaker {
 /// The tasks that keep the status key up to date.
 pub(crate) struct Announcement {
     announcer: Announcer,
-    teller: tokio::task::JoinHandle<()>,
+    updater: tokio::task::JoinHandle<()>,
 }
 
 impl Announcement {
@@ -60,50 +60,50 @@ impl Announcement {
             key: agent::confd_key(&node, &place),
             seed,
         };
-        let mut speaker = Speaker {
+        let mut summarizer = Summarizer {
             proxies: Proxies::default(),
             node,
             confdir: config.confdir.display().to_string(),
             since: format_millis(u64::try_from(started_unix.as_millis()).unwrap_or(0)),
         };
-        let first = speaker.said(&status.borrow_and_update());
-        let (tell, said) = watch::channel(first);
+        let first = summarizer.summary(&status.borrow_and_update());
+        let (sender, summary) = watch::channel(first);
         let proxies = Proxies::new(config.front.clone(), connect.endpoints.first().cloned());
-        let teller = tokio::spawn(async move {
-            speaker.proxies = proxies.await;
+        let updater = tokio::spawn(async move {
+            summarizer.proxies = proxies.await;
             loop {
                 tokio::select! {
                     // Safe to cancel: the status stays in its channel.
                     changed = status.changed() => if changed.is_err() {
                         return;
                     },
-                    () = tokio::time::sleep(RECOUNT), if speaker.proxies.are_busy() => {}
+                    () = tokio::time::sleep(RECOUNT), if summarizer.proxies.are_busy() => {}
                 }
                 let routings = proxies::routings(&status.borrow_and_update());
-                speaker.proxies.update(routings).await;
-                let said = speaker.said(&status.borrow());
-                tell.send_if_modified(|old| {
-                    let changed = *old != said;
-                    *old = said;
+                summarizer.proxies.update(routings).await;
+                let summary = summarizer.summary(&status.borrow());
+                sender.send_if_modified(|old| {
+                    let changed = *old != summary;
+                    *old = summary;
                     changed
                 });
             }
         });
         Some(Self {
-            announcer: Announcer::start(options, said),
-            teller,
+            announcer: Announcer::start(options, summary),
+            updater,
         })
     }
 
     /// Deletes the status key.
     pub(crate) async fn stop(self) {
         self.announcer.stop().await;
-        self.teller.abort();
+        self.updater.abort();
     }
 }
 
-impl Speaker {
-    fn said(&self, status: &Status) -> Said {
+impl Summarizer {
+    fn summary(&self, status: &Status) -> Said {
         let announced = |one: &Resource| resource(one, self.proxies.all.get(&one.name).cloned());
         let mut resources: Vec<agent::Resource> = status.resources.iter().map(announced).collect();
         // Failures first, then proxies. The sort is stable, so ties keep their order by name.
@@ -198,8 +198,8 @@ mod tests {
         }
     }
 
-    fn speaker() -> Speaker {
-        Speaker {
+    fn summarizer() -> Summarizer {
+        Summarizer {
             proxies: Proxies::default(),
             node: "n1".into(),
             confdir: "/etc/confd".into(),
@@ -226,9 +226,9 @@ mod tests {
             resources: vec![of("a", "quiet"), stale],
             ..Status::default()
         };
-        let said = speaker().said(&status);
+        let summary = summarizer().summary(&status);
         assert_eq!(
-            said.value,
+            summary.value,
             r#"{"agent":"confd","version":1,"node":"n1","program":"VERSION","since":"2026-11-20T04:48:44.123Z","confdir":"/etc/confd","revision":9,"resources":[{"name":"b","dest":"/out/b","state":"retrying","revision":7,"content":"0123456789ab","succeeded":"1970-01-01T00:00:01.500Z","failure":{"step":"check","message":"exit 1","since":"1970-01-01T00:00:01.000Z"}},{"name":"a","dest":"/out/a","state":"current","revision":7,"content":"0123456789ab","succeeded":"1970-01-01T00:00:01.500Z"}],"left_out":0}"#
                 .replace("VERSION", env!("CARGO_PKG_VERSION"))
         );
@@ -245,14 +245,15 @@ mod tests {
             }
         };
         let (before, after) = (status("current", 7), status("working", 8));
-        let (before, after) = (speaker().said(&before), speaker().said(&after));
+        let (before, after) = (summarizer().summary(&before), summarizer().summary(&after));
         assert_ne!(before.value, after.value);
         assert_eq!(before.essence, after.essence);
         let many = Status {
             resources: vec![of("a", "current"); RESOURCES_MAX + 3],
             ..Status::default()
         };
-        let Some(Agent::Confd(many)) = Agent::from_json(speaker().said(&many).value.as_bytes())
+        let Some(Agent::Confd(many)) =
+            Agent::from_json(summarizer().summary(&many).value.as_bytes())
         else {
             panic!("no confd");
         };

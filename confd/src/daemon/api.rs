@@ -135,7 +135,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_path_has_its_answer() {
-        let (tell, status) = watch::channel(Status::default());
+        let (sender, status) = watch::channel(Status::default());
         let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         let server = tokio::spawn(serve(listener, status, Some(Duration::from_secs(60))));
@@ -153,7 +153,7 @@ mod tests {
             unready.starts_with("HTTP/1.1 503") && unready.contains("no keys have been read yet"),
             "{unready}"
         );
-        tell.send_modify(|status| status.ready = true);
+        sender.send_modify(|status| status.ready = true);
         assert!(get("GET /readyz").await.starts_with("HTTP/1.1 200"));
         // A file that cannot be made for a while is no reason; for a long one it is.
         let stale_since = |since: Duration| status::Resource {
@@ -171,7 +171,7 @@ mod tests {
         };
         for (since, expected) in [(5, "200 OK"), (3600, "503 Service")] {
             let resource = stale_since(Duration::from_secs(since));
-            tell.send_modify(|status| status.resources = vec![resource]);
+            sender.send_modify(|status| status.resources = vec![resource]);
             let answer = get("GET /readyz").await;
             assert!(answer.contains(expected), "{answer}");
             assert_eq!(
@@ -180,7 +180,7 @@ mod tests {
                 "{answer}"
             );
         }
-        tell.send_modify(|status| status.resources.clear());
+        sender.send_modify(|status| status.resources.clear());
         assert!(get("GET /status").await.contains("\"ready\": true"));
         assert!(get("GET /metrics").await.contains("\nconfd_ready 1\n"));
         assert!(get("GET /other").await.starts_with("HTTP/1.1 404"));

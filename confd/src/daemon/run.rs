@@ -4,13 +4,13 @@
 //! and the status server share one dedicated thread: a change passes through three tasks, and waking another thread for
 //! each would cost more than their work.
 
+mod config_watcher;
 pub(crate) mod copies;
+mod exec;
 mod host;
 mod idle;
 pub(crate) mod instances;
 mod jobs;
-mod kept;
-mod notice;
 pub(crate) mod preview;
 mod publish;
 pub(crate) mod redact_output;
@@ -33,13 +33,13 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::config_watcher::ConfigWatcher;
+use self::exec::ExecService;
 pub(crate) use self::host::{globals, unix_time};
 use self::host::{hostname, seed};
 use self::instances::Instances;
-use self::jobs::{Answer, Jobs};
-use self::kept::Kept;
-use self::notice::Notice;
-use self::requests::{GoBack, Requests};
+use self::jobs::{Jobs, StepResult};
+use self::requests::{Requests, RollbackRequest};
 use crate::backends::{self, Backend, Source};
 use crate::daemon::announce::Announcement;
 use crate::daemon::api;
@@ -54,7 +54,7 @@ use crate::settings::config::Config;
 use crate::settings::layers;
 
 /// Time that running steps get to finish at shutdown. Slower steps are killed and repeated after the next start.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An error that prevents the start. The agent retries on all other errors.
 #[derive(Debug, thiserror::Error)]
@@ -91,21 +91,21 @@ impl StartError {
 /// A running agent. [`Agent::stop`] waits for the shutdown; dropping the handle shuts down in the background.
 #[derive(Debug)]
 pub struct Agent {
-    orders: mpsc::Sender<Order>,
+    control: mpsc::Sender<Request>,
     status: watch::Receiver<Status>,
     address: Option<SocketAddr>,
     ended: oneshot::Receiver<()>,
     /// The `--exec` service, if this handle supervises it.
-    service: Option<Kept>,
+    service: Option<ExecService>,
 }
 
 /// A request from the handle to the task.
 #[derive(Debug)]
-enum Order {
+enum Request {
     Reload,
     Stop,
     /// Liveness check for the systemd watchdog.
-    Answer(oneshot::Sender<()>),
+    Ping(oneshot::Sender<()>),
 }
 
 impl Agent {
@@ -125,7 +125,7 @@ impl Agent {
         let front = config.front.clone();
         let agent = Self::start_for(config, backend, Some(change)).await?;
         Ok(Self {
-            service: Some(Kept::start(settings, changes, front)),
+            service: Some(ExecService::start(settings, changes, front)),
             ..agent
         })
     }
@@ -139,7 +139,7 @@ impl Agent {
     pub(crate) async fn start_for(
         config: Config,
         backend: Box<dyn Backend>,
-        kept: Option<mpsc::Sender<Change>>,
+        exec: Option<mpsc::Sender<Change>>,
     ) -> Result<Self, StartError> {
         let listener = config
             .listen
@@ -150,59 +150,62 @@ impl Agent {
         let address = listener
             .as_ref()
             .and_then(|listener| listener.local_addr().ok());
-        let (tell, status) = watch::channel(Status::default());
+        let (status_tx, status) = watch::channel(Status::default());
         // Capacity 2, so that sending a stop does not wait for a queued reload.
-        let (orders, receive) = mpsc::channel(2);
-        let (tell_end, ended) = oneshot::channel();
-        let (tell_begun, begun) = oneshot::channel();
-        let live = move |runtime: Runtime| {
+        let (control, receive) = mpsc::channel(2);
+        let (ended_tx, ended) = oneshot::channel();
+        let (begun_tx, begun) = oneshot::channel();
+        let thread_main = move |runtime: Runtime| {
             runtime.block_on(async {
                 // Watch before loading, so that no change is missed.
-                let notice = match config.onetime {
-                    true => Notice::none(),
-                    false => {
-                        Notice::watch(&config.confdir, config.config_file(), config.certificates())
-                    }
+                let watcher = match config.onetime {
+                    true => ConfigWatcher::none(),
+                    false => ConfigWatcher::watch(
+                        &config.confdir,
+                        config.config_file(),
+                        config.certificates(),
+                    ),
                 };
                 let units = match load(&config) {
                     Ok(units) => units,
                     // Fails only if the caller has stopped waiting.
-                    Err(error) => return drop(tell_begun.send(Err(error))),
+                    Err(error) => return drop(begun_tx.send(Err(error))),
                 };
-                let status = tell.subscribe();
+                let status = status_tx.subscribe();
                 let started = unix_time();
-                let said = Announcement::start(&config, hostname(), started, status, seed(started));
-                let mut runner = Runner::new(config, backend, tell, kept);
+                let announcement =
+                    Announcement::start(&config, hostname(), started, status, seed(started));
+                let mut runner = Runner::new(config, backend, status_tx, exec);
                 let mut effects = Vec::new();
                 runner.loaded(units, &mut effects);
                 runner.publish();
                 // Fails only if the caller has stopped waiting.
-                let _ = tell_begun.send(Ok(()));
-                runner.run(effects, notice, listener, receive).await;
-                if let Some(said) = said {
-                    said.stop().await;
+                let _ = begun_tx.send(Ok(()));
+                runner.run(effects, watcher, listener, receive).await;
+                if let Some(announcement) = announcement {
+                    announcement.stop().await;
                 }
             });
             // A stuck file operation must not block the shutdown.
             runtime.shutdown_timeout(Duration::from_secs(1));
-            let _ = tell_end.send(());
+            let _ = ended_tx.send(());
         };
         let thread = |source| StartError::Thread { source };
         let runtime = Builder::new_current_thread()
             .enable_all()
-            .on_thread_park(idle::take)
+            .on_thread_park(idle::on_park)
             .build()
             .map_err(thread)?;
         std::thread::Builder::new()
             .name("confd".to_owned())
-            .spawn(move || live(runtime))
+            .spawn(move || thread_main(runtime))
             .map_err(thread)?;
         // Fails only if the thread has died, which also closes the status channel.
         if let Ok(begun) = begun.await {
             begun?;
         }
         Ok(Self {
-            orders,
+            control,
             status,
             address,
             ended,
@@ -223,13 +226,13 @@ impl Agent {
     /// Reloads the configuration directory. The agent also does this automatically when files change.
     pub async fn reload(&self) {
         // Fails only if the task has ended.
-        let _ = self.orders.send(Order::Reload).await;
+        let _ = self.control.send(Request::Reload).await;
     }
 
     /// Whether the task still handles requests. Blocks while the task is stuck.
-    pub(crate) async fn answers(&self) -> bool {
-        let (answer, answered) = oneshot::channel();
-        self.orders.send(Order::Answer(answer)).await.is_ok() && answered.await.is_ok()
+    pub(crate) async fn ping(&self) -> bool {
+        let (reply, replied) = oneshot::channel();
+        self.control.send(Request::Ping(reply)).await.is_ok() && replied.await.is_ok()
     }
 
     /// Stops the agent, after giving running steps a few seconds to finish.
@@ -238,7 +241,7 @@ impl Agent {
             service.end().await;
         }
         // Both fail only if the task has already ended.
-        let _ = self.orders.send(Order::Stop).await;
+        let _ = self.control.send(Request::Stop).await;
         let _ = self.ended.await;
     }
 }
@@ -246,7 +249,7 @@ impl Agent {
 /// Loads the configured resources.
 pub(crate) fn load(config: &Config) -> Result<Units, confdir::ConfdirError> {
     let mut units = confdir::load(&config.confdir, &config.defaults)?;
-    kept::add_front(&mut units, config);
+    exec::add_front(&mut units, config);
     if let Some(only) = &config.only {
         confdir::only_of(&mut units, only);
     }
@@ -268,11 +271,11 @@ struct Runner {
     backend: Arc<dyn Backend>,
     jobs: Jobs,
     instances: Instances,
-    tell: watch::Sender<Status>,
+    status_tx: watch::Sender<Status>,
     /// When the status was last published.
-    told: Instant,
+    published_at: Instant,
     /// The last input was not a key change, so the status is published without delay.
-    is_news: bool,
+    publish_now: bool,
     started: Instant,
     started_unix: Duration,
     /// The key ranges that `source` watches.
@@ -281,15 +284,15 @@ struct Runner {
     source_status: watch::Receiver<FeedStatus>,
     problems: Vec<String>,
     /// The reason why changed settings were not applied.
-    unsettled: Option<String>,
+    settings_problem: Option<String>,
 }
 
 impl Runner {
     fn new(
         config: Config,
         backend: Box<dyn Backend>,
-        tell: watch::Sender<Status>,
-        kept: Option<mpsc::Sender<Change>>,
+        status_tx: watch::Sender<Status>,
+        exec: Option<mpsc::Sender<Change>>,
     ) -> Self {
         let mut problems = Vec::new();
         let (state, book) = StateFile::open(config.state_dir.clone()).unwrap_or_else(|error| {
@@ -318,9 +321,9 @@ impl Runner {
             seed: seed(started_unix),
         };
         let mut machine = Machine::new(options, book);
-        if kept.is_some() {
+        if exec.is_some() {
             let only = config.child.as_ref().and_then(|child| child.only.clone());
-            machine.keep_service(only);
+            machine.enable_exec(only);
         }
         Self {
             machine,
@@ -333,34 +336,34 @@ impl Runner {
                 config.accept_loss,
                 config.noop,
             )
-            .keeping(kept),
+            .with_exec(exec),
             backend: Arc::from(backend),
             instances: Instances::default(),
             config,
-            tell,
-            told: Instant::now(),
-            is_news: true,
+            status_tx,
+            published_at: Instant::now(),
+            publish_now: true,
             started: Instant::now(),
             started_unix,
             ranges: Vec::new(),
             source: None,
             source_status: watch::channel(FeedStatus::default()).1,
             problems,
-            unsettled: None,
+            settings_problem: None,
         }
     }
 
     async fn run(
         mut self,
         mut effects: Vec<Effect>,
-        mut notice: Notice,
+        mut watcher: ConfigWatcher,
         listener: Option<TcpListener>,
-        mut orders: mpsc::Receiver<Order>,
+        mut control: mpsc::Receiver<Request>,
     ) {
         let stale_max = self.config.stale_max;
-        let serve = |listener| api::serve(listener, self.tell.subscribe(), stale_max);
+        let serve = |listener| api::serve(listener, self.status_tx.subscribe(), stale_max);
         let server = listener.map(|listener| tokio::spawn(serve(listener)));
-        self.problems.extend(notice.problem());
+        self.problems.extend(watcher.problem());
         let mut requests = match &self.config.state_dir {
             Some(state) if !self.config.onetime && !self.config.noop => {
                 Requests::listen(state).await
@@ -368,47 +371,47 @@ impl Runner {
             _ => Requests::none(),
         };
         loop {
-            if self.machine.awaits_service() && self.is_named() {
+            if self.machine.awaits_service() && self.knows_names() {
                 self.machine.start_service(&mut effects);
             }
             for effect in effects.drain(..) {
                 self.jobs.perform(effect);
             }
             // Only `event` clears this flag.
-            let is_news = std::mem::replace(&mut self.is_news, true);
-            let untold = self.publish_now_or_at(is_news);
+            let publish_now = std::mem::replace(&mut self.publish_now, true);
+            let publish_at = self.publish_now_or_at(publish_now);
             let deadline = self
                 .machine
                 .next_deadline()
                 .map(|deadline| self.started + deadline);
-            let gathers = self.jobs.busy() == 0 && self.machine.gathers();
-            idle::allow(deadline.filter(|_| gathers).map(Instant::into_std));
-            let deadline = untold.into_iter().chain(deadline).min();
+            let is_debouncing = self.jobs.busy() == 0 && self.machine.is_debouncing();
+            idle::allow(deadline.filter(|_| is_debouncing).map(Instant::into_std));
+            let deadline = publish_at.into_iter().chain(deadline).min();
             tokio::select! {
                 // The source keeps an event until it is polled.
                 event = next_event(&mut self.source) => self.event(event, &mut effects),
                 // A result stays in the channel until received.
-                Some(answer) = self.jobs.answered() => self.answered(answer, &mut effects),
+                Some(result) = self.jobs.step_finished() => self.step_finished(result, &mut effects),
                 // Holds no state.
                 () = sleep_until(deadline) => self.step(Input::Tick, &mut effects),
                 // A change stays pending until received.
-                () = notice.changed() => {
-                    notice.refresh();
+                () = watcher.changed() => {
+                    watcher.refresh();
                     self.reload(&mut effects).await;
                 }
                 // A request stays in the channel until received.
-                asked = requests.next() => {
+                incoming = requests.next() => {
                     // Fails only if the client has stopped waiting.
-                    let _ = asked.answer.send(self.go_back(&asked.request, &mut effects));
+                    let _ = incoming.reply.send(self.start_rollback(&incoming.request, &mut effects));
                 }
                 // The newest value is read by `publish`.
                 Ok(()) = self.source_status.changed() => {}
                 // A request stays in the channel until received; `None` means that the handle was dropped.
-                order = orders.recv() => match order {
-                    Some(Order::Reload) => self.reload(&mut effects).await,
+                order = control.recv() => match order {
+                    Some(Request::Reload) => self.reload(&mut effects).await,
                     // Fails only if the caller has stopped waiting.
-                    Some(Order::Answer(answer)) => _ = answer.send(()),
-                    Some(Order::Stop) | None => break,
+                    Some(Request::Ping(reply)) => _ = reply.send(()),
+                    Some(Request::Stop) | None => break,
                 },
             }
         }
@@ -420,12 +423,12 @@ impl Runner {
 
     /// Waits for running steps and records their results, without starting new steps.
     async fn drain(&mut self) {
-        let end = Instant::now() + DRAIN;
+        let end = Instant::now() + DRAIN_TIMEOUT;
         while self.jobs.busy() > 0 {
-            match tokio::time::timeout_at(end, self.jobs.answered()).await {
-                Ok(Some(answer)) => {
+            match tokio::time::timeout_at(end, self.jobs.step_finished()).await {
+                Ok(Some(result)) => {
                     let mut effects = Vec::new();
-                    self.answered(answer, &mut effects);
+                    self.step_finished(result, &mut effects);
                     effects.retain(|effect| {
                         matches!(
                             effect,
@@ -455,7 +458,7 @@ impl Runner {
     fn event(&mut self, event: Option<Event>, effects: &mut Vec<Effect>) {
         match event {
             Some(event) => {
-                self.is_news = false;
+                self.publish_now = false;
                 self.step(Input::Store(event), effects);
                 self.follow_names(effects);
             }
@@ -464,14 +467,14 @@ impl Runner {
         }
     }
 
-    fn answered(&mut self, mut answer: Answer, effects: &mut Vec<Effect>) {
-        self.jobs.hide(&mut answer, self.machine.snapshot());
-        self.jobs.log(&answer);
+    fn step_finished(&mut self, mut result: StepResult, effects: &mut Vec<Effect>) {
+        self.jobs.hide(&mut result, self.machine.snapshot());
+        self.jobs.log(&result);
         self.step(
             Input::Done {
-                name: answer.name,
-                pass: answer.pass,
-                done: answer.done,
+                name: result.name,
+                pass: result.pass,
+                done: result.done,
             },
             effects,
         );
@@ -479,8 +482,14 @@ impl Runner {
         self.follow_names(effects);
     }
 
-    fn go_back(&mut self, request: &GoBack, effects: &mut Vec<Effect>) -> Result<String, String> {
-        let good = self.machine.go_back(&request.name, request.to, effects)?;
+    fn start_rollback(
+        &mut self,
+        request: &RollbackRequest,
+        effects: &mut Vec<Effect>,
+    ) -> Result<String, String> {
+        let good = self
+            .machine
+            .start_rollback(&request.name, request.to, effects)?;
         tracing::info!(
             resource = request.name,
             generation = good.number,
@@ -495,11 +504,11 @@ impl Runner {
         match loaded {
             Ok(Ok(found)) => {
                 if let Some(problem) = &found.problem
-                    && self.unsettled != found.problem
+                    && self.settings_problem != found.problem
                 {
                     tracing::warn!("{problem}");
                 }
-                self.unsettled = found.problem;
+                self.settings_problem = found.problem;
                 if let Some(config) = found.config {
                     tracing::info!("applied the changed settings");
                     self.backend = Arc::from(backend(&config));
@@ -517,7 +526,7 @@ impl Runner {
     }
 
     fn loaded(&mut self, units: Units, effects: &mut Vec<Effect>) {
-        self.instances.tell_news(&units);
+        self.instances.log_new_problems(&units);
         self.instances.load(units);
         self.expand(effects);
     }
@@ -525,7 +534,7 @@ impl Runner {
     /// Expands the `for_each` resources again if their names have changed.
     fn follow_names(&mut self, effects: &mut Vec<Effect>) {
         let (snapshot, book) = (self.machine.snapshot(), self.machine.book());
-        if self.instances.moved(snapshot, book) {
+        if self.instances.is_outdated(snapshot, book) {
             self.expand(effects);
         }
     }
@@ -557,13 +566,13 @@ impl Runner {
             // by its last valid version.
             let resources = self.jobs.units().map(|unit| &*unit.resource);
             let resources = resources.chain(self.instances.bases());
-            let chance = seed(self.started_unix);
+            let source_seed = seed(self.started_unix);
             let source = layers::open(
                 &self.backend,
                 &self.config,
                 resources,
                 ranges.clone(),
-                chance,
+                source_seed,
             );
             self.source_status = source.status();
             self.source = Some(source);

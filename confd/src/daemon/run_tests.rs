@@ -744,7 +744,7 @@ async fn copies_are_kept_where_a_service_is_told() {
             })
             .await;
         }
-        let request = GoBack {
+        let request = RollbackRequest {
             name: "web".to_owned(),
             to: None,
         };

@@ -215,7 +215,7 @@ pub struct Machine {
     groups: Groups,
     exec: Exec,
     /// When `start_passes` last ran. Passes that were due then but did not start wait for another pass to end.
-    looked: Duration,
+    scheduled_at: Duration,
 }
 
 impl Machine {
@@ -232,7 +232,7 @@ impl Machine {
             passes: 0,
             groups: Groups::default(),
             exec: Exec::default(),
-            looked: Duration::ZERO,
+            scheduled_at: Duration::ZERO,
         }
     }
 
@@ -260,17 +260,17 @@ impl Machine {
             Input::Tick => {}
         }
         self.start_passes(now, effects);
-        self.tell_groups(now, effects);
+        self.start_group_reloads(now, effects);
         for effect in &effects[known..] {
             if let Effect::Reload { name, .. } = effect {
-                self.telling(now, name);
+                self.reload_started(now, name);
             }
         }
     }
 
     /// Starts a manual rollback to generation `to`, or to the previous one. The current content is not applied again
     /// until the keys, the template or the resource change. The error is a message for the user.
-    pub fn go_back(
+    pub fn start_rollback(
         &mut self,
         name: &str,
         to: Option<u64>,
@@ -281,7 +281,7 @@ impl Machine {
             .get_mut(name)
             .ok_or_else(|| format!("there is no resource {name:?}"))?;
         let pass = self.passes + 1;
-        let (good, restore) = reconciler.go_back(pass, to, &self.book)?;
+        let (good, restore) = reconciler.start_rollback(pass, to, &self.book)?;
         self.passes = pass;
         effects.push(restore);
         Ok(good)
@@ -299,13 +299,13 @@ impl Machine {
             return None;
         }
         let due = self.reconcilers.values().filter_map(Reconciler::due);
-        due.filter(|due| *due > self.looked)
-            .chain(self.groups.due(self.looked, |group| self.gate(group)))
+        due.filter(|due| *due > self.scheduled_at)
+            .chain(self.groups.due(self.scheduled_at, |group| self.gate(group)))
             .min()
     }
 
     /// Whether any resource is in its quiet period.
-    pub fn gathers(&self) -> bool {
+    pub fn is_debouncing(&self) -> bool {
         self.reconcilers
             .values()
             .any(|reconciler| reconciler.schedule.is_debouncing())
@@ -391,10 +391,10 @@ impl Machine {
                 (Ok(loaded), Some(reconciler)) => reconciler.loaded(now, loaded),
                 (Ok(loaded), None) => {
                     let dest = &loaded.resource.dest;
-                    self.book.forgive_others(dest, loaded.version);
-                    let trials = self.book.trials(dest);
+                    self.book.clear_bad_of_other_version(dest, loaded.version);
+                    let failures = self.book.failures(dest);
                     let mut reconciler =
-                        Reconciler::new(now, name.clone(), loaded, &self.options, trials);
+                        Reconciler::new(now, name.clone(), loaded, &self.options, failures);
                     reconciler.exec.state = self.exec.state_for(&name);
                     self.reconcilers.insert(name, reconciler);
                 }
@@ -419,7 +419,7 @@ impl Machine {
     ) {
         let mut ended = vec![(name.to_owned(), pass)];
         if let Done::Reloaded(_) = done {
-            ended.extend(self.groups.told(name));
+            ended.extend(self.groups.finish(name));
             let started = self
                 .reconcilers
                 .get(name)
@@ -533,7 +533,7 @@ impl Machine {
         let Some(snapshot) = &self.snapshot else {
             return;
         };
-        self.looked = now;
+        self.scheduled_at = now;
         let busy = self
             .reconcilers
             .values()

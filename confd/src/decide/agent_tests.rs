@@ -129,7 +129,7 @@ impl Script {
                 }
                 self.agent = Machine::new(options, Book::default());
                 if let Some(only) = keeps {
-                    self.agent.keep_service(only);
+                    self.agent.enable_exec(only);
                 }
                 String::new()
             }
@@ -176,7 +176,10 @@ impl Script {
             }
             "back" => {
                 let mut effects = Vec::new();
-                let good = self.agent.go_back(rest[0], None, &mut effects).unwrap();
+                let good = self
+                    .agent
+                    .start_rollback(rest[0], None, &mut effects)
+                    .unwrap();
                 if let Some(Effect::Restore { name, pass, .. }) = effects.pop() {
                     self.passes.insert(name, pass);
                 }
@@ -716,9 +719,9 @@ fn a_listing_by_a_new_source_tells_of_keys_that_are_gone() {
         })
     };
     script.step(listed("/a"));
-    assert!(!script.agent.gathers(), "nobody has read /b");
+    assert!(!script.agent.is_debouncing(), "nobody has read /b");
     script.step(listed("/b"));
-    assert!(script.agent.gathers());
+    assert!(script.agent.is_debouncing());
 }
 
 #[test]

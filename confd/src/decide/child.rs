@@ -1,7 +1,7 @@
 //! Pure: Supervises the `--exec` child: starts it when all files are in place, signals or restarts it after a change,
 //! restarts it with backoff when it exits, and stops it with confd.
 //! ```text
-//!   waiting ─ files there ─► running ─ ended ─► resting ─ waited ─► running
+//!   waiting ─ files there ─► running ─ ended ─► backoff ─ waited ─► running
 //!                             │   └─ change ─► told, or ending ─ ended ─► running
 //!                             └─ stop ─► ending ─ ended ─► over
 //! ```
@@ -15,7 +15,7 @@ use store_client::backoff::Backoff;
 /// Restart backoff. 500 ms avoids a busy loop; 30 s bounds the delay once the service can start again.
 const RESTART: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 /// A child that runs this long resets the backoff.
-const STARTED_WELL: Duration = Duration::from_secs(10);
+const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
@@ -60,7 +60,7 @@ enum Phase {
     Waiting,
     Running { since: Duration },
     Ending { kill_at: Duration, killed: bool },
-    Resting { until: Duration },
+    Backoff { until: Duration },
     Over,
 }
 
@@ -71,7 +71,7 @@ pub struct Machine {
     /// Version of the files; 0 until all are in place.
     version: u64,
     /// The version that the child was last started with or signalled for.
-    told: u64,
+    notified: u64,
     stopping: bool,
     backoff: Backoff,
 }
@@ -82,7 +82,7 @@ impl Machine {
             settings,
             phase: Phase::Waiting,
             version: 0,
-            told: 0,
+            notified: 0,
             stopping: false,
             backoff: Backoff::new(RESTART.0, RESTART.1, seed),
         }
@@ -100,7 +100,7 @@ impl Machine {
 
     /// Whether the child is running and has been started or signalled since the last change.
     pub fn is_told(&self) -> bool {
-        matches!(self.phase, Phase::Running { .. }) && self.told == self.version
+        matches!(self.phase, Phase::Running { .. }) && self.notified == self.version
     }
 
     /// When [`Input::Tick`] is due.
@@ -110,7 +110,7 @@ impl Machine {
                 kill_at,
                 killed: false,
             } => Some(kill_at),
-            Phase::Resting { until } => Some(until),
+            Phase::Backoff { until } => Some(until),
             _ => None,
         }
     }
@@ -128,10 +128,10 @@ impl Machine {
     fn ended(&mut self, now: Duration) {
         self.phase = match self.phase {
             Phase::Running { since } => {
-                if now.saturating_sub(since) >= STARTED_WELL {
+                if now.saturating_sub(since) >= STABLE_AFTER {
                     self.backoff.reset();
                 }
-                Phase::Resting {
+                Phase::Backoff {
                     until: now + self.backoff.delay(),
                 }
             }
@@ -142,22 +142,22 @@ impl Machine {
     }
 
     fn settle(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let rested = match self.phase {
+        let may_start = match self.phase {
             Phase::Waiting => true,
-            Phase::Resting { until } => until <= now,
+            Phase::Backoff { until } => until <= now,
             _ => false,
         };
         match self.phase {
-            Phase::Waiting | Phase::Resting { .. } if self.stopping => self.phase = Phase::Over,
-            Phase::Waiting | Phase::Resting { .. } if rested && self.version > 0 => {
-                self.told = self.version;
+            Phase::Waiting | Phase::Backoff { .. } if self.stopping => self.phase = Phase::Over,
+            Phase::Waiting | Phase::Backoff { .. } if may_start && self.version > 0 => {
+                self.notified = self.version;
                 self.phase = Phase::Running { since: now };
                 effects.push(Effect::Start);
             }
             Phase::Running { .. } if self.stopping => self.end(now, effects),
-            Phase::Running { .. } if self.told != self.version => match self.settings.change {
+            Phase::Running { .. } if self.notified != self.version => match self.settings.change {
                 Some(signal) => {
-                    self.told = self.version;
+                    self.notified = self.version;
                     effects.push(Effect::Signal(signal));
                 }
                 None => self.end(now, effects),
@@ -270,10 +270,10 @@ mod tests {
         assert_eq!(effects, [Effect::Start; 9]);
         assert!(waits[0] < Duration::from_secs(1) && waits[7] > Duration::from_secs(10));
         // Who ran for a while begins anew.
-        child.step(now + STARTED_WELL, Input::Ended, &mut effects);
-        let wait = child.next_deadline().unwrap() - now - STARTED_WELL;
+        child.step(now + STABLE_AFTER, Input::Ended, &mut effects);
+        let wait = child.next_deadline().unwrap() - now - STABLE_AFTER;
         assert!(wait < Duration::from_secs(1));
-        child.step(now + STARTED_WELL, Input::Stop, &mut effects);
+        child.step(now + STABLE_AFTER, Input::Stop, &mut effects);
         assert!(child.is_over());
     }
 }

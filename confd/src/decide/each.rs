@@ -17,7 +17,7 @@ pub const NAME: [&str; 2] = ["{{name}}", "{{ name }}"];
 
 /// A current or deleted name, and its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct One {
+pub struct Item {
     pub name: String,
     pub dest: PathBuf,
     /// The name was deleted, or its file has moved.
@@ -27,25 +27,25 @@ pub struct One {
 }
 
 /// Whether the text contains a [`NAME`] placeholder.
-pub fn is_open(text: &str) -> bool {
+pub fn has_placeholder(text: &str) -> bool {
     NAME.iter().any(|name| text.contains(name))
 }
 
-fn filled(text: &str, name: &str) -> String {
+fn substitute(text: &str, name: &str) -> String {
     NAME.iter()
         .fold(text.to_owned(), |text, open| text.replace(open, name))
 }
 
 /// Names are inserted into paths and commands, so only letters, digits and `. _ - : @ +` are allowed, and no leading
 /// `.` or `-`.
-fn is_fit(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     let fit = |letter: char| letter.is_alphanumeric() || "._-:@+".contains(letter);
     !name.is_empty() && !name.starts_with(['.', '-']) && name.chars().all(fit)
 }
 
 /// The prefix under which names are listed. A prefix that contains the placeholder is not used.
 fn prefix(base: &Resource) -> &str {
-    match is_open(&base.prefix) {
+    match has_placeholder(&base.prefix) {
         true => "",
         false => &base.prefix,
     }
@@ -57,8 +57,13 @@ pub fn ranges(base: &Resource) -> Vec<KeyRange> {
         return base.scope().ranges();
     };
     let mut keys = vec![format!("{}/", path.trim_end_matches('/'))];
-    if !is_open(&base.prefix) {
-        keys.extend(base.keys.iter().filter(|key| !is_open(key)).cloned());
+    if !has_placeholder(&base.prefix) {
+        keys.extend(
+            base.keys
+                .iter()
+                .filter(|key| !has_placeholder(key))
+                .cloned(),
+        );
     }
     Scope::within(&base.space(), prefix(base), &keys).ranges()
 }
@@ -71,26 +76,26 @@ pub fn names(base: &Resource, snapshot: &Snapshot) -> (BTreeSet<String>, Vec<Str
     let path = format!("{}/", path.trim_end_matches('/'));
     let scope = Scope::within(&base.space(), prefix(base), std::slice::from_ref(&path));
     let found = Reader::new(snapshot.clone(), scope).ls(&path);
-    let (fit, unfit): (Vec<_>, Vec<_>) = found.into_iter().partition(|name| is_fit(name));
-    (fit.into_iter().collect(), unfit)
+    let (fit, invalid): (Vec<_>, Vec<_>) = found.into_iter().partition(|name| is_valid_name(name));
+    (fit.into_iter().collect(), invalid)
 }
 
 /// Returns the items by resource name: one per current name, and one per leftover file.
-pub fn wanted(base: &Resource, snapshot: &Snapshot, book: &Book) -> BTreeMap<String, One> {
+pub fn wanted(base: &Resource, snapshot: &Snapshot, book: &Book) -> BTreeMap<String, Item> {
     let mut wanted = BTreeMap::new();
     for name in names(base, snapshot).0 {
-        let one = One {
-            dest: filled(&base.dest.to_string_lossy(), &name).into(),
+        let item = Item {
+            dest: substitute(&base.dest.to_string_lossy(), &name).into(),
             name: name.clone(),
             gone: false,
             guarded: false,
         };
-        wanted.insert(format!("{}/{name}", base.name), one);
+        wanted.insert(format!("{}/{name}", base.name), item);
     }
     if base.on_missing == OnMissing::Keep {
         return wanted;
     }
-    let dests: BTreeSet<PathBuf> = wanted.values().map(|one| one.dest.clone()).collect();
+    let dests: BTreeSet<PathBuf> = wanted.values().map(|item| item.dest.clone()).collect();
     let guarded = loses_too_many(base, &dests, book);
     for (dest, name) in book.owned_by(&base.name) {
         if dests.contains(dest) {
@@ -102,13 +107,13 @@ pub fn wanted(base: &Resource, snapshot: &Snapshot, book: &Book) -> BTreeMap<Str
         if moved {
             part = format!("{part} at {}", dest.display());
         }
-        let one = One {
+        let item = Item {
             name: name.to_owned(),
             dest: dest.to_owned(),
             gone: true,
             guarded: guarded && !moved,
         };
-        wanted.insert(part, one);
+        wanted.insert(part, item);
     }
     wanted
 }
@@ -126,22 +131,22 @@ fn loses_too_many(base: &Resource, dests: &BTreeSet<PathBuf>, book: &Book) -> bo
     };
     let owned = book.owned_by(&base.name).filter(|(dest, _)| is_full(dest));
     let (there, gone): (Vec<_>, Vec<_>) = owned.partition(|(dest, _)| dests.contains(*dest));
-    !guard.lets_go(gone.len(), there.len() + gone.len())
+    !guard.allows_removal(gone.len(), there.len() + gone.len())
 }
 
 /// Returns the items recorded in the book, by resource name, whose files still match `dest`.
-pub fn made(base: &Resource, book: &Book) -> BTreeMap<String, One> {
+pub fn made(base: &Resource, book: &Book) -> BTreeMap<String, Item> {
     let pattern = base.dest.to_string_lossy();
     let owned = book.owned_by(&base.name);
-    let here = owned.filter(|(dest, name)| *dest == Path::new(&filled(&pattern, name)));
+    let here = owned.filter(|(dest, name)| *dest == Path::new(&substitute(&pattern, name)));
     here.map(|(dest, name)| {
-        let one = One {
+        let item = Item {
             name: name.to_owned(),
             dest: dest.to_owned(),
             gone: false,
             guarded: false,
         };
-        (format!("{}/{name}", base.name), one)
+        (format!("{}/{name}", base.name), item)
     })
     .collect()
 }
@@ -149,21 +154,21 @@ pub fn made(base: &Resource, book: &Book) -> BTreeMap<String, One> {
 /// Expands the resource with a dummy name, for checks that run without keys.
 pub fn sample(base: &Resource) -> Resource {
     const ANY: &str = "any";
-    let one = One {
+    let item = Item {
         name: ANY.to_owned(),
-        dest: filled(&base.dest.to_string_lossy(), ANY).into(),
+        dest: substitute(&base.dest.to_string_lossy(), ANY).into(),
         gone: false,
         guarded: false,
     };
-    resource(base, &base.name, &one)
+    resource(base, &base.name, &item)
 }
 
 /// The resource for one name.
-pub fn resource(base: &Resource, part: &str, one: &One) -> Resource {
-    let fill = |text: &String| filled(text, &one.name);
+pub fn resource(base: &Resource, part: &str, item: &Item) -> Resource {
+    let fill = |text: &String| substitute(text, &item.name);
     let mut made = Resource {
         name: part.to_owned(),
-        dest: one.dest.clone(),
+        dest: item.dest.clone(),
         keys: base.keys.iter().map(fill).collect(),
         prefix: fill(&base.prefix),
         check_cmd: base.check_cmd.as_ref().map(fill),
@@ -175,16 +180,17 @@ pub fn resource(base: &Resource, part: &str, one: &One) -> Resource {
         for_each: None,
         owner_of: Some(Owner {
             resource: base.name.clone(),
-            name: one.name.clone(),
+            name: item.name.clone(),
         }),
-        gone: one.gone,
+        gone: item.gone,
         ..base.clone()
     };
-    made.vars.insert("each".to_owned(), one.name.clone().into());
-    if one.gone {
+    made.vars
+        .insert("each".to_owned(), item.name.clone().into());
+    if item.gone {
         // A deleted item reads no keys. Its guard, if any, only rejects the loss of all servers.
         made.keys.clear();
-        made.guard = one.guarded.then_some(Guard::ALL);
+        made.guard = item.guarded.then_some(Guard::ALL);
         made.output_format = None;
     }
     if made.is_removed() {
@@ -226,15 +232,15 @@ mod tests {
             name: name.to_owned(),
         };
         book.begin(dest, ContentHash::of(content.as_bytes()), 1);
-        assert!(book.own(dest, &owner) && !book.own(dest, &owner));
+        assert!(book.set_owner(dest, &owner) && !book.set_owner(dest, &owner));
     }
 
     fn shown(base: &Resource, keys: &[&str], book: &Book) -> Vec<String> {
         wanted(base, &snapshot(keys), book)
             .iter()
-            .map(|(part, one)| {
-                let gone = if one.gone { " gone" } else { "" };
-                format!("{part}: {}{gone}", one.dest.display())
+            .map(|(part, item)| {
+                let gone = if item.gone { " gone" } else { "" };
+                format!("{part}: {}{gone}", item.dest.display())
             })
             .collect()
     }
@@ -308,8 +314,8 @@ mod tests {
             let wanted = wanted(&sites, &snapshot(&keys), &book);
             let judged = wanted
                 .iter()
-                .filter(|(part, one)| resource(&sites, part, one).guard.is_some() && one.gone)
-                .filter(|(_, one)| one.name != "emptied");
+                .filter(|(part, item)| resource(&sites, part, item).guard.is_some() && item.gone)
+                .filter(|(_, item)| item.name != "emptied");
             assert_eq!(judged.count(), guarded, "{guard} {there:?}");
         }
     }
@@ -319,20 +325,20 @@ mod tests {
         let sites = base(
             "keys: ['/sites/{{ name }}', /all]\ncheck_cmd: check {{name}} {{src}}\nreload_cmd: reload {{name}}",
         );
-        let mut one = One {
+        let mut item = Item {
             name: "a".to_owned(),
             dest: "/etc/sites/a.conf".into(),
             gone: false,
             guarded: false,
         };
-        let made = resource(&sites, "sites/a", &one);
+        let made = resource(&sites, "sites/a", &item);
         assert_eq!(made.keys, ["/sites/a", "/all"]);
         assert_eq!(made.check_cmd.as_deref(), Some("check a {{src}}"));
         assert_eq!(made.reload_cmd.as_deref(), Some("reload a"));
         assert_eq!(made.vars["each"], "a");
         assert!(!made.is_removed());
-        one.gone = true;
-        let made = resource(&sites, "sites/a", &one);
+        item.gone = true;
+        let made = resource(&sites, "sites/a", &item);
         assert!(made.is_removed() && made.check_cmd.is_none() && made.keys.is_empty());
         // What is read before any name is known: the names, and what all of them read.
         let before = ranges(&sites);

@@ -4,18 +4,20 @@
 /// Returns the variables in file order, so the last duplicate wins. Fails at the first invalid line.
 pub(crate) fn variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
     let lines = text.lines().enumerate();
-    let said = lines.filter(|(_, line)| {
+    let assignments = lines.filter(|(_, line)| {
         let line = line.trim_start();
         !line.is_empty() && !line.starts_with('#')
     });
-    said.map(|(at, line)| {
-        let pair = line.trim_start().split_once('=');
-        let pair = pair.filter(|(name, _)| !name.is_empty() && !name.contains(char::is_whitespace));
-        // The line may hold a secret, so it is not shown.
-        pair.filter(|(_, value)| !value.contains('\0'))
-            .ok_or_else(|| format!("line {} is not NAME=value", at + 1))
-    })
-    .collect()
+    assignments
+        .map(|(at, line)| {
+            let pair = line.trim_start().split_once('=');
+            let pair =
+                pair.filter(|(name, _)| !name.is_empty() && !name.contains(char::is_whitespace));
+            // The line may hold a secret, so it is not shown.
+            pair.filter(|(_, value)| !value.contains('\0'))
+                .ok_or_else(|| format!("line {} is not NAME=value", at + 1))
+        })
+        .collect()
 }
 
 #[cfg(test)]

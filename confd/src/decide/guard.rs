@@ -27,7 +27,7 @@ impl Guard {
     };
 
     /// Whether `gone` out of `all` groups may be removed at once.
-    pub fn lets_go(&self, gone: usize, all: usize) -> bool {
+    pub fn allows_removal(&self, gone: usize, all: usize) -> bool {
         let share = self.gone_max_percent.map_or(0, usize::from);
         gone == 0 || gone < all && gone * 100 <= all * share
     }
@@ -40,7 +40,7 @@ impl Guard {
                 then.len(),
                 then.keys().filter(|name| !now.contains_key(*name)).count(),
             );
-            if !self.lets_go(gone, all) {
+            if !self.allows_removal(gone, all) {
                 return Some(format!(
                     "{gone} of its {all} upstreams would be removed at once"
                 ));

@@ -46,7 +46,7 @@ pub struct Owner {
 
 /// The failed passes since the last successful one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trials {
+pub struct Failures {
     pub failed: u32,
     /// The content that they tried to apply; `None` if rendering failed.
     pub content: Option<ContentHash>,
@@ -85,7 +85,7 @@ pub struct Book {
     records: BTreeMap<PathBuf, Record>,
     /// Failure counts. Separate from `records`, because a failed attempt must not create a record.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    trials: BTreeMap<PathBuf, Trials>,
+    trials: BTreeMap<PathBuf, Failures>,
 }
 
 impl Book {
@@ -108,7 +108,7 @@ impl Book {
     }
 
     /// Records the file's owner. Returns whether the book changed.
-    pub fn own(&mut self, dest: &Path, owner: &Owner) -> bool {
+    pub fn set_owner(&mut self, dest: &Path, owner: &Owner) -> bool {
         let record = self.records.entry(dest.to_owned()).or_default();
         if record.owner.as_ref() == Some(owner) {
             return false;
@@ -118,13 +118,13 @@ impl Book {
         true
     }
 
-    pub fn trials(&self, dest: &Path) -> Trials {
+    pub fn failures(&self, dest: &Path) -> Failures {
         self.trials.get(dest).copied().unwrap_or_default()
     }
 
     /// Records the failure count. Returns whether the book changed.
-    pub fn tried(&mut self, dest: &Path, trials: Trials) -> bool {
-        if self.trials(dest) == trials {
+    pub fn set_failures(&mut self, dest: &Path, trials: Failures) -> bool {
+        if self.failures(dest) == trials {
             return false;
         }
         match trials.failed {
@@ -177,7 +177,7 @@ impl Book {
     }
 
     /// Records the file from before the first replacement as generation 0, assuming that the service ran on it.
-    pub fn found(&mut self, dest: &Path, content: ContentHash) {
+    pub fn record_original(&mut self, dest: &Path, content: ContentHash) {
         let record = self.records.entry(dest.to_owned()).or_default();
         if record.good.is_empty() {
             self.version += 1;
@@ -217,7 +217,7 @@ impl Book {
     }
 
     /// Removes content from the rollback targets, because no copy of it is kept.
-    pub fn has_no_copy(&mut self, dest: &Path, content: ContentHash) {
+    pub fn remove_target(&mut self, dest: &Path, content: ContentHash) {
         if let Some(record) = self.records.get_mut(dest) {
             record.good.retain(|good| good.hash != content);
         }
@@ -234,7 +234,7 @@ impl Book {
 
     /// Plans a manual rollback to generation `to`, or to the newest one that is not in place. Returns the content to
     /// mark bad, and the target. Content that is already bad stays bad, because the keys still produce it.
-    pub fn way_back(
+    pub fn plan_rollback(
         &self,
         dest: &Path,
         to: Option<u64>,
@@ -262,7 +262,7 @@ impl Book {
 
     /// Records that the service runs on `good` again instead of `bad`. If `restorable`, `bad` remains a rollback
     /// target.
-    pub fn roll_back(&mut self, dest: &Path, bad: ContentHash, good: Generation, by_hand: bool) {
+    pub fn roll_back(&mut self, dest: &Path, bad: ContentHash, good: Generation, restorable: bool) {
         let record = self.records.entry(dest.to_owned()).or_default();
         record.applied = Some(good.hash);
         record.reloaded = Some(good.hash);
@@ -271,13 +271,13 @@ impl Book {
         // Move `good` to the end, which makes it the next rollback target.
         record
             .good
-            .retain(|one| one.hash != good.hash && (by_hand || one.hash != bad));
+            .retain(|one| one.hash != good.hash && (restorable || one.hash != bad));
         record.good.push(good);
         self.version += 1;
     }
 
     /// Records the resource version that produced the bad content.
-    pub fn blame(&mut self, dest: &Path, version: ContentHash) {
+    pub fn set_bad_version(&mut self, dest: &Path, version: ContentHash) {
         if let Some(record) = self.records.get_mut(dest) {
             record.bad_by = Some(version);
             self.version += 1;
@@ -285,15 +285,15 @@ impl Book {
     }
 
     /// Clears the bad mark if another version set it; the resource may have been edited while confd was not running.
-    pub fn forgive_others(&mut self, dest: &Path, version: ContentHash) {
+    pub fn clear_bad_of_other_version(&mut self, dest: &Path, version: ContentHash) {
         let blamed = self.record(dest).and_then(|record| record.bad_by);
         if blamed.is_some_and(|blamed| blamed != version) {
-            self.forgive(dest);
+            self.clear_bad(dest);
         }
     }
 
     /// Marks the reload as unconfirmed: the service may not run on the file that is in place.
-    pub fn doubt(&mut self, dest: &Path) {
+    pub fn mark_unconfirmed(&mut self, dest: &Path) {
         if let Some(record) = self.records.get_mut(dest)
             && record.reloaded.take().is_some()
         {
@@ -309,7 +309,7 @@ impl Book {
     }
 
     /// Allows the bad content to be tried again, for example after the template or resource changed.
-    pub fn forgive(&mut self, dest: &Path) {
+    pub fn clear_bad(&mut self, dest: &Path) {
         if let Some(record) = self.records.get_mut(dest)
             && record.bad.take().is_some()
         {
@@ -377,13 +377,13 @@ mod tests {
     fn the_way_back_keeps_what_the_keys_give_away() {
         let dest = Path::new("/d");
         let mut book = Book::default();
-        assert!(book.way_back(dest, None).is_err());
+        assert!(book.plan_rollback(dest, None).is_err());
         for (revision, text) in [(1, "one"), (2, "two"), (3, "three")] {
             book.begin(dest, hash(text), revision);
             book.settle(dest, hash(text), revision);
         }
-        assert!(book.way_back(dest, Some(3)).is_err(), "it is there");
-        assert!(book.way_back(dest, Some(4)).is_err(), "there is none");
+        assert!(book.plan_rollback(dest, Some(3)).is_err(), "it is there");
+        assert!(book.plan_rollback(dest, Some(4)).is_err(), "there is none");
         // By hand from number to number: expected to be bad then.
         for (to, bad, place) in [
             (None, "three", "two"),
@@ -391,11 +391,11 @@ mod tests {
             (None, "three", "two"),
             (Some(3), "two", "three"),
         ] {
-            let (unwanted, good) = book.way_back(dest, to).unwrap();
+            let (unwanted, good) = book.plan_rollback(dest, to).unwrap();
             assert_eq!((unwanted, good.hash), (hash(bad), hash(place)), "{to:?}");
             book.roll_back(dest, unwanted, good, true);
-            book.blame(dest, hash("version"));
-            book.forgive_others(dest, hash("version"));
+            book.set_bad_version(dest, hash("version"));
+            book.clear_bad_of_other_version(dest, hash("version"));
             assert!(book.is_bad(dest, hash(bad)));
             // The agent, looking again, finds the same.
             if place != "three" {
@@ -413,13 +413,13 @@ mod tests {
             book.begin(dest, hash(text), 1);
             book.settle(dest, hash(text), 1);
         }
-        let (bad, good) = book.way_back(dest, None).unwrap();
+        let (bad, good) = book.plan_rollback(dest, None).unwrap();
         book.roll_back(dest, bad, good, true);
         // As an earlier program has left it.
-        book.forgive_others(dest, hash("version"));
+        book.clear_bad_of_other_version(dest, hash("version"));
         assert!(book.is_bad(dest, bad));
-        book.blame(dest, hash("version"));
-        book.forgive_others(dest, hash("other"));
+        book.set_bad_version(dest, hash("version"));
+        book.clear_bad_of_other_version(dest, hash("other"));
         assert!(!book.is_bad(dest, bad));
     }
 
@@ -428,11 +428,14 @@ mod tests {
         let mut book = Book::default();
         book.begin(Path::new("/d"), hash("a"), 5);
         book.settle(Path::new("/e"), hash("b"), 6);
-        let trials = Trials {
+        let trials = Failures {
             failed: 2,
             content: Some(hash("c")),
         };
-        assert!(book.tried(Path::new("/f"), trials) && !book.tried(Path::new("/f"), trials));
+        assert!(
+            book.set_failures(Path::new("/f"), trials)
+                && !book.set_failures(Path::new("/f"), trials)
+        );
         assert!(book.record(Path::new("/f")).is_none());
         assert_eq!(Book::from_json(&book.to_json()), book);
         for damaged in ["", "{", "[]", r#"{"records":{"/d":{"applied":"zz"}}}"#] {

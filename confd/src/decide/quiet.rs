@@ -79,23 +79,23 @@ impl Quiet {
 
 /// A random delay that keeps agents from all reacting to a change at the same time.
 #[derive(Debug, Clone)]
-pub(crate) struct Spread {
-    span: Duration,
-    /// Invariant: at most `span`.
+pub(crate) struct Splay {
+    max: Duration,
+    /// Invariant: at most `max`.
     wait: Duration,
-    chance: Backoff,
+    random: Backoff,
 }
 
-impl Spread {
-    pub(crate) fn new(seed: u64, span: Duration) -> Self {
-        let mut spread = Self {
-            span,
+impl Splay {
+    pub(crate) fn new(seed: u64, max: Duration) -> Self {
+        let mut splay = Self {
+            max,
             wait: Duration::ZERO,
             // A backoff delay lies in the upper half of its step, here between `max` and twice `max`.
-            chance: Backoff::new(span * 2, span * 2, seed),
+            random: Backoff::new(max * 2, max * 2, seed),
         };
-        spread.draw();
-        spread
+        splay.draw();
+        splay
     }
 
     pub(crate) fn wait(&self) -> Duration {
@@ -104,8 +104,8 @@ impl Spread {
 
     /// Draws a new delay.
     pub(crate) fn draw(&mut self) {
-        let delay = self.chance.delay();
-        self.wait = delay.saturating_sub(self.span).min(self.span);
+        let delay = self.random.delay();
+        self.wait = delay.saturating_sub(self.max).min(self.max);
     }
 }
 
@@ -201,14 +201,14 @@ mod tests {
     fn many_agents_are_spread_over_the_whole_span() {
         let mut eighths = [0; 8];
         for seed in 0..800 {
-            let mut spread = Spread::new(seed, ms(800));
-            let first = spread.wait();
-            spread.draw();
-            assert_ne!(first, spread.wait(), "another time for the next one");
+            let mut splay = Splay::new(seed, ms(800));
+            let first = splay.wait();
+            splay.draw();
+            assert_ne!(first, splay.wait(), "another time for the next one");
             eighths[usize::try_from(first.as_millis() / 100).unwrap().min(7)] += 1;
         }
         assert!(eighths.iter().all(|agents| *agents > 50), "{eighths:?}");
-        assert_eq!(Spread::new(1, Duration::ZERO).wait(), Duration::ZERO);
+        assert_eq!(Splay::new(1, Duration::ZERO).wait(), Duration::ZERO);
     }
 
     proptest! {

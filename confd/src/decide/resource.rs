@@ -153,7 +153,7 @@ impl Resource {
         self.gone && self.on_missing == OnMissing::Delete
     }
 
-    pub fn is_told(&self) -> bool {
+    pub fn has_reload(&self) -> bool {
         self.reload_cmd.is_some() || self.reload.is_some()
     }
 
@@ -173,8 +173,8 @@ impl Resource {
     }
 
     /// Whether the resource reloads or verifies a service.
-    pub fn is_served(&self) -> bool {
-        self.is_told() || self.is_verified()
+    pub fn has_service(&self) -> bool {
+        self.has_reload() || self.is_verified()
     }
 }
 

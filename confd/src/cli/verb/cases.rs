@@ -89,7 +89,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         }
     }
     let _ = writeln!(out, "{passed} passed, {failed} failed");
-    super::say(&out);
+    super::print(&out);
     Ok(if failed == 0 { 0 } else { FAILED })
 }
 

@@ -35,7 +35,7 @@ pub(super) enum Outcome {
 }
 
 /// Resource name, destination and outcome.
-pub(super) type Found = (String, Option<PathBuf>, Outcome);
+pub(super) type FileOutcome = (String, Option<PathBuf>, Outcome);
 
 /// One element of the JSON output.
 #[derive(Serialize)]
@@ -55,7 +55,7 @@ pub(super) async fn run(config: &Config, json: bool) -> Result<u8, Fault> {
             outcome,
         });
         let text = serde_json::to_string_pretty(&rows.collect::<Vec<_>>());
-        super::say(&(text.unwrap_or_default() + "\n"));
+        super::print(&(text.unwrap_or_default() + "\n"));
     } else {
         for (name, _, outcome) in &found {
             show(config, name, outcome);
@@ -65,7 +65,7 @@ pub(super) async fn run(config: &Config, json: bool) -> Result<u8, Fault> {
 }
 
 /// The exit code. A pending change takes precedence over an error.
-pub(super) fn status(found: &[Found]) -> u8 {
+pub(super) fn status(found: &[FileOutcome]) -> u8 {
     let any = |is: fn(&Outcome) -> bool| found.iter().any(|(_, _, outcome)| is(outcome));
     match () {
         () if any(|outcome| matches!(outcome, Outcome::Changes { .. })) => PENDING,
@@ -74,12 +74,12 @@ pub(super) fn status(found: &[Found]) -> u8 {
     }
 }
 
-pub(super) async fn outcomes(config: &Config) -> Result<Vec<Found>, Fault> {
+pub(super) async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault> {
     let units = super::single(super::units(config)?);
     let snapshot = super::snapshot(config, &units).await?;
     // The book records the files of deleted `for_each` names.
     let book = StateFile::read(config.state_dir.as_deref()).unwrap_or_else(|error| {
-        super::remark(&format!(
+        super::print_note(&format!(
             "skipping the files of deleted for_each names: cannot read the state directory: {error}"
         ));
         Default::default()
@@ -126,13 +126,13 @@ fn of(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Result<Outcome, Fa
 fn show(config: &Config, name: &str, outcome: &Outcome) {
     match outcome {
         Outcome::Same => {}
-        Outcome::Changes { difference } => super::say(&coloured(difference, has_colours())),
+        Outcome::Changes { difference } => super::print(&coloured(difference, has_colours())),
         Outcome::Waits { key } => {
-            super::remark(&format!(
+            super::print_note(&format!(
                 "{name} waits: key {key} does not exist, the file stays as it is"
             ));
         }
-        Outcome::Fault { message, hint } => super::complain(
+        Outcome::Fault { message, hint } => super::print_error(
             config,
             &Fault {
                 message: format!("{name}: {message}"),
@@ -174,7 +174,7 @@ mod tests {
             resource: "sites".to_owned(),
             name: "old".to_owned(),
         };
-        book.own(&dest, &owner);
+        book.set_owner(&dest, &owner);
         state.save(&book).unwrap();
         let found = outcomes(&config).await.unwrap();
         let [(_, _, bad), (_, _, late), (name, _, old)] = &found[..] else {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::say;
+use super::print;
 use crate::decide::agent::Fault;
 use crate::settings::config::{BackendKind, Config};
 
@@ -67,7 +67,7 @@ const FILES: &str = "backend file reads YAML 1.2, where yes, no, on, off, 010 an
 
 /// Prints the report. Differences do not affect the exit code.
 pub(super) fn run(config: &Config) -> Result<u8, Fault> {
-    say(&report(config));
+    print(&report(config));
     Ok(0)
 }
 
@@ -86,7 +86,7 @@ fn report(config: &Config) -> String {
         && let Ok(text) = std::fs::read_to_string(&file)
     {
         let name = file.strip_prefix(&config.confdir).unwrap_or(&file);
-        tell(
+        add_section(
             &name.display().to_string(),
             &found(&text, FILE_KEYS),
             &mut out,
@@ -95,12 +95,12 @@ fn report(config: &Config) -> String {
     for (name, text) in resources(&config.confdir.join("conf.d"), "") {
         let mut lines = found(&text, RESOURCE_KEYS);
         lines.extend(mode(&text));
-        tell(&format!("conf.d/{name}"), &lines, &mut out);
+        add_section(&format!("conf.d/{name}"), &lines, &mut out);
     }
     out
 }
 
-fn tell(name: &str, lines: &[String], out: &mut String) {
+fn add_section(name: &str, lines: &[String], out: &mut String) {
     if !lines.is_empty() {
         out.push_str(&format!("{name}:\n"));
         for line in lines {

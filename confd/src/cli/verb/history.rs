@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use diagnostics::chain;
 
-use crate::daemon::run::requests::{self, GoBack};
+use crate::daemon::run::requests::{self, RollbackRequest};
 use crate::daemon::run::{copies, services};
 use crate::decide::agent::Fault;
 use crate::decide::each;
@@ -62,7 +62,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             let _ = writeln!(out, "{}", line.trim_end());
         }
         if found == 0 {
-            let why = match unit.resource.is_served() {
+            let why = match unit.resource.has_service() {
                 true => "no generation to roll back to yet",
                 false => "no copies are kept: the resource does not reload or verify a service",
             };
@@ -72,7 +72,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             let _ = writeln!(out, "  rolled back      {}", short(bad));
         }
     }
-    super::say(&out);
+    super::print(&out);
     Ok(0)
 }
 
@@ -151,7 +151,7 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
             ),
         });
     };
-    let request = GoBack {
+    let request = RollbackRequest {
         name: name.clone(),
         to,
     };
@@ -171,18 +171,18 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
                     hint: None,
                 })
             })?;
-            alone(config, &unit, to).await?
+            roll_back_offline(config, &unit, to).await?
         }
     };
-    super::say(&format!("{name}: {answer}\n"));
+    super::print(&format!("{name}: {answer}\n"));
     Ok(0)
 }
 
 /// Rolls back without an agent, and records the result in the book for the next start.
-async fn alone(config: &Config, unit: &Unit, to: Option<u64>) -> Result<String, Fault> {
+async fn roll_back_offline(config: &Config, unit: &Unit, to: Option<u64>) -> Result<String, Fault> {
     let (state, mut book, generations) = open(config)?;
     let dest = &unit.resource.dest;
-    let (bad, good) = book.way_back(dest, to).map_err(|message| Fault {
+    let (bad, good) = book.plan_rollback(dest, to).map_err(|message| Fault {
         message,
         hint: Some("`confd history` lists the available generations".to_owned()),
     })?;
@@ -192,13 +192,13 @@ async fn alone(config: &Config, unit: &Unit, to: Option<u64>) -> Result<String, 
             hint: None,
         })
     };
-    book.doubt(dest);
+    book.mark_unconfirmed(dest);
     save(&book)?;
     copies::restore(&OsDisk, &generations, &unit.resource, good.hash, || {})?;
     services::reload(&unit.resource, None).await.0?;
     services::verify(&unit.resource).await.0?;
     book.roll_back(dest, bad, good, true);
-    book.blame(dest, unit.version);
+    book.set_bad_version(dest, unit.version);
     save(&book)?;
     Ok(format!("rolled back to generation {}", good.number))
 }
@@ -227,7 +227,7 @@ mod tests {
                 resource: "sites".to_owned(),
                 name: name.to_owned(),
             };
-            book.own(&Path::new("/sites").join(name), &owner);
+            book.set_owner(&Path::new("/sites").join(name), &owner);
         }
         for (only, expected) in [
             (None, Some(&["sites/a", "sites/b", "web"][..])),

@@ -55,7 +55,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         if let Some(doubt) = secret_doubt(&calls, &unit.resource) {
             line(name, false, &doubt);
         }
-        if unit.resource.is_told() && unit.resource.check_cmd.is_none() {
+        if unit.resource.has_reload() && unit.resource.check_cmd.is_none() {
             let text = "is reloaded but not checked: add a check_cmd to catch an invalid file before the reload";
             line(name, false, text);
         }
@@ -65,7 +65,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         "{} resources: {faults} faults, {doubts} doubts",
         units.len()
     );
-    super::say(&out);
+    super::print(&out);
     Ok(if faults == 0 { 0 } else { FAILED })
 }
 

@@ -26,9 +26,9 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
         .collect();
     for (name, dest, outcome) in &found {
         let exists = dest.as_ref().is_some_and(|dest| dest.exists());
-        let (result, why) = told(outcome, exists);
-        let said = warnings.get(name).into_iter().flatten().cloned();
-        let why: Vec<String> = why.into_iter().chain(said).collect();
+        let (result, why) = columns(outcome, exists);
+        let notes = warnings.get(name).into_iter().flatten().cloned();
+        let why: Vec<String> = why.into_iter().chain(notes).collect();
         let dest = dest.as_ref().map(|dest| dest.display().to_string());
         rows.push([
             name.clone(),
@@ -45,12 +45,12 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
         same.count(),
         found.len()
     );
-    super::say(&(table(&rows) + &end));
+    super::print(&(table(&rows) + &end));
     Ok(difference::status(&found))
 }
 
 /// The result and reason columns for an outcome.
-fn told(outcome: &Outcome, exists: bool) -> (&'static str, Option<String>) {
+fn columns(outcome: &Outcome, exists: bool) -> (&'static str, Option<String>) {
     match outcome {
         Outcome::Same => ("same", None),
         Outcome::Changes { .. } if !exists => ("new", Some("there is no such file yet".to_owned())),
@@ -115,14 +115,14 @@ mod tests {
 
     #[test]
     fn a_difference_in_one_line() {
-        for (difference, told) in [
+        for (difference, columns) in [
             (
                 "--- /a\n+++ /a (rendered)\n@@ -1,2 +1,3 @@\n same\n-port 1\n+port 2\n+port 3\n",
                 "\"port 1\" removed, \"port 2\" and 1 more added",
             ),
             ("mode 0600 -> 0644\n", "mode 0600 -> 0644"),
         ] {
-            assert_eq!(summary(difference), told);
+            assert_eq!(summary(difference), columns);
         }
     }
 

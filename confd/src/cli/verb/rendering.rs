@@ -38,7 +38,7 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
             Ok(unit) => unit,
             Err(fault) => {
                 faults += 1;
-                super::complain(config, fault);
+                super::print_error(config, fault);
                 continue;
             }
         };
@@ -46,19 +46,19 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
         faults += usize::from(output.result.is_err());
         if explained {
             let text = explanation(config, unit, &output, &snapshot);
-            super::say(&format!(
+            super::print(&format!(
                 "{text}{}\n",
-                standing(sets.get(name).unwrap_or(name), &status)
+                agent_status(sets.get(name).unwrap_or(name), &status)
             ));
         }
         match &output.result {
             // Redact only with `--explain`: plain output may be redirected into a real file.
             Ok(text) if explained => {
                 let text = String::from_utf8_lossy(text);
-                super::say(&secrets(unit, &snapshot).hide(&text));
+                super::print(&secrets(unit, &snapshot).hide(&text));
             }
-            Ok(text) => super::say_bytes(text),
-            Err(fault) => super::complain(config, fault),
+            Ok(text) => super::print_bytes(text),
+            Err(fault) => super::print_error(config, fault),
         }
     }
     Ok(if faults == 0 { 0 } else { FAILED })
@@ -141,7 +141,7 @@ fn explanation(config: &Config, unit: &Unit, output: &Output, snapshot: &Snapsho
 }
 
 /// Formats a resource's entry in the agent's `/status` response.
-fn standing(name: &str, status: &Result<String, Fault>) -> String {
+fn agent_status(name: &str, status: &Result<String, Fault>) -> String {
     let status = match status {
         Ok(text) => serde_json::from_str::<serde_json::Value>(text).unwrap_or_default(),
         Err(fault) => {
@@ -207,17 +207,17 @@ mod tests {
             "stale": {"step": "check", "message": "check_cmd failed"},
         }]});
         assert_eq!(
-            standing("web", &Ok(status.to_string())),
+            agent_status("web", &Ok(status.to_string())),
             "  agent: retrying, up to date at revision 7\n  last pass: /a changed at revision 9\n  stale: check failed: check_cmd failed"
         );
         assert_eq!(
-            standing("x", &Ok("{}".to_owned())),
+            agent_status("x", &Ok("{}".to_owned())),
             "  agent: has no resource x"
         );
         let fault = Fault {
             message: "no answer".to_owned(),
             hint: None,
         };
-        assert!(standing("web", &Err(fault)).contains("not known, no answer"));
+        assert!(agent_status("web", &Err(fault)).contains("not known, no answer"));
     }
 }

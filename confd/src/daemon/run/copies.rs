@@ -37,7 +37,7 @@ pub(super) fn guarded(
 }
 
 /// Saves the original file before confd first replaces it.
-pub(super) fn keep_found(
+pub(super) fn keep_original(
     disk: &dyn Disk,
     generations: &Generations,
     resource: &Resource,

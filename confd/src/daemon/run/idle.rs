@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 /// 10 ms allows at most 100 wakeups per second and does not noticeably delay status requests.
-const REST: Duration = Duration::from_millis(10);
+const SLEEP: Duration = Duration::from_millis(10);
 
 thread_local! {
     /// The next deadline; `None` forbids sleeping.
@@ -18,9 +18,9 @@ pub(super) fn allow(until: Option<Instant>) {
 }
 
 /// The runtime's park hook.
-pub(super) fn take() {
-    let wakes_in_time = |until| Instant::now() + REST * 2 <= until;
+pub(super) fn on_park() {
+    let wakes_in_time = |until| Instant::now() + SLEEP * 2 <= until;
     if FREE_UNTIL.get().is_some_and(wakes_in_time) {
-        std::thread::sleep(REST);
+        std::thread::sleep(SLEEP);
     }
 }

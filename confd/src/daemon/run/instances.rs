@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use store_client::mirror::{KeyRange, Snapshot};
 
-use crate::decide::each::{self, One};
+use crate::decide::each::{self, Item};
 use crate::decide::plan::Book;
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
@@ -17,9 +17,9 @@ pub(crate) struct Instances {
     loaded: Units,
     /// The last valid version of each `for_each` resource, so that a bad edit deletes no files.
     bases: BTreeMap<String, Unit>,
-    wanted: BTreeMap<String, BTreeMap<String, One>>,
+    wanted: BTreeMap<String, BTreeMap<String, Item>>,
     /// The invalid names that were already logged, by resource.
-    unfit: BTreeMap<String, Vec<String>>,
+    invalid: BTreeMap<String, Vec<String>>,
 }
 
 impl Instances {
@@ -41,7 +41,7 @@ impl Instances {
 
     /// Logs only new errors and warnings. Otherwise a log file in the watched directory would trigger reloads
     /// endlessly.
-    pub(crate) fn tell_news(&self, units: &Units) {
+    pub(crate) fn log_new_problems(&self, units: &Units) {
         for (resource, unit) in units {
             match (unit, self.loaded.get(resource)) {
                 (Err(fault), Some(Err(known))) if fault == known => {}
@@ -65,7 +65,7 @@ impl Instances {
         &self,
         snapshot: Option<&Snapshot>,
         book: &Book,
-    ) -> BTreeMap<String, BTreeMap<String, One>> {
+    ) -> BTreeMap<String, BTreeMap<String, Item>> {
         let Some(snapshot) = snapshot else {
             return BTreeMap::new();
         };
@@ -83,7 +83,7 @@ impl Instances {
     }
 
     /// Whether the expansion is out of date.
-    pub(crate) fn moved(&self, snapshot: Option<&Snapshot>, book: &Book) -> bool {
+    pub(crate) fn is_outdated(&self, snapshot: Option<&Snapshot>, book: &Book) -> bool {
         !self.bases.is_empty() && self.now(snapshot, book) != self.wanted
     }
 
@@ -98,16 +98,19 @@ impl Instances {
             .collect();
         for (name, base) in &self.bases {
             if let Some(snapshot) = snapshot {
-                let unfit = each::names(&base.resource, snapshot).1;
-                let known = self.unfit.insert(name.clone(), unfit.clone());
+                let invalid = each::names(&base.resource, snapshot).1;
+                let known = self.invalid.insert(name.clone(), invalid.clone());
                 let known = known.unwrap_or_default();
-                for unfit in unfit.iter().filter(|unfit| !known.contains(unfit)) {
-                    tracing::warn!(resource = name, "skipping {unfit:?}: not a valid file name");
+                for invalid in invalid.iter().filter(|invalid| !known.contains(invalid)) {
+                    tracing::warn!(
+                        resource = name,
+                        "skipping {invalid:?}: not a valid file name"
+                    );
                 }
             }
             for (part, one) in self.wanted.get(name).into_iter().flatten() {
                 // The hash of this text is stored in the state file, so the format must not change.
-                let One {
+                let Item {
                     name,
                     dest,
                     gone,

@@ -30,13 +30,13 @@ use crate::render::engine::Globals;
 use crate::settings::confdir::{Unit, Units};
 
 /// Capacity of the result channel. 16 is twice the number of concurrent passes, each of which runs one step.
-const ANSWERS_MAX: usize = 16;
+const RESULTS_MAX: usize = 16;
 
 /// A resource that last rendered faster than this is rendered on the agent's task. Below 200 µs a thread handoff costs
 /// more than it saves, and the task is blocked no longer than by a file operation.
 const QUICK_MAX: Duration = Duration::from_micros(200);
 
-pub(super) struct Answer {
+pub(super) struct StepResult {
     pub(super) name: String,
     pub(super) pass: u64,
     pub(super) done: Done,
@@ -66,25 +66,25 @@ struct Storage {
 pub(super) struct Jobs {
     storage: Arc<Storage>,
     globals: Arc<Globals>,
-    moments: Arc<TemplateTimes>,
+    times: Arc<TemplateTimes>,
     /// Unused staged files are left on disk.
     keep_staged: bool,
     /// Guards are disabled.
     accepts_loss: bool,
     /// Diffs are printed instead of applied.
-    shows: bool,
+    prints_diffs: bool,
     versions: Versions,
     jobs: BTreeMap<String, Job>,
-    tell: mpsc::Sender<Answer>,
-    answers: mpsc::Receiver<Answer>,
+    results_tx: mpsc::Sender<StepResult>,
+    results: mpsc::Receiver<StepResult>,
     /// Number of steps whose result has not been collected.
     busy: usize,
     /// Resources whose last render took less than [`QUICK_MAX`].
     quick: BTreeSet<String>,
     /// Results of steps that ran inline.
-    ready: VecDeque<Answer>,
+    ready: VecDeque<StepResult>,
     /// Channel to the supervisor of the `--exec` service.
-    kept: Option<mpsc::Sender<Change>>,
+    exec: Option<mpsc::Sender<Change>>,
 }
 
 impl Jobs {
@@ -95,9 +95,9 @@ impl Jobs {
         globals: Globals,
         keep_staged: bool,
         accepts_loss: bool,
-        shows: bool,
+        prints_diffs: bool,
     ) -> Self {
-        let (tell, answers) = mpsc::channel(ANSWERS_MAX);
+        let (results_tx, results) = mpsc::channel(RESULTS_MAX);
         Self {
             storage: Arc::new(Storage {
                 disk,
@@ -106,29 +106,29 @@ impl Jobs {
                 save_error: Mutex::default(),
             }),
             globals: Arc::new(globals),
-            moments: Arc::default(),
+            times: Arc::default(),
             keep_staged,
             accepts_loss,
-            shows,
+            prints_diffs,
             versions: Versions::default(),
             jobs: BTreeMap::new(),
-            tell,
-            answers,
+            results_tx,
+            results,
             busy: 0,
             quick: BTreeSet::new(),
             ready: VecDeque::new(),
-            kept: None,
+            exec: None,
         }
     }
 
-    pub(super) fn keeping(self, kept: Option<mpsc::Sender<Change>>) -> Self {
-        Self { kept, ..self }
+    pub(super) fn with_exec(self, exec: Option<mpsc::Sender<Change>>) -> Self {
+        Self { exec, ..self }
     }
 
     /// Adopts newly loaded resources, and recovers interrupted switches of the sets that are new.
     pub(super) fn load(&mut self, units: &Units) {
         for unit in self.versions.load(units) {
-            if unit.resource.is_set() && !self.shows {
+            if unit.resource.is_set() && !self.prints_diffs {
                 staging::heal(&*self.storage.disk, &unit.resource);
             }
         }
@@ -154,32 +154,32 @@ impl Jobs {
     }
 
     /// Waits for the next finished step. Cancel safe.
-    pub(super) async fn answered(&mut self) -> Option<Answer> {
-        let mut answer = match self.ready.pop_front() {
-            Some(answer) => answer,
-            None => self.answers.recv().await?,
+    pub(super) async fn step_finished(&mut self) -> Option<StepResult> {
+        let mut finished = match self.ready.pop_front() {
+            Some(finished) => finished,
+            None => self.results.recv().await?,
         };
         self.busy -= 1;
-        if matches!(answer.done, Done::Rendered(_)) {
-            if answer.took < QUICK_MAX {
-                self.quick.insert(answer.name.clone());
+        if matches!(finished.done, Done::Rendered(_)) {
+            if finished.took < QUICK_MAX {
+                self.quick.insert(finished.name.clone());
             } else {
-                self.quick.remove(&answer.name);
+                self.quick.remove(&finished.name);
             }
         }
-        if let Some(job) = self.jobs.get_mut(&answer.name) {
+        if let Some(job) = self.jobs.get_mut(&finished.name) {
             self.versions
-                .rendered(&answer.name, &answer.done, &mut job.unit);
+                .rendered(&finished.name, &finished.done, &mut job.unit);
         }
-        if !answer.staged.is_empty()
-            && let Some(job) = self.jobs.get_mut(&answer.name)
+        if !finished.staged.is_empty()
+            && let Some(job) = self.jobs.get_mut(&finished.name)
         {
-            job.staged = std::mem::take(&mut answer.staged);
+            job.staged = std::mem::take(&mut finished.staged);
         }
-        Some(answer)
+        Some(finished)
     }
 
-    /// Starts an effect. [`Self::answered`] returns its result, if it has one.
+    /// Starts an effect. [`Self::step_finished`] returns its result, if it has one.
     pub(super) fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Render {
@@ -221,15 +221,15 @@ impl Jobs {
     }
 
     /// Redacts secrets in a step's result.
-    pub(super) fn hide(&self, answer: &mut Answer, keys: Option<&Snapshot>) {
-        if let Some(unit) = self.versions.newest(&answer.name) {
-            hide(&mut answer.done, &mut answer.output, unit, keys);
+    pub(super) fn hide(&self, finished: &mut StepResult, keys: Option<&Snapshot>) {
+        if let Some(unit) = self.versions.newest(&finished.name) {
+            hide(&mut finished.done, &mut finished.output, unit, keys);
         }
     }
 
-    pub(super) fn log(&self, answer: &Answer) {
-        let resource = &answer.name;
-        let (step, fault) = match &answer.done {
+    pub(super) fn log(&self, finished: &StepResult) {
+        let resource = &finished.name;
+        let (step, fault) = match &finished.done {
             Done::Rendered(Output {
                 waits_for: Some(key),
                 ..
@@ -280,7 +280,7 @@ impl Jobs {
                 return;
             }
         };
-        let output = (!answer.output.is_empty()).then_some(answer.output.as_str());
+        let output = (!finished.output.is_empty()).then_some(finished.output.as_str());
         tracing::error!(%resource, step, hint = fault.hint.as_deref(), output, "{}", fault.message);
     }
 
@@ -299,16 +299,16 @@ impl Jobs {
         work: impl FnOnce() -> (Done, Vec<Staged>) + Send + 'static,
     ) {
         self.busy += 1;
-        let tell = self.tell.clone();
+        let results_tx = self.results_tx.clone();
         tokio::task::spawn_blocking(move || {
             // Fails only if the agent has stopped.
-            let _ = tell.blocking_send(answer(name, pass, work));
+            let _ = results_tx.blocking_send(run_timed(name, pass, work));
         });
     }
 
     fn run_inline(&mut self, name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)) {
         self.busy += 1;
-        self.ready.push_back(answer(name, pass, work));
+        self.ready.push_back(run_timed(name, pass, work));
     }
 
     /// Runs a step that waits for a process or the network.
@@ -320,12 +320,12 @@ impl Jobs {
         step: impl Future<Output = Outcome> + Send + 'static,
     ) {
         self.busy += 1;
-        let tell = self.tell.clone();
+        let results_tx = self.results_tx.clone();
         tokio::spawn(async move {
             let (result, output) = step.await;
             // Fails only if the agent has stopped.
-            let _ = tell
-                .send(Answer {
+            let _ = results_tx
+                .send(StepResult {
                     name,
                     pass,
                     done: done(result),
@@ -338,10 +338,10 @@ impl Jobs {
     }
 }
 
-fn answer(name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)) -> Answer {
+fn run_timed(name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)) -> StepResult {
     let started = Instant::now();
     let (done, staged) = work();
-    Answer {
+    StepResult {
         name,
         pass,
         done,

@@ -12,13 +12,14 @@ use crate::decide::resource::Resource;
 
 /// Minimum interval between such updates once the agent is ready. 50 ms looks immediate, and at a thousand changes per
 /// second it skips 49 of 50 updates, each of which costs more than handling the change.
-const TELL_EVERY: Duration = Duration::from_millis(50);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Runner {
     /// Publishes the status now, or returns the time when it is due.
-    pub(super) fn publish_now_or_at(&mut self, is_news: bool) -> Option<Instant> {
-        let due = self.told + TELL_EVERY;
-        let is_waited_for = is_news || !self.tell.borrow().ready || self.finished().is_some();
+    pub(super) fn publish_now_or_at(&mut self, publish_now: bool) -> Option<Instant> {
+        let due = self.published_at + PUBLISH_INTERVAL;
+        let is_waited_for =
+            publish_now || !self.status_tx.borrow().ready || self.finished().is_some();
         if is_waited_for || due <= Instant::now() {
             self.publish();
             return None;
@@ -28,11 +29,11 @@ impl Runner {
 
     /// The machine's result, withheld until all `for_each` names are known.
     fn finished(&self) -> Option<bool> {
-        self.machine.finished().filter(|_| self.is_named())
+        self.machine.finished().filter(|_| self.knows_names())
     }
 
     /// Whether the names of all `for_each` resources have been read.
-    pub(super) fn is_named(&self) -> bool {
+    pub(super) fn knows_names(&self) -> bool {
         self.unnamed().next().is_none()
     }
 
@@ -45,7 +46,7 @@ impl Runner {
     }
 
     pub(super) fn publish(&mut self) {
-        self.told = Instant::now();
+        self.published_at = Instant::now();
         let feed = self.source_status.borrow_and_update().clone();
         let waiting = |base: &Resource| status::Resource {
             name: base.name.clone(),
@@ -73,12 +74,12 @@ impl Runner {
                 .problems
                 .iter()
                 .cloned()
-                .chain(self.unsettled.clone())
+                .chain(self.settings_problem.clone())
                 .chain(self.jobs.problem())
                 .collect(),
             finished: self.finished(),
         };
-        self.tell.send_if_modified(|old| {
+        self.status_tx.send_if_modified(|old| {
             let changed = *old != status;
             *old = status;
             changed

@@ -24,11 +24,11 @@ fn fault(done: &mut Done) -> Option<&mut Fault> {
 }
 
 /// Redacts the resource's current secrets in a failed step's error and command output.
-pub(super) fn hide(done: &mut Done, said: &mut String, unit: &Unit, keys: Option<&Snapshot>) {
+pub(super) fn hide(done: &mut Done, output: &mut String, unit: &Unit, keys: Option<&Snapshot>) {
     let Some(fault) = fault(done) else { return };
     let Some(keys) = keys else { return };
     hide_in(fault, unit, keys);
-    *said = secrets(unit, keys).hide_values(said);
+    *output = secrets(unit, keys).hide_values(output);
 }
 
 /// Redacts the resource's current secrets in an error.

@@ -12,24 +12,24 @@ use tokio::sync::{mpsc, oneshot};
 /// Limit for a request or response. 4 KiB is ample for a command, a name and a number.
 const LINE_BYTES_MAX: u64 = 4 << 10;
 /// Time limit for one exchange, on both sides.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct GoBack {
+pub(crate) struct RollbackRequest {
     pub(crate) name: String,
     /// Target generation; `None` means the previous one.
     pub(crate) to: Option<u64>,
 }
 
 /// A request and the channel for its response.
-pub(super) struct Asked {
-    pub(super) request: GoBack,
-    pub(super) answer: oneshot::Sender<Result<String, String>>,
+pub(super) struct Incoming {
+    pub(super) request: RollbackRequest,
+    pub(super) reply: oneshot::Sender<Result<String, String>>,
 }
 
 /// The server side of the socket.
 pub(super) struct Requests {
-    asked: mpsc::Receiver<Asked>,
+    incoming: mpsc::Receiver<Incoming>,
     /// The socket file, removed on drop.
     path: Option<PathBuf>,
 }
@@ -42,7 +42,7 @@ impl Requests {
     /// Never yields a request.
     pub(super) fn none() -> Self {
         Self {
-            asked: mpsc::channel(1).1,
+            incoming: mpsc::channel(1).1,
             path: None,
         }
     }
@@ -68,28 +68,28 @@ impl Requests {
             }
         };
         // Requests are manual and rare, so handle one at a time.
-        let (tell, asked) = mpsc::channel(1);
+        let (sender, incoming) = mpsc::channel(1);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let talk = talk(stream, &tell);
-                if !matches!(tokio::time::timeout(PATIENCE, talk).await, Ok(Ok(()))) {
+                let exchange = exchange(stream, &sender);
+                if !matches!(tokio::time::timeout(TIMEOUT, exchange).await, Ok(Ok(()))) {
                     tracing::debug!("control request failed or timed out");
                 }
-                if tell.is_closed() {
+                if sender.is_closed() {
                     return;
                 }
             }
         });
         Self {
-            asked,
+            incoming,
             path: Some(path),
         }
     }
 
     /// Cancel safe.
-    pub(super) async fn next(&mut self) -> Asked {
-        match self.asked.recv().await {
-            Some(asked) => asked,
+    pub(super) async fn next(&mut self) -> Incoming {
+        match self.incoming.recv().await {
+            Some(incoming) => incoming,
             None => std::future::pending().await,
         }
     }
@@ -104,7 +104,7 @@ impl Drop for Requests {
     }
 }
 
-async fn talk(stream: UnixStream, tell: &mpsc::Sender<Asked>) -> std::io::Result<()> {
+async fn exchange(stream: UnixStream, sender: &mpsc::Sender<Incoming>) -> std::io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
     BufReader::new(read.take(LINE_BYTES_MAX))
@@ -113,10 +113,10 @@ async fn talk(stream: UnixStream, tell: &mpsc::Sender<Asked>) -> std::io::Result
     let reply = match parse(&line) {
         None => "error invalid request".to_owned(),
         Some(request) => {
-            let (answer, heard) = oneshot::channel();
+            let (reply, response) = oneshot::channel();
             // Both fail only during shutdown.
-            let _ = tell.send(Asked { request, answer }).await;
-            match heard.await {
+            let _ = sender.send(Incoming { request, reply }).await;
+            match response.await {
                 Ok(Ok(text)) => format!("ok {text}"),
                 Ok(Err(text)) => format!("error {text}"),
                 Err(_) => "error the agent is shutting down".to_owned(),
@@ -126,7 +126,7 @@ async fn talk(stream: UnixStream, tell: &mpsc::Sender<Asked>) -> std::io::Result
     write.write_all(format!("{reply}\n").as_bytes()).await
 }
 
-fn parse(line: &str) -> Option<GoBack> {
+fn parse(line: &str) -> Option<RollbackRequest> {
     let mut words = line.trim_end_matches('\n').split('\t');
     let ("rollback", name) = (words.next()?, words.next()?) else {
         return None;
@@ -135,16 +135,16 @@ fn parse(line: &str) -> Option<GoBack> {
         None | Some("") => None,
         Some(number) => Some(number.parse().ok()?),
     };
-    (words.next().is_none() && !name.is_empty()).then(|| GoBack {
+    (words.next().is_none() && !name.is_empty()).then(|| RollbackRequest {
         name: name.to_owned(),
         to,
     })
 }
 
 /// Sends the request to the agent that uses this state directory. Returns `None` if no agent is running.
-pub(crate) async fn ask(state: &Path, request: &GoBack) -> Option<Result<String, String>> {
+pub(crate) async fn ask(state: &Path, request: &RollbackRequest) -> Option<Result<String, String>> {
     let stream = UnixStream::connect(path_in(state)).await.ok()?;
-    let talk = async {
+    let exchange = async {
         let (read, mut write) = stream.into_split();
         let to = request.to.map(|to| to.to_string()).unwrap_or_default();
         let line = format!("rollback\t{}\t{to}\n", request.name);
@@ -153,7 +153,7 @@ pub(crate) async fn ask(state: &Path, request: &GoBack) -> Option<Result<String,
         read.take(LINE_BYTES_MAX).read_to_string(&mut reply).await?;
         Ok::<_, std::io::Error>(reply)
     };
-    let reply = match tokio::time::timeout(PATIENCE, talk).await {
+    let reply = match tokio::time::timeout(TIMEOUT, exchange).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(error)) => return Some(Err(error.to_string())),
         Err(_) => return Some(Err("timed out waiting for the agent".to_owned())),
@@ -170,8 +170,8 @@ pub(crate) async fn ask(state: &Path, request: &GoBack) -> Option<Result<String,
 mod tests {
     use super::*;
 
-    fn back(name: &str, to: Option<u64>) -> GoBack {
-        GoBack {
+    fn back(name: &str, to: Option<u64>) -> RollbackRequest {
+        RollbackRequest {
             name: name.to_owned(),
             to,
         }
@@ -199,17 +199,17 @@ mod tests {
         let request = back("web", Some(3));
         assert!(ask(home.path(), &request).await.is_none());
         let mut requests = Requests::listen(home.path()).await;
-        let asked = tokio::spawn({
+        let incoming = tokio::spawn({
             let (path, request) = (home.path().to_owned(), request.clone());
             async move { ask(&path, &request).await }
         });
         let next = requests.next().await;
         assert_eq!(next.request, request);
-        next.answer
+        next.reply
             .send(Err("no such generation".to_owned()))
             .unwrap();
         assert_eq!(
-            asked.await.unwrap(),
+            incoming.await.unwrap(),
             Some(Err("no such generation".to_owned()))
         );
         assert!(Requests::listen(home.path()).await.path.is_none());

@@ -23,8 +23,8 @@ pub(crate) type Outcome = (Result<(), Fault>, String);
 
 async fn run(what: &'static str, command: &str, limit: Duration) -> Outcome {
     let result = command::run(what, command, limit).await;
-    let said = result.as_ref().err().map(CommandError::output);
-    let output = said.unwrap_or_default().to_owned();
+    let output = result.as_ref().err().map(CommandError::output);
+    let output = output.unwrap_or_default().to_owned();
     (result.map_err(Fault::from), output)
 }
 
@@ -155,14 +155,14 @@ pub(crate) async fn reload(resource: &Resource, running: Option<Arc<[u8]>>) -> O
 }
 
 /// Asks the supervisor to start or reload the `--exec` service.
-pub(crate) async fn tell_kept(kept: mpsc::Sender<Change>, limit: Duration) -> Outcome {
-    let (answer, told) = oneshot::channel();
-    let telling = async {
+pub(crate) async fn notify_exec(supervisor: mpsc::Sender<Change>, limit: Duration) -> Outcome {
+    let (answer, replied) = oneshot::channel();
+    let request = async {
         // Fails only if the supervisor has ended, and then the receiver fails too.
-        let _ = kept.send(answer).await;
-        told.await
+        let _ = supervisor.send(answer).await;
+        replied.await
     };
-    match tokio::time::timeout(limit, telling).await {
+    match tokio::time::timeout(limit, request).await {
         Ok(Ok(Ok(()))) => DONE,
         Ok(Ok(Err(message))) => {
             let hint = Some("check the --exec-env file".to_owned());
@@ -179,7 +179,7 @@ pub(crate) async fn tell_kept(kept: mpsc::Sender<Change>, limit: Duration) -> Ou
 }
 
 /// Whether the service's response is a config hash that occurs in one of the resource's files.
-fn stands_there(resource: &Resource, answer: &str) -> bool {
+fn hash_matches(resource: &Resource, answer: &str) -> bool {
     let hash = answer.trim();
     is_hash(hash)
         && resource.parts().iter().any(|part| {
@@ -202,7 +202,7 @@ pub(crate) async fn verify(resource: &Resource) -> Outcome {
             drivers::verify(resource, url, |_| true).await?;
         }
         if let Some(url) = &resource.verify_hash {
-            drivers::verify(resource, url, |answer| stands_there(resource, answer)).await?;
+            drivers::verify(resource, url, |answer| hash_matches(resource, answer)).await?;
         }
         Ok::<(), Fault>(())
     };

@@ -31,12 +31,12 @@ pub(super) fn reload(old: &Config) -> Result<Reloaded, ConfdirError> {
     let new = match old.again() {
         None => return kept(units, None),
         Some(Err(error)) => return kept(units, Some(refused(&error))),
-        Some(Ok(new)) if new.said == old.said => return kept(units, waits(old, &new)),
+        Some(Ok(new)) if new.said == old.said => return kept(units, needs_restart(old, &new)),
         Some(Ok(new)) => new,
     };
     // An unknown key is ignored at startup, as in the original confd. A newly added one is probably a typo.
     if let Some(note) = new.notes.iter().find(|note| !old.notes.contains(note)) {
-        return kept(units, Some(stay(note)));
+        return kept(units, Some(rejection(note)));
     }
     let under_new = load(&new)?;
     let broken = under_new.iter().find_map(|(name, unit)| {
@@ -44,9 +44,9 @@ pub(super) fn reload(old: &Config) -> Result<Reloaded, ConfdirError> {
         unit.as_ref().err().filter(|_| was_good)
     });
     if let Some(fault) = broken {
-        return kept(units, Some(stay(&fault.message)));
+        return kept(units, Some(rejection(&fault.message)));
     }
-    let problem = waits(old, &new);
+    let problem = needs_restart(old, &new);
     Ok(Reloaded {
         config: Some(old.with_settings_of(new)),
         units: under_new,
@@ -56,15 +56,15 @@ pub(super) fn reload(old: &Config) -> Result<Reloaded, ConfdirError> {
 
 fn refused(error: &ConfigError) -> String {
     let hint = error.hint().map(|hint| format!(" ({hint})"));
-    stay(&format!("{}{}", chain(error), hint.unwrap_or_default()))
+    rejection(&format!("{}{}", chain(error), hint.unwrap_or_default()))
 }
 
-fn stay(why: &str) -> String {
+fn rejection(why: &str) -> String {
     format!("changed settings rejected, keeping the previous ones: {why}")
 }
 
 /// Reports changed settings that take effect only after a restart.
-fn waits(old: &Config, new: &Config) -> Option<String> {
+fn needs_restart(old: &Config, new: &Config) -> Option<String> {
     let time = |time: Duration| format!("{time:?}");
     let fixed = |config: &Config| {
         [

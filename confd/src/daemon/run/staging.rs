@@ -51,7 +51,11 @@ pub(crate) fn render_all(unit: &Unit, snapshot: &Snapshot, globals: &Globals) ->
 
 /// `missing_keys: keep` needs an existing file to keep. Without one, the missing key is an error. The render is then
 /// retried, because another program may create the file.
-pub(super) fn keeping(disk: &dyn Disk, resource: &Resource, mut output: Output) -> Output {
+pub(super) fn require_existing_file(
+    disk: &dyn Disk,
+    resource: &Resource,
+    mut output: Output,
+) -> Output {
     let is_missing = |part: &Resource| matches!(files::is_gone(disk, &part.dest), Ok(true));
     if output.waits_for.is_some() && resource.parts().iter().any(is_missing) {
         output.waits_for = None;

@@ -17,7 +17,7 @@ use crate::settings::confdir::{Unit, Units};
 pub(super) struct Versions {
     newest: BTreeMap<String, Unit>,
     /// The versions that last rendered successfully.
-    in_force: BTreeMap<String, Unit>,
+    active: BTreeMap<String, Unit>,
 }
 
 impl Versions {
@@ -25,7 +25,7 @@ impl Versions {
     /// and a deleted one is dropped.
     pub(super) fn load<'a>(&mut self, units: &'a Units) -> Vec<&'a Unit> {
         self.newest.retain(|name, _| units.contains_key(name));
-        self.in_force.retain(|name, _| units.contains_key(name));
+        self.active.retain(|name, _| units.contains_key(name));
         let good = units
             .iter()
             .filter_map(|(name, unit)| Some((name, unit.as_ref().ok()?)));
@@ -44,8 +44,8 @@ impl Versions {
     /// The active version, if it is not the newest.
     pub(super) fn older(&self, name: &str) -> Option<&Unit> {
         let newest = self.newest.get(name).map(|unit| unit.version);
-        let in_force = self.in_force.get(name);
-        in_force.filter(|unit| newest != Some(unit.version))
+        let active = self.active.get(name);
+        active.filter(|unit| newest != Some(unit.version))
     }
 
     /// All versions whose keys must be watched.
@@ -56,9 +56,9 @@ impl Versions {
 
     /// Records the result of rendering `tried`, and sets `tried` to the version that produced the output.
     pub(super) fn rendered(&mut self, name: &str, done: &Done, tried: &mut Unit) {
-        match (done, self.in_force.get(name)) {
+        match (done, self.active.get(name)) {
             (Done::Rendered(output), _) if output.result.is_ok() => {
-                self.in_force.insert(name.to_owned(), tried.clone());
+                self.active.insert(name.to_owned(), tried.clone());
             }
             (Done::RenderedOlder(..), Some(older)) => *tried = older.clone(),
             _ => {}
@@ -69,25 +69,25 @@ impl Versions {
 /// Renders the newest version, falling back to the older one if only that succeeds.
 pub(super) fn render(
     disk: &dyn Disk,
-    moments: &TemplateTimes,
+    times: &TemplateTimes,
     (newest, older): (&Unit, Option<&Unit>),
     snapshot: &Snapshot,
     globals: &Globals,
 ) -> Done {
     let render = |unit: &Unit| {
-        let output = moments.render(unit, snapshot, globals);
-        staging::keeping(disk, &unit.resource, output)
+        let output = times.render(unit, snapshot, globals);
+        staging::require_existing_file(disk, &unit.resource, output)
     };
     let output = render(newest);
     let (Err(fault), Some(older)) = (&output.result, older) else {
         return Done::Rendered(output);
     };
-    let mut in_force = render(older);
-    if in_force.result.is_err() {
+    let mut active = render(older);
+    if active.result.is_err() {
         return Done::Rendered(output);
     }
     let fault = Box::new(fault.clone());
     // Also watch the keys of the newer version, since a change may fix it.
-    in_force.reads.join(output.reads);
-    Done::RenderedOlder(in_force, fault)
+    active.reads.join(output.reads);
+    Done::RenderedOlder(active, fault)
 }

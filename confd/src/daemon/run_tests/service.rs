@@ -6,7 +6,7 @@ use crate::decide::child::Settings;
 use crate::deliver::supervisor::{Order, supervise};
 
 /// Keeps a service that has read what stands in `running`: it copies the files in `out` at its start and at SIGUSR2.
-async fn keep_service(home: &Home) -> (Agent, mpsc::Sender<Order>) {
+async fn enable_exec(home: &Home) -> (Agent, mpsc::Sender<Order>) {
     let script = "cd \"$1\"; read_all() { cat out/* > running; }\n\
                   trap read_all USR2\ntrap 'exit 0' TERM\nsleep 0.1; read_all\nwhile :; do sleep 0.02; done\n";
     home.write("service", script);
@@ -43,7 +43,7 @@ async fn a_kept_service_is_started_and_told_before_it_is_asked() {
         home.resource(name, extra);
     }
     home.memory.put(&[("/a", "1")]);
-    let (agent, order) = keep_service(&home).await;
+    let (agent, order) = enable_exec(&home).await;
     wait_for(&agent, "start", |status| status.ready).await;
     assert_eq!(home.read("running"), "11");
     home.memory.put(&[("/a", "2")]);
@@ -69,7 +69,7 @@ async fn a_kept_service_is_told_when_one_name_goes_and_another_comes() {
     home.write("confd/conf.d/sites.yaml", &text.join("\n"));
     home.memory
         .put(&[("/sites/a/port", "1"), ("/sites/b/port", "2")]);
-    let (agent, order) = keep_service(&home).await;
+    let (agent, order) = enable_exec(&home).await;
     wait_for(&agent, "start", |status| status.ready).await;
     home.memory.keys.send_modify(|(revision, keys)| {
         *revision += 1;

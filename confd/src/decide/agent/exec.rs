@@ -48,7 +48,7 @@ impl Exec {
 
 impl Machine {
     /// Enables the `--exec` service, which reads all resources or `only` one. Call this before the first step.
-    pub fn keep_service(&mut self, only: Option<String>) {
+    pub fn enable_exec(&mut self, only: Option<String>) {
         self.exec.only = only;
         self.set_exec_state(ExecState::WaitingForFiles);
     }

@@ -11,13 +11,13 @@ use super::{Effect, Machine};
 
 /// Longest wait for other members. 2 s: their files are normally milliseconds apart, and a stuck check must not block
 /// the whole group.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Waiting and running reloads, by group.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     waiting: BTreeMap<String, Waiting>,
-    telling: BTreeMap<String, Telling>,
+    running: BTreeMap<String, Running>,
 }
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) struct Reload {
 }
 
 #[derive(Debug)]
-struct Telling {
+struct Running {
     /// The resource whose effect is performed.
     name: String,
     /// The other resources and passes that share the result.
@@ -57,8 +57,8 @@ impl Groups {
     /// The number of passes that are only waiting, and so do not count towards the concurrency limit.
     pub(super) fn idle(&self) -> usize {
         let waiting = self.waiting.values().map(|waiting| waiting.reloads.len());
-        let told = self.telling.values().map(|telling| telling.others.len());
-        waiting.sum::<usize>() + told.sum::<usize>()
+        let sharing = self.running.values().map(|running| running.others.len());
+        waiting.sum::<usize>() + sharing.sum::<usize>()
     }
 
     /// Starts the reloads that are ready. `expects` returns whether a member that is not queued yet is about to reload;
@@ -70,12 +70,12 @@ impl Groups {
         expects: impl Fn(&str, &dyn Fn(&str) -> bool) -> bool,
         gate: impl Fn(&str) -> Option<Duration>,
     ) {
-        let Self { waiting, telling } = self;
+        let Self { waiting, running } = self;
         let ready = |group: &String, waiting: &mut Waiting| {
             let waits = |name: &str| waiting.reloads.iter().any(|reload| reload.name == name);
-            let is_late = now >= waiting.since + PATIENCE;
+            let is_late = now >= waiting.since + WAIT_MAX;
             let is_held = waiting.gate(gate(group)).is_some_and(|gate| now < gate);
-            !telling.contains_key(group) && !is_held && (is_late || !expects(group, &waits))
+            !running.contains_key(group) && !is_held && (is_late || !expects(group, &waits))
         };
         let begun: Vec<_> = waiting.extract_if(.., ready).collect();
         for (group, waiting) in begun {
@@ -84,16 +84,16 @@ impl Groups {
                 effects.push(first.effect);
                 let others = reloads.map(|reload| (reload.name, reload.pass)).collect();
                 let name = first.name;
-                telling.insert(group, Telling { name, others });
+                running.insert(group, Running { name, others });
             }
         }
     }
 
     /// Ends the reload performed for `name`, and returns the other passes that share its result.
-    pub(super) fn told(&mut self, name: &str) -> Vec<(String, u64)> {
+    pub(super) fn finish(&mut self, name: &str) -> Vec<(String, u64)> {
         let mut ended = self
-            .telling
-            .extract_if(.., |_, telling| telling.name == name);
+            .running
+            .extract_if(.., |_, running| running.name == name);
         ended
             .next()
             .map_or_else(Vec::new, |(_, ended)| ended.others)
@@ -102,14 +102,16 @@ impl Groups {
     /// When to call [`Groups::release`] again, given the time of the last call.
     pub(super) fn due(
         &self,
-        looked: Duration,
+        scheduled_at: Duration,
         gate: impl Fn(&str) -> Option<Duration>,
     ) -> Option<Duration> {
         let idle = self.waiting.iter();
-        idle.filter(|(group, _)| !self.telling.contains_key(*group))
+        idle.filter(|(group, _)| !self.running.contains_key(*group))
             .map(|(group, waiting)| {
-                let gate = waiting.gate(gate(group)).filter(|gate| *gate > looked);
-                gate.unwrap_or(waiting.since + PATIENCE)
+                let gate = waiting
+                    .gate(gate(group))
+                    .filter(|gate| *gate > scheduled_at);
+                gate.unwrap_or(waiting.since + WAIT_MAX)
             })
             .min()
     }
@@ -124,7 +126,7 @@ impl Waiting {
 
 impl Machine {
     /// Starts the reloads of groups that expect no further members.
-    pub(super) fn tell_groups(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+    pub(super) fn start_group_reloads(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let reconcilers = &self.reconcilers;
         let expects = |group: &str, waits: &dyn Fn(&str) -> bool| {
             reconcilers.iter().any(|(name, reconciler)| {
@@ -141,7 +143,7 @@ impl Machine {
     }
 
     /// Records the start of a reload. The group's longest `min_reload_interval` applies to all its members.
-    pub(super) fn telling(&mut self, now: Duration, name: &str) {
+    pub(super) fn reload_started(&mut self, now: Duration, name: &str) {
         let Some(reconciler) = self.reconcilers.get_mut(name) else {
             return;
         };

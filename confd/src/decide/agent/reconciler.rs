@@ -25,7 +25,7 @@ use self::status::Status;
 use self::version::Versions;
 use super::report::Step;
 use super::{Done, Effect, Fault, Loaded, Options, Output};
-use crate::decide::plan::{Book, Plan, Trials};
+use crate::decide::plan::{Book, Failures, Plan};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
@@ -95,19 +95,19 @@ enum PassState {
 }
 
 impl Reconciler {
-    /// The first pass is due at once. `trials` continues the backoff from before a restart.
+    /// The first pass is due at once. `failures` continues the backoff from before a restart.
     pub(super) fn new(
         now: Duration,
         name: String,
         loaded: Loaded,
         options: &Options,
-        trials: Trials,
+        failures: Failures,
     ) -> Self {
         let seed = options.seed ^ seed_of(&name);
         Self {
             name,
             options: options.clone(),
-            schedule: Schedule::new(now, &loaded.resource, seed, trials),
+            schedule: Schedule::new(now, &loaded.resource, seed, failures),
             versions: Versions::new(loaded),
             pass: 0,
             revision: 0,
@@ -239,7 +239,7 @@ impl Reconciler {
                 self.status.notes.extend(replaced.notes);
                 self.status.counts.replaced += 1;
                 if let Some(found) = replaced.found {
-                    book.found(&self.resource().dest, found);
+                    book.record_original(&self.resource().dest, found);
                 }
                 self.reload(now, hash, running, book)
             }
@@ -409,7 +409,7 @@ impl Reconciler {
         }
         let is_new = book.settle(dest, hash, self.revision);
         if !self.has_service() {
-            book.has_no_copy(dest, hash);
+            book.remove_target(dest, hash);
         }
         let owner_changed = self.record_owner(book);
         match () {
@@ -422,7 +422,9 @@ impl Reconciler {
     /// Records which `for_each` resource owns the file. Returns whether the book changed.
     fn record_owner(&self, book: &mut Book) -> bool {
         let Resource { dest, owner_of, .. } = self.resource();
-        owner_of.as_ref().is_some_and(|owner| book.own(dest, owner))
+        owner_of
+            .as_ref()
+            .is_some_and(|owner| book.set_owner(dest, owner))
     }
 
     fn succeed(&mut self, now: Duration) {

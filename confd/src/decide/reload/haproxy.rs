@@ -56,7 +56,7 @@ pub enum Move {
         /// The server has a health check.
         checked: bool,
         /// The server has an agent check.
-        asked: bool,
+        agent_checked: bool,
         /// The server starts in maintenance.
         disabled: bool,
     },
@@ -84,14 +84,14 @@ impl Move {
                 server,
                 line,
                 checked,
-                asked,
+                agent_checked,
                 disabled,
             } => {
                 let mut commands = vec![format!("add server {server} {line}")];
                 if *checked {
                     commands.push(format!("enable health {server}"));
                 }
-                if *asked {
+                if *agent_checked {
                     commands.push(format!("enable agent {server}"));
                 }
                 // haproxy adds a server in maintenance mode.
@@ -250,7 +250,7 @@ fn added(server: &str, line: &Line) -> Result<Move, String> {
     Ok(Move::Add {
         server: server.to_owned(),
         checked: words.iter().any(|word| word == "check"),
-        asked: words.iter().any(|word| word == "agent-check"),
+        agent_checked: words.iter().any(|word| word == "agent-check"),
         disabled: line.disabled,
         line: words.join(" "),
     })

@@ -19,8 +19,8 @@ pub fn verdict(answer: &str) -> Verdict {
     match lines.find(|line| line.starts_with("Success=")) {
         Some("Success=1") => Verdict::Taken,
         Some(_) => {
-            let telling = |line: &&str| line.contains("[ALERT]") || line.contains("error");
-            let first = lines.clone().find(telling);
+            let is_error = |line: &&str| line.contains("[ALERT]") || line.contains("error");
+            let first = lines.clone().find(is_error);
             Verdict::Refused(first.or_else(|| lines.next()).unwrap_or("").to_owned())
         }
         None => Verdict::Unsaid,

@@ -141,7 +141,7 @@ impl Fields<'_> {
 
     fn for_each(&self, dest: &Path) -> Result<Option<String>, ResourceError> {
         let path = self.text("for_each")?.filter(|path| !path.is_empty());
-        match (&path, each::is_open(&dest.to_string_lossy())) {
+        match (&path, each::has_placeholder(&dest.to_string_lossy())) {
             (Some(_), false) => Err(self
                 .fault("dest", "is the same for every name of for_each")
                 .hinted("add {{name}} to the path")),

@@ -9,7 +9,7 @@ use crate::decide::defaults::Defaults;
 use crate::render::spelling;
 
 /// Keys that each file of a set may have.
-pub(super) const OF_ONE: &[&str] = &[
+pub(super) const FILE_KEYS: &[&str] = &[
     "src",
     "dest",
     "engine",
@@ -29,7 +29,7 @@ pub(super) const OF_ONE: &[&str] = &[
 ];
 
 /// Keys that apply once to the whole set; its files do not inherit them.
-const OF_ALL: &[&str] = &[
+const SET_KEYS: &[&str] = &[
     "check_cmd",
     "check_wrap",
     "reload",
@@ -64,7 +64,7 @@ impl Fields<'_> {
                 .hinted("for_each creates single files, not sets; remove one of the two keys"));
         }
         let mut common = self.map.clone();
-        OF_ALL.iter().for_each(|key| drop(common.remove(*key)));
+        SET_KEYS.iter().for_each(|key| drop(common.remove(*key)));
         let mut parts: Vec<Resource> = Vec::new();
         for file in files {
             let Value::Object(own) = file else {
@@ -105,15 +105,17 @@ impl Fields<'_> {
         common: &Map<String, Value>,
         own: Map<String, Value>,
     ) -> Result<Fields<'_>, ResourceError> {
-        if let Some(unknown) = own.keys().find(|key| !OF_ONE.contains(&key.as_str())) {
+        if let Some(unknown) = own.keys().find(|key| !FILE_KEYS.contains(&key.as_str())) {
             let error = self.fault("files", &format!("has an unknown key {unknown:?}"));
-            return Err(match spelling::nearest(unknown, OF_ONE.iter().copied()) {
-                _ if KEYS.contains(&unknown.as_str()) => error.hinted(format!(
-                    "{unknown} is for the whole set: move it out of files"
-                )),
-                Some(near) => error.hinted(format!("did you mean {near:?}?")),
-                None => error.hinted(format!("known: {}", OF_ONE.join(", "))),
-            });
+            return Err(
+                match spelling::nearest(unknown, FILE_KEYS.iter().copied()) {
+                    _ if KEYS.contains(&unknown.as_str()) => error.hinted(format!(
+                        "{unknown} is for the whole set: move it out of files"
+                    )),
+                    Some(near) => error.hinted(format!("did you mean {near:?}?")),
+                    None => error.hinted(format!("known: {}", FILE_KEYS.join(", "))),
+                },
+            );
         }
         let mut map = common.clone();
         map.extend(own);
@@ -140,7 +142,7 @@ mod tests {
         assert_eq!((set.name.as_str(), set.src.as_str()), ("web", "a.tera"));
         assert_eq!(set.keys, ["/all", "/b"]);
         assert_eq!(set.check_cmd.as_deref(), Some("check {{set}}"));
-        assert!(set.is_set() && set.is_told() && set.is_checked());
+        assert!(set.is_set() && set.has_reload() && set.is_checked());
         let parts: Vec<_> = set
             .files
             .iter()
@@ -151,7 +153,7 @@ mod tests {
                     part.keys[0].as_str(),
                     part.mode,
                     check,
-                    part.is_told(),
+                    part.has_reload(),
                 )
             })
             .collect();

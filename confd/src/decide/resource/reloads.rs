@@ -319,7 +319,7 @@ mod tests {
         ] {
             let resource = read(&format!("reload: {{{text}}}")).unwrap();
             assert_eq!(resource.reload, Some(expected), "{text}");
-            assert!(resource.is_told() && resource.is_served());
+            assert!(resource.has_reload() && resource.has_service());
         }
         let both = "reload: {driver: haproxy_runtime, socket: /s}\nreload_cmd: x";
         assert!(read(both).is_ok());
@@ -328,7 +328,7 @@ mod tests {
         let toml = parse("web.toml", toml, &Defaults::default()).unwrap();
         assert!(matches!(toml.reload, Some(Driver::Nginx(_))));
         let verified = read("verify_url: http://localhost/up").unwrap();
-        assert!(verified.is_verified() && !verified.is_told());
+        assert!(verified.is_verified() && !verified.has_reload());
     }
 
     #[test]

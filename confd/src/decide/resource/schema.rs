@@ -4,32 +4,32 @@
 use serde_json::{Map, Value, json};
 
 use super::KEYS;
-use super::files::OF_ONE;
+use super::files::FILE_KEYS;
 use crate::decide::format::Format;
 use crate::decide::reload::{Driver, SIGNALS};
 
 /// Pattern of a duration.
 const TIME: &str = r"^(0|([0-9]+(\.[0-9]+)?(us|µs|ms|s|m|h))+)$";
 
-fn text(says: &str, example: &str) -> Value {
-    json!({"type": "string", "minLength": 1, "description": says, "examples": [example]})
+fn text(description: &str, example: &str) -> Value {
+    json!({"type": "string", "minLength": 1, "description": description, "examples": [example]})
 }
 
-fn path(says: &str, example: &str) -> Value {
-    json!({"type": "string", "pattern": "^/.*[^/]$", "description": says, "examples": [example]})
+fn path(description: &str, example: &str) -> Value {
+    json!({"type": "string", "pattern": "^/.*[^/]$", "description": description, "examples": [example]})
 }
 
-fn time(says: &str, example: &str) -> Value {
-    json!({"type": ["string", "integer"], "pattern": TIME, "maximum": 0, "minimum": 0, "description": says,
+fn time(description: &str, example: &str) -> Value {
+    json!({"type": ["string", "integer"], "pattern": TIME, "maximum": 0, "minimum": 0, "description": description,
            "examples": [example]})
 }
 
-fn flag(says: &str, usual: bool) -> Value {
-    json!({"type": "boolean", "default": usual, "description": says, "examples": [!usual]})
+fn flag(description: &str, usual: bool) -> Value {
+    json!({"type": "boolean", "default": usual, "description": description, "examples": [!usual]})
 }
 
-fn one_of(says: &str, known: &[&str]) -> Value {
-    json!({"enum": known, "description": says, "examples": [known.first()]})
+fn one_of(description: &str, known: &[&str]) -> Value {
+    json!({"enum": known, "description": description, "examples": [known.first()]})
 }
 
 /// The schema of one key.
@@ -45,7 +45,7 @@ fn key(name: &str) -> Value {
             "description": "Several files that are checked and switched together, in place of src and dest",
             "items": {
                 "type": "object", "additionalProperties": false, "required": ["src", "dest"],
-                "properties": OF_ONE.iter().map(|name| ((*name).to_owned(), key(name))).collect::<Map<_, _>>(),
+                "properties": FILE_KEYS.iter().map(|name| ((*name).to_owned(), key(name))).collect::<Map<_, _>>(),
             },
             "examples": [[{"src": "a.tera", "dest": "/etc/a"}, {"src": "b.tera", "dest": "/etc/b"}]],
         }),

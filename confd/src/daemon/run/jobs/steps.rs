@@ -25,14 +25,14 @@ impl Jobs {
         };
         let job = Job {
             unit: unit.clone(),
-            snapshot: self.shows.then(|| snapshot.clone()),
+            snapshot: self.prints_diffs.then(|| snapshot.clone()),
             staged: Vec::new(),
         };
         self.jobs.insert(name.clone(), job);
         if unit.resource.gone {
             return self.run_inline(name, pass, || (rendered(Ok(Arc::default())), Vec::new()));
         }
-        let (globals, times) = (self.globals.clone(), self.moments.clone());
+        let (globals, times) = (self.globals.clone(), self.times.clone());
         let older = self.versions.older(&name).cloned();
         let disk = self.storage.disk.clone();
         let render = move || {
@@ -108,7 +108,7 @@ impl Jobs {
             let replaced = if resource.is_removed() {
                 files::remove(disk, &resource.dest).map(|()| Replaced::default())
             } else {
-                let keep = || copies::keep_found(disk, &storage.generations, &resource);
+                let keep = || copies::keep_original(disk, &storage.generations, &resource);
                 let found = keeps_original.then(keep).flatten();
                 staging::replace(disk, &resource, &staged).map(|notes| Replaced { notes, found })
             };
@@ -120,8 +120,8 @@ impl Jobs {
         let Some(resource) = self.resource(&name) else {
             return self.fail_without_pass(name, pass, Done::Reloaded);
         };
-        if let Some(exec) = self.kept.clone().filter(|_| !resource.is_told()) {
-            let reload = services::tell_kept(exec, resource.reload_cmd_timeout);
+        if let Some(exec) = self.exec.clone().filter(|_| !resource.has_reload()) {
+            let reload = services::notify_exec(exec, resource.reload_cmd_timeout);
             return self.spawn(name, pass, Done::Reloaded, reload);
         }
         let compares = resource.reload.as_ref().is_some_and(Driver::compares);
@@ -184,8 +184,8 @@ impl Jobs {
     }
 
     pub(super) fn start_service(&mut self) {
-        if let Some(exec) = self.kept.clone() {
-            let start = services::tell_kept(exec, Duration::MAX);
+        if let Some(exec) = self.exec.clone() {
+            let start = services::notify_exec(exec, Duration::MAX);
             self.spawn(String::new(), 0, |_| Done::Started, start);
         }
     }
@@ -198,7 +198,7 @@ impl Jobs {
     /// Whether copies are kept for rollback, which needs a service. A file without one may change constantly, and a copy
     /// would add a read and a write to every change.
     fn keeps_copies(&self, resource: &Resource) -> bool {
-        resource.is_served() || self.kept.is_some()
+        resource.has_service() || self.exec.is_some()
     }
 
     /// Fails a step whose pass has no data. That is a bug, but it must not leave the resource waiting forever.

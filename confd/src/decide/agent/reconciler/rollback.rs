@@ -55,7 +55,7 @@ impl RollbackPolicy {
 
 impl Reconciler {
     /// Starts a manual rollback as a separate pass.
-    pub(in crate::decide::agent) fn go_back(
+    pub(in crate::decide::agent) fn start_rollback(
         &mut self,
         pass: u64,
         to: Option<u64>,
@@ -64,7 +64,7 @@ impl Reconciler {
         if self.is_busy() {
             return Err("a pass is in progress; try again when it has finished".to_owned());
         }
-        let (bad, good) = book.way_back(&self.resource().dest, to)?;
+        let (bad, good) = book.plan_rollback(&self.resource().dest, to)?;
         self.pass = pass;
         self.schedule.retry_at = None;
         self.status.trigger = "a rollback was requested".to_owned();
@@ -118,7 +118,7 @@ impl Reconciler {
             Cause::Rejected { .. } => None,
             Cause::Manual | Cause::Recheck => {
                 let mut book = book.clone();
-                book.doubt(&self.resource().dest);
+                book.mark_unconfirmed(&self.resource().dest);
                 Some(Arc::new(book))
             }
         };
@@ -149,7 +149,7 @@ impl Reconciler {
         if !self.has_reload() || self.exec.state.is_pending() {
             return self.verify_restored(now, rollback, book);
         }
-        book.doubt(dest);
+        book.mark_unconfirmed(dest);
         let (name, pass) = self.enter(PassState::ReloadingRestored(rollback));
         // The service may have applied part of the rejected content.
         Next::Perform(Effect::Reload {
@@ -187,7 +187,7 @@ impl Reconciler {
             {
                 let dest = &self.resource().dest;
                 book.roll_back(dest, bad, good, true);
-                book.forgive(dest);
+                book.clear_bad(dest);
                 self.status.mark_stale(now, step, fault);
                 self.retry_isolated(now);
                 return Next::Save;
@@ -221,7 +221,7 @@ impl Reconciler {
             Cause::Manual => {
                 // The operator's choice remains in effect: retry the old content until it reloads and verifies.
                 self.mark_bad(bad, good, true, book);
-                book.doubt(&self.resource().dest);
+                book.mark_unconfirmed(&self.resource().dest);
                 (Step::Restore, manual_fault())
             }
         };
@@ -238,7 +238,7 @@ impl Reconciler {
     fn mark_bad(&self, bad: ContentHash, good: Generation, restorable: bool, book: &mut Book) {
         let dest = &self.resource().dest;
         book.roll_back(dest, bad, good, restorable);
-        book.blame(dest, self.versions.active.version);
+        book.set_bad_version(dest, self.versions.active.version);
     }
 
     fn report_rollback(&mut self, now: Duration, step: Step, mut fault: Fault, good: Generation) {

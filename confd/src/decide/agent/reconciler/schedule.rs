@@ -6,8 +6,8 @@ use std::time::Duration;
 use store_client::backoff::Backoff;
 
 use crate::decide::agent::Options;
-use crate::decide::plan::Trials;
-use crate::decide::quiet::{Quiet, Spread};
+use crate::decide::plan::Failures;
+use crate::decide::quiet::{Quiet, Splay};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 
@@ -24,7 +24,7 @@ pub(in crate::decide::agent) struct Schedule {
     /// Path and revision of the change that started the quiet period.
     first_change: Option<(String, i64)>,
     /// Random delay added to the quiet period, drawn again for each pass.
-    splay: Spread,
+    splay: Splay,
     seed: u64,
     backoff: Backoff,
     /// The content that the backoff counts failures for; `None` if rendering failed.
@@ -36,15 +36,15 @@ pub(in crate::decide::agent) struct Schedule {
 }
 
 impl Schedule {
-    pub(super) fn new(now: Duration, resource: &Resource, seed: u64, trials: Trials) -> Self {
+    pub(super) fn new(now: Duration, resource: &Resource, seed: u64, failures: Failures) -> Self {
         Self {
             urgent_since: Some(now),
             quiet: Quiet::new(resource.quiet_first, resource.quiet_min, resource.quiet_max),
             first_change: None,
-            splay: Spread::new(seed, resource.splay),
+            splay: Splay::new(seed, resource.splay),
             seed,
-            backoff: Backoff::new(RETRY_MIN, RETRY_MAX, seed).after(trials.failed),
-            attempted: trials.content,
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX, seed).after(failures.failed),
+            attempted: failures.content,
             retry_at: None,
             resync_at: None,
             not_before: None,
@@ -54,7 +54,7 @@ impl Schedule {
     /// Adopts the delays of a new version of the resource. A running quiet period restarts.
     pub(super) fn reconfigure(&mut self, now: Duration, resource: &Resource) {
         let was_debouncing = self.is_debouncing();
-        self.splay = Spread::new(self.seed, resource.splay);
+        self.splay = Splay::new(self.seed, resource.splay);
         self.quiet = Quiet::new(resource.quiet_first, resource.quiet_min, resource.quiet_max);
         if was_debouncing {
             self.debounce(now);
@@ -143,10 +143,10 @@ impl Schedule {
         self.retry_at = Some(now + RETRY_MAX);
     }
 
-    pub(super) fn failures(&self) -> Trials {
+    pub(super) fn failures(&self) -> Failures {
         let failed = self.backoff.failures();
         let content = self.attempted.filter(|_| failed > 0);
-        Trials { failed, content }
+        Failures { failed, content }
     }
 
     pub(super) fn plan_resync(&mut self, now: Duration, options: &Options) {

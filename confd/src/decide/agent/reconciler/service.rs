@@ -21,11 +21,11 @@ pub(in crate::decide::agent) struct ExecLink {
 impl Reconciler {
     /// Whether a pass must reload or verify a service.
     pub(super) fn has_service(&self) -> bool {
-        (self.resource().is_served() || self.exec.state.is_enabled()) && !self.options.sync_only
+        (self.resource().has_service() || self.exec.state.is_enabled()) && !self.options.sync_only
     }
 
     pub(super) fn has_reload(&self) -> bool {
-        self.resource().is_told() || self.exec.state.is_enabled()
+        self.resource().has_reload() || self.exec.state.is_enabled()
     }
 
     /// The content that the service is confirmed to run on.

@@ -41,7 +41,7 @@ impl Reconciler {
     pub(in crate::decide::agent) fn record_failures(&self, book: &mut Book) -> bool {
         !self.is_busy()
             && !self.options.noop
-            && book.tried(&self.resource().dest, self.schedule.failures())
+            && book.set_failures(&self.resource().dest, self.schedule.failures())
     }
 
     pub(in crate::decide::agent) fn report(&self, newest: Option<i64>, book: &Book) -> Report {

@@ -89,7 +89,7 @@ impl Reconciler {
             return;
         }
         let resource = &loaded.resource;
-        book.forgive(&resource.dest);
+        book.clear_bad(&resource.dest);
         let scope = resource.scope();
         // Keys outside the old scope may have changed during the render. A deleted `for_each` item reads no keys.
         if scope != versions.scope && !resource.gone {

@@ -15,13 +15,13 @@ use crate::settings::front::{Front, NAME};
 
 /// Handle to the task that supervises the service.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct ExecService {
     orders: mpsc::Sender<Order>,
-    keeper: JoinHandle<()>,
+    supervisor: JoinHandle<()>,
     front: Option<Front>,
 }
 
-impl Kept {
+impl ExecService {
     /// Spawns the supervisor, which starts the service once all files are in place.
     pub(super) fn start(
         settings: Settings,
@@ -29,10 +29,10 @@ impl Kept {
         front: Option<Front>,
     ) -> Self {
         // Capacity 1: the only message is the request to stop.
-        let (tell, orders) = mpsc::channel(1);
+        let (sender, orders) = mpsc::channel(1);
         Self {
-            orders: tell,
-            keeper: tokio::spawn(supervise(settings, changes, orders)),
+            orders: sender,
+            supervisor: tokio::spawn(supervise(settings, changes, orders)),
             front,
         }
     }
@@ -41,7 +41,7 @@ impl Kept {
     pub(super) async fn end(self) {
         // Both fail only if the supervisor has already ended.
         let _ = self.orders.send(Order::Stop).await;
-        let _ = self.keeper.await;
+        let _ = self.supervisor.await;
         if let Some(front) = &self.front {
             clear(front);
         }

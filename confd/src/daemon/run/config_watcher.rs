@@ -17,7 +17,7 @@ const SETTLE: Duration = Duration::from_millis(100);
 /// A directory that changes continuously is still read at this interval.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 
-pub(super) struct Notice {
+pub(super) struct ConfigWatcher {
     bursts: mpsc::Receiver<()>,
     directory: PathBuf,
     /// The nearest existing ancestor, watched while the directory does not exist.
@@ -27,7 +27,7 @@ pub(super) struct Notice {
     problem: Option<String>,
 }
 
-impl Notice {
+impl ConfigWatcher {
     /// A watcher that never reports a change.
     pub(super) fn none() -> Self {
         let (_, bursts) = mpsc::channel(1);
@@ -44,8 +44,8 @@ impl Notice {
     /// or falls back to polling, [`Self::problem`] returns the reason.
     pub(super) fn watch(directory: &Path, settings: Option<&Path>, more: Option<&Path>) -> Self {
         // Capacity 1: one pending event is enough to trigger a reload.
-        let (tell, changes) = mpsc::channel(1);
-        let (tell_burst, bursts) = mpsc::channel(1);
+        let (sender, changes) = mpsc::channel(1);
+        let (burst_sender, bursts) = mpsc::channel(1);
         let settings = settings.and_then(|file| std::path::absolute(file).ok());
         // Watch the file's folder, because editors replace the file. Other files in that folder are ignored.
         let aside = settings
@@ -54,7 +54,7 @@ impl Notice {
             .filter(|folder| *folder != directory)
             .map(Path::to_owned);
         let folder = aside.clone();
-        let told = move |event: notify::Result<notify::Event>| {
+        let on_event = move |event: notify::Result<notify::Event>| {
             // Ignore access events, which confd's own reads cause.
             let matters = |event: notify::Event| {
                 let elsewhere = |path: &PathBuf| {
@@ -66,10 +66,10 @@ impl Notice {
                 !matches!(event.kind, EventKind::Access(_)) && !is_elsewhere
             };
             if event.is_ok_and(matters) {
-                let _ = tell.try_send(());
+                let _ = sender.try_send(());
             }
         };
-        let watching = file_watch::watch(told, |watcher| {
+        let watching = file_watch::watch(on_event, |watcher| {
             let waits_in = watch_all(watcher, directory)?;
             if let Some(folder) = &aside {
                 watcher.watch(folder, RecursiveMode::NonRecursive)?;
@@ -81,7 +81,7 @@ impl Notice {
         });
         match watching {
             Ok((watcher, waits_in, slow)) => {
-                tokio::spawn(join(changes, tell_burst));
+                tokio::spawn(join(changes, burst_sender));
                 if let Some(slow) = &slow {
                     tracing::warn!(hint = slow.hint, "{}", slow.message);
                 }
@@ -157,7 +157,7 @@ fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<Opti
 }
 
 /// Sends one message per burst of events. Ends when either channel closes.
-async fn join(mut changes: mpsc::Receiver<()>, tell: mpsc::Sender<()>) {
+async fn join(mut changes: mpsc::Receiver<()>, sender: mpsc::Sender<()>) {
     while changes.recv().await.is_some() {
         let end = Instant::now() + SETTLE_MAX;
         while Instant::now() < end
@@ -166,7 +166,7 @@ async fn join(mut changes: mpsc::Receiver<()>, tell: mpsc::Sender<()>) {
                 Ok(Some(()))
             )
         {}
-        if tell.send(()).await.is_err() {
+        if sender.send(()).await.is_err() {
             return;
         }
     }
