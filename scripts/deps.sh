@@ -158,6 +158,7 @@ find_missing_for_tests() {
     have ssh || need "the SSH client" openssh-client
     have systemd-analyze || need "systemd-analyze" systemd
     compgen -G '/usr/lib/*/libnss_systemd.so.2' >/dev/null || need "systemd's NSS module" libnss-systemd
+    have valgrind || need "valgrind" valgrind
     have groff || need "groff" groff-base
     have man || need "man" man-db
     have script || need "script" bsdutils

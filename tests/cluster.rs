@@ -162,7 +162,7 @@ fn members_may_be_restarted_in_turn() {
             let lines = cluster.process(member).lines();
             let said = lines
                 .iter()
-                .any(|line| line.contains("handed the lead over"));
+                .any(|line| line.contains("transferred leadership"));
             assert!(said, "{lines:?}");
         }
         let key = format!("without-{member}");
@@ -382,7 +382,7 @@ fn what_does_not_fit_together_is_refused_and_nothing_touched() {
         (["--initial-cluster", "m0"], "form name=url"),
         (
             ["--initial-cluster-state", "existing"],
-            "tells who is in it",
+            "returned the member list",
         ),
     ] {
         let member = if said == "m2" { 2 } else { 0 };
@@ -409,7 +409,7 @@ fn what_does_not_fit_together_is_refused_and_nothing_touched() {
     };
     let data = cluster.data(1).into_os_string().into_string().unwrap();
     for (arguments, said) in [
-        (&["--data-dir", &data][..], "is that of member m1"),
+        (&["--data-dir", &data][..], "belongs to member m1"),
         (
             &["--data-dir", &data, "--initial-cluster-token", "other"],
             "belongs to cluster",
@@ -441,11 +441,11 @@ fn members_of_two_clusters_do_not_mix_and_both_say_why() {
     cluster.spawn_with(2, &["--initial-cluster-token", "another"]);
     let ours = cluster
         .process(0)
-        .wait_line("it belongs to cluster", wait::LONG);
+        .wait_line("the peer belongs to cluster", wait::LONG);
     assert!(ours.contains("hint="), "{ours}");
     let theirs = cluster
         .process(2)
-        .wait_line("it belongs to cluster", wait::LONG);
+        .wait_line("the peer belongs to cluster", wait::LONG);
     assert!(theirs.contains("--initial-cluster-token"), "{theirs}");
     for member in cluster.all() {
         assert_eq!(cluster.status(member).unwrap().leader, 0);

@@ -275,7 +275,7 @@ fn content_that_the_service_does_not_take_is_taken_back_until_it_changes() {
         scene.put("/name", "poison");
         agent
             .process()
-            .wait_line("the last good one is back in place", wait::LONG);
+            .wait_line("restored the last good one", wait::LONG);
         wait::until("the verdict to be kept", wait::LONG, || {
             let state = std::fs::read_to_string(scene.confdir.path().join("state/state.json"));
             match state.unwrap_or_default() {

@@ -195,7 +195,7 @@ fn a_folder_is_checked_before_switching() {
     };
     for (name, parts) in [
         ("same", &["same"][..]),
-        ("changes", &["changes", "\"port 2\" goes, \"port 1\" comes"]),
+        ("changes", &["changes", "\"port 2\" removed, \"port 1\" added"]),
         (
             "new",
             &["there is no such file yet", "\"interval\" is not known"],

@@ -146,7 +146,7 @@ fn a_link_that_leads_nowhere_and_a_folder_that_is_a_file() {
     scene.put("one");
     let status = || http::get(scene.status, "/status").map(|answer| answer.body);
     wait::until("the reason", wait::LONG, || match status() {
-        Ok(said) if said.contains("leads nowhere") => Ok(()),
+        Ok(said) if said.contains("dangling symlink") => Ok(()),
         said => Err(format!("{said:?}")),
     });
     std::fs::create_dir(home.path().join("there")).expect("a folder");
@@ -242,7 +242,7 @@ fn what_is_told_of_faults_holds_no_secret() {
     scene.confdir.write("templates/out.tera", template);
     wait::until("the other fault", wait::LONG, || match page() {
         // The template before it stays in force.
-        said if said.contains("is no port") => Ok(()),
+        said if said.contains("is not a port") => Ok(()),
         said => Err(said),
     });
     let told = [page(), scene.agent.process().lines().join("\n")].concat();

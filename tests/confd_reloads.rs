@@ -210,7 +210,7 @@ fn nginx_says_over_tls_which_configuration_it_runs_on() {
     let good = conf();
     std::fs::write(prefix.path().join("asleep"), "").expect("a file");
     scene.put("/name", "two");
-    let line = agent.wait_line("does not stand in the file", wait::LONG);
+    let line = agent.wait_line("does not appear in the file", wait::LONG);
     assert!(line.contains("/hash"), "{line}");
     wait::until("the old file to be back", wait::LONG, || match conf() {
         text if text == good => Ok(()),
@@ -242,7 +242,7 @@ fn what_nginx_refuses_silently_is_noticed_and_taken_back() {
         .process()
         .wait_line("nginx started no new workers", wait::LONG);
     assert!(
-        line.contains("goes on with its old configuration"),
+        line.contains("keeps its old configuration"),
         "{line}"
     );
     wait::until("the old file to be back", wait::LONG, || match conf() {
@@ -525,7 +525,7 @@ fn what_haproxy_refuses_is_taken_back() {
     balanced
         .agent
         .process()
-        .wait_line("haproxy refused the reload", wait::LONG);
+        .wait_line("haproxy rejected the reload", wait::LONG);
     wait::until(
         "the old file to be back",
         wait::LONG,

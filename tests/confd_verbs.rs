@@ -220,7 +220,7 @@ fn files_for_each_name_and_those_of_a_set_have_fixtures_too() {
     );
     let (code, text) = setup.asked("test");
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("say which, like sites/a"), "{text}");
+    assert!(text.contains("add the name, like sites/a"), "{text}");
     let (code, text) = setup.asked("lint sites");
     assert_eq!(code, Some(0), "{text}");
     setup
@@ -244,7 +244,7 @@ fn files_for_each_name_and_those_of_a_set_have_fixtures_too() {
     setup.confdir.write("confd.toml", "");
     let (code, text) = setup.asked("lint sites");
     assert!(
-        code != Some(0) && text.contains("stands beside confd.toml"),
+        code != Some(0) && text.contains("conflicts with confd.toml"),
         "{text}"
     );
 }
@@ -278,7 +278,7 @@ fn doctor_tells_what_is_different() {
     let (code, text) = setup.asked("doctor");
     assert_eq!(code, Some(0), "{text}");
     for part in [
-        "flags win over",
+        "flags override",
         "conf.d/old.yaml",
         "owner is set here",
         "mode 644 is octal",
@@ -387,7 +387,7 @@ fn a_set_of_files_is_checked_switched_and_taken_back_as_one() {
         "{text}"
     );
     assert!(
-        text.contains("the last good one is back in place"),
+        text.contains("restored the last good one"),
         "{text}"
     );
     let (code, text) = pass("third", "third");
@@ -437,12 +437,12 @@ fn what_was_in_place_is_listed_and_comes_back() {
     let (code, text) = setup.asked("rollback web");
     assert_eq!(
         (code, text.as_str()),
-        (Some(0), "web: back at generation 2\n")
+        (Some(0), "web: rolled back to generation 2\n")
     );
     assert_eq!(setup.confdir.rendered("web"), Some(Setup::file("two")));
     let (code, text) = setup.asked("--onetime");
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("did not take this content"), "{text}");
+    assert!(text.contains("this content was rolled back earlier"), "{text}");
     assert_eq!(setup.confdir.rendered("web"), Some(Setup::file("two")));
     // An agent runs: it is asked, also for what was taken back.
     let mut agent = Process::spawn("confd", &mut setup.command("--watch --interval 1s"));
@@ -454,7 +454,7 @@ fn what_was_in_place_is_listed_and_comes_back() {
         wait::until("the agent to go back", wait::LONG, || {
             // A pass may be under way.
             match setup.asked(&format!("rollback web --to {to}")) {
-                (Some(0), text) if text.contains("going back to") => Ok(()),
+                (Some(0), text) if text.contains("rolling back to") => Ok(()),
                 (_, text) => Err(text),
             }
         });

@@ -135,7 +135,7 @@ fn a_domain_s_records_make_a_cluster() {
     assert_eq!(process.wait_exit(wait::LONG).code(), Some(1));
     let text = process.lines().join("\n");
     assert!(
-        text.contains("name no member at http://127.0.0.1:"),
+        text.contains("list no member at http://127.0.0.1:"),
         "{text}"
     );
     assert!(
@@ -156,13 +156,13 @@ fn members_find_each_other_over_another_cluster() {
         let text = refused.lines().join("\n");
         assert!(text.contains("size key not found"), "{text}");
         assert!(
-            text.contains("hint: say how many members there are to be"),
+            text.contains("hint: set the cluster size first"),
             "{text}"
         );
         let key = "/_etcd/registry/t1/_config/size";
         assert_eq!(registry.run(&["put", key, "3"]), "OK\n");
         let mut processes = vec![members[0].spawn(&flags)];
-        processes[0].wait_line("1 of 3 members are there", wait::LONG);
+        processes[0].wait_line("1 of 3 members have registered", wait::LONG);
         processes.extend(members[1..].iter().map(|member| member.spawn(&flags)));
         wait_ready(&mut processes);
         assert_eq!(members[2].client().run(&["put", "k", "v"]), "OK\n");
@@ -230,7 +230,7 @@ fn members_find_each_other_below_a_url() {
         let text = refused.lines().join("\n");
         assert!(text.contains("size key not found"), "{text}");
         let hint =
-            format!("hint: say how many members there are to be: curl -X PUT {url}/_config/size");
+            format!("hint: set the cluster size first: curl -X PUT {url}/_config/size");
         assert!(text.contains(&hint), "{text}");
         put(&helper, "/t2/_config/size", "none");
         let mut refused = members[0].spawn(&flags);
@@ -239,11 +239,11 @@ fn members_find_each_other_below_a_url() {
         assert!(text.contains("size key is bad"), "{text}");
         put(&helper, "/t2/_config/size", "2");
         let mut first = members[0].spawn(&flags);
-        first.wait_line("1 of 2 members are there", wait::LONG);
+        first.wait_line("1 of 2 members have registered", wait::LONG);
         // One that died while it waited is still the same.
         first.kill();
         let mut processes = vec![members[0].spawn(&flags)];
-        processes[0].wait_line("1 of 2 members are there", wait::LONG);
+        processes[0].wait_line("1 of 2 members have registered", wait::LONG);
         processes.push(members[1].spawn(&flags));
         wait_ready(&mut processes);
         wait::until("all names", wait::LONG, || match names(&members[0]) {
@@ -278,17 +278,17 @@ fn what_cannot_be_is_told_and_what_passes_is_tried_again() {
                 "--initial-cluster=a=http://127.0.0.1:1",
             ],
             2,
-            "--initial-cluster and --discovery-srv both say",
+            "--initial-cluster and --discovery-srv cannot be used together",
         ),
         (
             &["--discovery=http://127.0.0.1:1"],
             1,
-            "no token behind the host",
+            "no token after the host",
         ),
         (
             &["--discovery=http://127.0.0.1:1/t", "--discovery-srv=d"],
             2,
-            "--discovery-srv and --discovery both say",
+            "--discovery-srv and --discovery cannot be used together",
         ),
         (
             &["--discovery-token=t", "--discovery-endpoints=ftp://x:1"],

@@ -496,7 +496,7 @@ fn other_names_are_asked_elsewhere_and_never_of_itself() {
     let own = format!("127.0.0.1:{port}");
     let mut lone = Agent::dns(MUSTER, &own, &scene.store.endpoint(), &own);
     lone.start()
-        .wait_line("no name server but this one is known", wait::LONG);
+        .wait_line("no upstream name server found", wait::LONG);
     let told = dig(&format!("-p {port} @127.0.0.1 example.test"));
     assert!(told.contains("status: SERVFAIL"), "{told}");
 }

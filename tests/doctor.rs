@@ -89,7 +89,7 @@ fn a_store_is_looked_at_whoever_made_it() {
         assert!(
             about(&found, "files")["detail"]
                 .to_string()
-                .contains("may be"),
+                .contains("open, limit"),
             "{found:?}"
         );
         let prefixes = found.iter().filter(|one| one["what"] == "prefixes");
@@ -120,11 +120,11 @@ fn a_store_that_is_away_is_wrong_and_so_is_a_word_it_does_not_know() {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(text.contains("WRONG  store"), "{text}");
     assert!(text.contains("-      disk         not measured"), "{text}");
-    assert!(text.contains("→ name a member that runs"), "{text}");
+    assert!(text.contains("→ set --endpoints to a running member"), "{text}");
     assert_eq!(doctor("x", &["--no-such-flag"]).status.code(), Some(2));
     let help = doctor("x", &["--help"]);
     assert_eq!(help.status.code(), Some(0));
-    assert!(String::from_utf8_lossy(&help.stdout).contains("3  something is wrong"));
+    assert!(String::from_utf8_lossy(&help.stdout).contains("3  at least one check failed"));
 }
 
 #[test]
@@ -156,12 +156,12 @@ fn a_certificate_near_its_end_is_told_by_file_and_as_it_is_shown() {
     for (state, name) in [
         (
             "warning",
-            format!("of the store {certificate} ends in 9 days"),
+            format!("of the store {certificate} expires in 9 days"),
         ),
-        ("warning", format!("shown at {url} ends in 9 days")),
+        ("warning", format!("presented at {url} expires in 9 days")),
         (
             "ok",
-            format!("authorities of this client {trusted} is good"),
+            format!("authorities of this client {trusted} is valid"),
         ),
     ] {
         let holds = |(is, text): &(String, String)| is.contains(state) && text.contains(&name);
@@ -190,11 +190,11 @@ fn whether_members_can_be_upgraded_is_asked_of_them() {
     assert!(told.contains("WARN   majority     1 of 1 voters"), "{told}");
     let (status, told) = upgrade(&store.endpoint(), &["--check", "--to", "9.0.0"]);
     assert_eq!(status, Some(3), "{told}");
-    assert!(told.contains("one minor number at a time"), "{told}");
+    assert!(told.contains("one minor version at a time"), "{told}");
     let etcd = Store::start(Maker::Etcd);
     let (status, told) = upgrade(&etcd.endpoint(), &["--check", "--json"]);
     assert_eq!(status, Some(3), "{told}");
-    assert!(told.contains("cannot serve together"), "{told}");
+    assert!(told.contains("cannot share a cluster"), "{told}");
     for words in [&[][..], &["--check", "--to", "soon"]] {
         assert_eq!(upgrade(&store.endpoint(), words).0, Some(2), "{words:?}");
     }
@@ -239,7 +239,7 @@ fn what_people_run_into_on_their_machine_is_found() {
         ("disk", "it belongs to user", "chown"),
         ("engine", "No such file", "start the engine"),
         ("address", "already by", "choose another port"),
-        ("address", "cannot be listened on", "no IPv6"),
+        ("address", "cannot listen on", "no IPv6"),
     ] {
         let told = |one: &&Value| {
             let says =
@@ -289,7 +289,7 @@ fn a_disk_that_nobody_may_write_to_is_found() {
         &found,
         "wrong",
         "Read-only file system",
-        "mount it for writing",
+        "mount it read-write",
     );
 }
 
@@ -301,7 +301,7 @@ fn an_engine_of_old_is_found_and_so_is_one_for_others() {
     says(&look(&mut Command::new(MUSTER)), "ok", "version 29", "");
     engine.grow_old();
     let found = look(&mut Command::new(MUSTER));
-    says(&found, "warning", "version 17.03.2-ce", "upgrade it");
+    says(&found, "warning", "version 17.03.2-ce", "upgrade the engine");
     let socket = engine.address().replace("unix://", "");
     let nobody = std::os::unix::fs::PermissionsExt::from_mode(0o000);
     std::fs::set_permissions(socket, nobody).expect("its mode");
@@ -359,5 +359,5 @@ fn a_clock_that_is_off_is_found() {
     let clocks: Vec<&Value> = found.iter().filter(|one| one["what"] == "clock").collect();
     let off = clocks.iter().find(|one| one["state"] == "wrong");
     let off = off.unwrap_or_else(|| panic!("{found:?}"));
-    says(off, "wrong", " s ", "correct the clocks");
+    says(off, "wrong", " s ", "synchronize the clocks");
 }

@@ -35,7 +35,7 @@ const OTHER_DEFAULTS: &[(&str, &str, &str, &str)] = &[
 ];
 
 /// Defaults of flags that change nothing here are not told, and none of theirs matters.
-const UNTOLD: &str = "Changes nothing here that could be noticed.";
+const UNTOLD: &str = "Accepted for compatibility; has no effect.";
 
 /// A flag of a help in etcd's shape.
 #[derive(Debug)]

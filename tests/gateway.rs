@@ -53,7 +53,7 @@ fn clients_reach_the_cluster_while_members_come_and_go() {
     let rests = gateway
         .lines()
         .into_iter()
-        .filter(|line| line.contains("it rests"));
+        .filter(|line| line.contains("backing off"));
     assert!(rests.count() >= 1);
     gateway.signal(end_to_end::process::Signal::TERM);
     assert!(gateway.wait_exit(wait::LONG).success());
@@ -105,7 +105,7 @@ fn an_etcd_is_served_and_a_domain_s_records_name_it() {
     let text = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1));
     assert!(
-        text.contains("take endpoints in the clear") && text.contains("hint: "),
+        text.contains("find a TLS endpoint") && text.contains("hint: "),
         "{text}"
     );
 }

@@ -105,7 +105,7 @@ fn members_of_a_new_cluster_may_come_one_after_the_other() {
     cluster.spawn(0);
     cluster.wait_ready_to_elect(0);
     cluster.spawn(1);
-    let waits = "waits for others before it takes part";
+    let waits = "is waiting for other members before it joins";
     for member in [0, 1] {
         let said = cluster.process(member).wait_line(waits, wait::LONG);
         assert!(said.contains("members="), "{said}");
@@ -131,7 +131,7 @@ fn two_lost_disks_do_not_outvote_the_third() {
         delete(&cluster, member);
         cluster.spawn(member);
     }
-    let waits = "waits for others before it takes part";
+    let waits = "is waiting for other members before it joins";
     for member in [0, 1] {
         cluster.process(member).wait_line(waits, wait::LONG);
     }
@@ -190,7 +190,7 @@ fn an_old_copy_of_a_folder_and_half_of_one_are_refused() {
     copied(&copy, &cluster.data(member));
     cluster.spawn(member);
     let said = refuses(&mut cluster, member);
-    assert!(said.contains("knows that this one had the log"), "{said}");
+    assert!(said.contains("knows that this member acknowledged entry"), "{said}");
 
     // Without its log, or without the file that says whose it is.
     for gone in ["wal", "identity"] {

@@ -97,7 +97,7 @@ fn other_shells_get_theirs_and_other_names_a_hint() {
     assert_eq!(output.status.code(), Some(2));
     assert_eq!(
         String::from_utf8_lossy(&output.stderr),
-        "error: zookeeper is no name this program answers to\n\
+        "error: unknown program name zookeeper\n\
          hint: known: muster, etcd, etcdctl, etcdutl, registrator, confd\n"
     );
     let output = muster(&["man", "ctl", "git"]);

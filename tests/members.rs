@@ -121,7 +121,7 @@ fn too_many_members_are_not_removed_and_why_is_said_in_numbers() {
         assert!(said.contains(part), "{said}");
     }
     cluster.process(leader).wait_line(
-        "refuses a change of members: of 2 voters after it 2 would be started and 1 heard of, 2 are needed",
+        "membership change refused: it would leave 2 voters with 2 started and 1 active, but a quorum needs 2",
         wait::LONG,
     );
     assert_eq!(cluster.client(leader).run(&["put", "k", "v"]), "OK\n");
@@ -295,8 +295,8 @@ fn who_does_not_belong_does_not_join_and_nothing_is_touched() {
     // Nobody has added it.
     cluster.list(1, true);
     let said = complaint(&cluster, 1, &[]);
-    assert!(said.contains("expects no member at"), "{said}");
-    assert!(said.contains("hint: add it first: member add m1"), "{said}");
+    assert!(said.contains("has no member at"), "{said}");
+    assert!(said.contains("hint: add this member first: member add m1"), "{said}");
     assert!(!cluster.data(1).exists());
     // Its list leaves another out.
     let url = |member| format!("--peer-urls={}", cluster.peer_url(member));
@@ -335,7 +335,7 @@ fn who_does_not_belong_does_not_join_and_nothing_is_touched() {
             format!("m{other}"),
             format!("at {}", cluster.peer_url(other)),
         ];
-        let owner = |name: &String| said.contains(&format!("is that of member {name}"));
+        let owner = |name: &String| said.contains(&format!("belongs to member {name}"));
         assert!(
             owners.iter().any(owner) && said.contains("hint: "),
             "{said}"

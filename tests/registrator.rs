@@ -421,7 +421,7 @@ fn a_second_agent_for_one_node_stands_by() {
         scene.service.becomes(&[&container]);
         let watch = scene.service.watch();
         let mut second = scene.agent().started();
-        let says = "another agent speaks for node here";
+        let says = "another agent is active for node here";
         second.process().wait_line(says, wait::LONG);
         // It writes nothing and takes nothing away, also when the first one goes on working.
         let newcomer = scene.web();

@@ -40,7 +40,7 @@ fn the_folder_of_an_etcd_is_left_alone_and_the_way_out_is_one() {
     let refused = store.spawn();
     assert!(!refused.wait_exit(wait::LONG).success());
     let said = refused.tail();
-    assert!(said.contains("holds the data of an etcd"), "{said}");
+    assert!(said.contains("contains etcd data"), "{said}");
     let (folder, file) = (folder(), etcd.data().join("member/snap/db"));
     assert!(said.contains(text(&file)), "{said}");
     let new = folder.path().join("new");
@@ -494,7 +494,7 @@ fn what_cannot_be_restored_is_refused_before_anything_is_touched() {
         (
             "saved.db",
             &["--bump-revision=-1"],
-            "expected a number from 0 on",
+            "must not be negative",
         ),
         (
             "saved.db",
@@ -507,11 +507,11 @@ fn what_cannot_be_restored_is_refused_before_anything_is_touched() {
             "http://b:1",
         ),
         ("tampered", &[], "expected sha256"),
-        ("cut", &[], "cut off after"),
-        ("cut.short", &[], "cut off after 100 bytes"),
+        ("cut", &[], "truncated after"),
+        ("cut.short", &[], "truncated after 100 bytes"),
         ("cut.digest", &[], "missing hash"),
         ("empty", &[], "the file is empty"),
-        ("other", &[], "does not begin like a bbolt file"),
+        ("other", &[], "not a bbolt file"),
         ("absent", &[], "no such file or directory"),
     ] {
         let file = path(name);
@@ -572,7 +572,7 @@ fn judge(dir: &Path, expected: &(Value, Value)) -> Left {
     let said = store.process().lines().join("\n");
     assert!(!status.success(), "{said}");
     for wanted in [
-        "holds a restore that was interrupted",
+        "contains an interrupted restore",
         "restore again into the same folder",
     ] {
         assert!(said.contains(wanted), "{said}");

@@ -323,7 +323,7 @@ fn a_slow_request_is_told_with_where_its_time_went() {
     store.restart();
     put(&store, 1);
     let process = store.process();
-    process.wait_line("a turn of the store took too long", wait::LONG);
+    process.wait_line("store event loop iteration took too long", wait::LONG);
     let line = process.wait_line("request took too long method=\"Put\"", wait::LONG);
     for part in [
         "took=",

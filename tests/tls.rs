@@ -308,7 +308,7 @@ fn members_speak_tls_with_each_other() {
     // A new certificate is taken up without a restart: a member that comes back is let in with it.
     authority.issue("peer", Holder::default());
     for member in [0, 1] {
-        let changed = "TLS files have changed and are in use";
+        let changed = "reloaded the changed TLS files";
         cluster.process(member).wait_line(changed, wait::LONG);
     }
     cluster.kill(2);
@@ -359,17 +359,17 @@ fn what_cannot_be_is_refused_at_the_start() {
         (vec![https], "no certificate is given", "--auto-tls"),
         (
             vec![https, &cert, &wrong_key],
-            "the key is not that of the certificate",
-            "same request",
+            "the key does not match the certificate",
+            "use the key that belongs to the certificate",
         ),
         (
             vec![https, &cert, &cert.replace("cert", "key")],
-            "holds no private key",
+            "contains no private key",
             "PEM",
         ),
         (
             vec![https, &cert, &key, missing],
-            "read trusted authorities /nowhere/ca.pem",
+            "read CA certificates /nowhere/ca.pem",
             "path",
         ),
     ] {

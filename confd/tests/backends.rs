@@ -697,5 +697,5 @@ fn changed_settings_count_at_once_and_bad_ones_never() {
     scene.becomes("/app/name=two\n");
     scene.warns("");
     write(&settings("two", "interval = 60"));
-    scene.warns("take a restart: interval");
+    scene.warns("need a restart: interval");
 }

@@ -106,7 +106,7 @@ around = {
     "Services": (services_before, services_after),
     "Balancing": (balancing_before, balancing_after),
     "Queues": (queues_before, queues_after),
-    "Groups: who is alive": (groups_before, groups_after),
+    "Group membership": (groups_before, groups_after),
     "Tasks and their progress": (tasks_before, tasks_after),
 }
 found = [section[0] if section else "" for section in sections]

@@ -17,6 +17,6 @@ fn a_backup_is_tried() {
         ("TRIAL", format!("http://127.0.0.1:{}", port::free())),
     ]);
     let text = document(DOCUMENT);
-    let walk = blocks(&text, Some("A backup, and whether it is one"));
+    let walk = blocks(&text, Some("Backups"));
     shell.run_all(DOCUMENT, &walk, PATIENCE);
 }

@@ -102,7 +102,7 @@ fn somebody_notices_when_one_of_a_group_dies() {
         );
         let (status, _, err) = scene.said(&["monitor", "join", "crew", "a", "--try", "--", "true"]);
         assert!(
-            status == 1 && err.starts_with("Error: somebody else holds it: "),
+            status == 1 && err.starts_with("Error: already held by "),
             "{err}"
         );
         let mut births = scene.spawn(&["monitor", "watch", "crew", "--only", "joined"]);
@@ -165,7 +165,7 @@ fn a_task_tells_how_far_it_is_and_whether_it_is_alive() {
         watcher.wait_line("t\trunning\t", wait::LONG);
         let (status, _, err) = scene.said(&["progress", "run", "t", "--try", "--", "true"]);
         assert!(
-            status == 1 && err.starts_with("Error: somebody else holds it: "),
+            status == 1 && err.starts_with("Error: already held by "),
             "{err}"
         );
         worker.kill();
@@ -180,7 +180,7 @@ fn a_task_tells_how_far_it_is_and_whether_it_is_alive() {
         let (status, _, err) = scene.said(&words);
         assert_eq!(status, 5, "{err}");
         assert!(
-            err.contains("Error: t is no longer this worker's\n"),
+            err.contains("Error: this worker no longer holds t\n"),
             "{err}"
         );
         becomes(scene, "failed", "99%");

@@ -52,7 +52,7 @@ fn a_lock_outlives_its_holder_by_its_lease_only() {
             let mut waiter = lock(scene, kind, &more);
             let mut refused = lock(scene, kind, &["--try", "mortal", "true"]);
             assert_eq!(refused.wait_exit(wait::LONG).code(), Some(1));
-            assert!(refused.lines()[0].starts_with("Error: somebody else holds it: "));
+            assert!(refused.lines()[0].starts_with("Error: already held by "));
             holder.kill();
             let second = number(&mut waiter, "holding");
             assert!(second > first, "{second} fences off {first}");
@@ -178,7 +178,7 @@ fn a_leader_leads_until_it_resigns_or_dies() {
         third.kill();
         scene.becomes(&["get", "--prefix", "job/"], "");
         let (status, _, err) = scene.said(&["elect", "--resign", "job"]);
-        assert_eq!((status, err.as_str()), (1, "Error: nobody leads job\n"));
+        assert_eq!((status, err.as_str()), (1, "Error: election job has no leader\n"));
     });
 }
 

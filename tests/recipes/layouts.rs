@@ -68,7 +68,7 @@ fn curl_and_the_commands_meet_in_the_same_keys() {
     );
     assert_eq!(
         first(&["lock", "--exclusive", "--try", "/locks/jobs", "true"]),
-        "Error: somebody else holds it: me"
+        "Error: already held by me"
     );
     let lease = v3("lease/grant", r#"{"TTL":30}"#)["ID"]
         .as_str()
@@ -80,7 +80,7 @@ fn curl_and_the_commands_meet_in_the_same_keys() {
     );
     let taken = first(&["lock", "--try", "jobs", "true"]);
     assert!(
-        taken.starts_with("Error: somebody else holds it: jobs/"),
+        taken.starts_with("Error: already held by jobs/"),
         "{taken}"
     );
 

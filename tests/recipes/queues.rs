@@ -131,7 +131,7 @@ fn an_item_comes_back_when_its_consumer_dies() {
         let (status, _, err) = scene.said(&["queue", "pop", "q", "--no-wait"]);
         assert_eq!(
             (status, err.as_str()),
-            (1, "Error: there is nothing to take in q\n")
+            (1, "Error: no item is available in queue q\n")
         );
     });
 }

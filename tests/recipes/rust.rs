@@ -46,7 +46,7 @@ async fn locks(mut store: Client) -> Result<(), Error> {
 #[rustfmt::skip]
 async fn elections(mut store: Client) -> Result<(), Error> {
     let lease = store.lease_grant(60, None).await?.id();
-    let led = store.campaign("jobs", "me", lease).await?;          // led.leader() is what resign wants; observe("jobs") tells who leads
+    let led = store.campaign("jobs", "me", lease).await?;          // pass led.leader() to resign; observe("jobs") reports the leader
     assert_eq!(led.leader().expect("a leader").name(), b"jobs");
     Ok(())
 }

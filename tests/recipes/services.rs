@@ -100,7 +100,7 @@ fn what_dies_is_forgotten_and_what_is_lost_is_made_again() {
         mortal.kill();
         becomes(scene, 1);
         scene.end_leases();
-        lasting.wait_line("made again", wait::LONG);
+        lasting.wait_line("registering again", wait::LONG);
         becomes(scene, 1);
         // Long enough for the lease to end: the store restores none that has.
         scene.restart();
@@ -178,8 +178,8 @@ fn turns_are_fair_among_those_that_pick() {
             (status, err.as_str()),
             (
                 1,
-                "Error: /balance/web holds no number of turns: \"x\"\n\
-                 hint: delete it, or give another place with --turns\n"
+                "Error: invalid round-robin counter in /balance/web: \"x\"\n\
+                 hint: delete the key, or choose another prefix with --turns\n"
             )
         );
         offered.iter_mut().for_each(ends_well);
@@ -198,12 +198,12 @@ fn what_cannot_be_registered_is_not_started() {
             (
                 &["service", "register", "a", "--port", "0"],
                 128,
-                "Error: port 0 is none",
+                "Error: --port must not be 0",
             ),
             (
                 &["service", "register", "a", "--port", "1", "--ttl", "0"],
                 128,
-                "Error: --ttl 0 is not a number of seconds above 0",
+                "Error: invalid --ttl 0: expected a number of seconds above 0",
             ),
             (
                 &["service", "register", "a", "--port", "1", "--meta", "x"],

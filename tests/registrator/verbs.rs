@@ -80,7 +80,7 @@ fn verbs_tell_what_is_and_what_would_be() {
     assert!(text.contains("in the store"), "{text}");
     let (text, status) = asked(&scene, &["drain", "service/no-such-service"]);
     assert!(
-        status == 0 && text.contains("note: nobody is registered"),
+        status == 0 && text.contains("note: no registered instance matches"),
         "{status}: {text}"
     );
     let (text, status) = asked(&scene, &["explian", "x"]);

@@ -271,7 +271,7 @@ fn both_versions_speak_of_the_same_users_and_roles() {
             "permType": "WRITE",
             "key": "L2Zyb20=",
             "range_end": "L2Z6",
-            "reason": "the range is no prefix",
+            "reason": "the range is not a prefix",
         }])
     );
     let root = r#"{"user":"root","password":"secret"}"#;

@@ -177,7 +177,7 @@ fn keys_of_an_etcd_2_come_in() {
         assert_eq!((status, &*out), (Some(0), ""), "{err}");
         assert!(err.contains(&format!("revision {index}:")), "{err}");
         assert!(
-            err.contains(" keys and directories had a time to live: they have none now"),
+            err.contains(" keys and directories had a time to live: they no longer expire"),
             "{err}"
         );
         let store = opened(&new);
@@ -268,7 +268,7 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
     let (status, _, err) = migrate(data, &to);
     assert_eq!(status, Some(1), "{err}");
     assert!(
-        err.contains("at byte") && err.contains("hint: take another copy"),
+        err.contains("at byte") && err.contains("hint: stop etcd and copy the folder again"),
         "{err}"
     );
     // The end of a log that was being written is no damage.
@@ -291,11 +291,11 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
         let older = folder.join("older");
         let (status, _, err) = migrate(data, &older);
         assert!(
-            status == Some(0) || err.contains("is not there") || err.contains("is missing"),
+            status == Some(0) || err.contains("is missing"),
             "{err}"
         );
         assert!(
-            status != Some(0) || err.contains("passed over a snapshot"),
+            status != Some(0) || err.contains("skipped a damaged snapshot"),
             "{err}"
         );
         std::fs::write(&snapshot, &whole).expect("written");
@@ -303,7 +303,7 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
     std::fs::remove_file(&log).expect("removed");
     let (status, _, err) = migrate(data, &to);
     assert_eq!(status, Some(1), "{err}");
-    assert!(err.contains("is not there"), "{err}");
+    assert!(err.contains("the log after entry") && err.contains("is missing"), "{err}");
     assert!(!to.exists(), "something was written");
 }
 
@@ -331,7 +331,7 @@ fn what_is_no_etcd_2_is_told() {
                 "--transformer",
                 "/bin/cat",
             ],
-            "--transformer is not served",
+            "--transformer is not supported",
         ),
     ] {
         let (status, _, err) = muster(&[&["utl", "migrate"], words].concat());

@@ -338,7 +338,7 @@ mod tests {
         let (answer, told) = oneshot::channel();
         changes.send(answer).await.unwrap();
         let refused = told.await.unwrap().unwrap_err();
-        assert!(refused.ends_with("line 2 is no NAME=value"), "{refused}");
+        assert!(refused.ends_with("line 2 is not NAME=value"), "{refused}");
         std::fs::write(&file, "SHOP=closed\n").unwrap();
         change(&changes).await;
         says(&log, "open all day here\nclosed\n").await;
