@@ -1,198 +1,135 @@
-//! Clients that each ask, wait for the answer and ask again (a closed loop).
+//! Closed-loop load: each client waits for its response before it sends the next request.
 //!
-//! A client that waits does not ask, so latencies here are those of a system that is exactly as
-//! busy as its clients make it; a queue outside of it is not seen.
+//! A failed operation fails the run, so an error can never count as a fast response.
 
-use std::net::SocketAddr;
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::lines::Lines;
-use crate::process::ProcessError;
-use crate::sample::Meter;
-use crate::wire::{Heard, WireError};
+use end_to_end::process::Process;
+use tokio::task::JoinSet;
 
-/// Longest time without any answer before a run is given up.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+use crate::cases::Run;
+use crate::report::{Figures, Metric, quantile};
+use crate::{Result, usage};
 
-/// Refused calls, none of them answered, after which a run is given up.
-const REFUSALS_ONLY_MAX: u64 = 1000;
+const WARM_UP: Duration = Duration::from_secs(1);
 
-/// How many ask, how long.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Shape {
-    /// Connections.
-    pub(crate) connections: usize,
-    /// Clients, spread evenly over the connections.
-    pub(crate) clients: usize,
-    /// Time before anything counts.
-    pub(crate) warm_up: Duration,
-    /// Time that counts.
-    pub(crate) measured: Duration,
+/// Longest wait for a fixed amount of work: several times what etcd needs to load five million keys.
+const WORK_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Clients that repeat an operation, and the latencies of the completed ones in milliseconds.
+struct Load {
+    clients: JoinSet<Result<()>>,
+    latencies: Rc<RefCell<Vec<f64>>>,
 }
 
-/// Says what the clients ask.
-pub(crate) trait Asker {
-    /// Writes the next request into the empty `message` and returns its method's path; `None` when
-    /// there is nothing more to ask.
-    fn ask(&mut self, message: &mut Vec<u8>) -> Option<&'static str>;
-}
-
-/// Why a run failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum LoadError {
-    /// A connection failed.
-    #[error("talk to the server")]
-    Wire(#[from] WireError),
-    /// The server went away.
-    #[error("measure the server")]
-    Process(#[from] ProcessError),
-    /// No answers.
-    #[error("no answer in {} s, {answered} before", SILENCE_MAX.as_secs())]
-    Silence {
-        /// Answers before.
-        answered: u64,
-    },
-    /// Only refusals.
-    #[error("the server refused the first {refused} calls")]
-    Refused {
-        /// How many.
-        refused: u64,
-    },
-}
-
-/// Lets clients ask until the measured time is over; the unanswered rest is abandoned.
-pub(crate) fn measure(
-    addresses: &[SocketAddr],
-    shape: Shape,
-    asker: &mut dyn Asker,
-    meter: &mut Meter,
-) -> Result<(), LoadError> {
-    let mut loop_ = ClosedLoop::connect(addresses, shape.connections, shape.clients)?;
-    loop_.ask_all(asker)?;
-    let begin = Instant::now() + shape.warm_up;
-    loop_.run(asker, meter, |now, _| now >= begin)?;
-    meter.begin()?;
-    let end = Instant::now() + shape.measured;
-    loop_.run(asker, meter, |now, _| now >= end)?;
-    Ok(())
-}
-
-/// Lets clients ask until the asker has no more, and waits for every answer.
-pub(crate) fn exhaust(
-    addresses: &[SocketAddr],
-    connections: usize,
-    clients: usize,
-    asker: &mut dyn Asker,
-    meter: &mut Meter,
-) -> Result<(), LoadError> {
-    let mut loop_ = ClosedLoop::connect(addresses, connections, clients)?;
-    loop_.ask_all(asker)?;
-    loop_.run(asker, meter, |_, asking| asking == 0)
-}
-
-struct ClosedLoop {
-    lines: Lines,
-    /// When each client asked last.
-    asked: Vec<Instant>,
-    /// Clients that wait for an answer.
-    asking: usize,
-    answered: u64,
-    refused: u64,
-    message: Vec<u8>,
-}
-
-impl ClosedLoop {
-    fn connect(
-        addresses: &[SocketAddr],
-        connections: usize,
-        clients: usize,
-    ) -> Result<ClosedLoop, LoadError> {
-        Ok(ClosedLoop {
-            lines: Lines::connect(addresses, connections.clamp(1, clients.max(1)))?,
-            asked: vec![Instant::now(); clients],
-            asking: 0,
-            answered: 0,
-            refused: 0,
-            message: Vec::new(),
-        })
-    }
-
-    fn ask_all(&mut self, asker: &mut dyn Asker) -> Result<(), LoadError> {
-        let now = Instant::now();
-        for client in 0..self.asked.len() {
-            self.ask(asker, client, now);
-        }
-        self.lines.flush_all()?;
-        Ok(())
-    }
-
-    fn ask(&mut self, asker: &mut dyn Asker, client: usize, now: Instant) {
-        self.message.clear();
-        let Some(path) = asker.ask(&mut self.message) else {
-            return;
+impl Load {
+    fn start(
+        clients: impl IntoIterator<Item = impl AsyncFnMut() -> Result<()> + 'static>,
+        times: usize,
+    ) -> Self {
+        let mut load = Self {
+            clients: JoinSet::new(),
+            latencies: Rc::default(),
         };
-        self.asked[client] = now;
-        self.asking += 1;
-        let line = client % self.lines.count();
-        self.lines
-            .get(line)
-            .call(client as u64, path, &self.message, false);
-    }
-
-    /// Takes answers and asks again until `done(now, clients that wait)`.
-    fn run(
-        &mut self,
-        asker: &mut dyn Asker,
-        meter: &mut Meter,
-        done: impl Fn(Instant, usize) -> bool,
-    ) -> Result<(), LoadError> {
-        let mut ready = Vec::new();
-        let mut heard = Vec::new();
-        let mut last_answer = Instant::now();
-        while !done(Instant::now(), self.asking) {
-            // 10 ms: how late the end of the measured time may be noticed when all is silent.
-            self.lines.wait(Duration::from_millis(10), &mut ready)?;
-            if ready.is_empty() && last_answer.elapsed() > SILENCE_MAX {
-                return Err(LoadError::Silence {
-                    answered: self.answered,
-                });
-            }
-            for line in &ready {
-                heard.clear();
-                self.lines.get(*line).receive(&mut heard)?;
-                let now = Instant::now();
-                for said in heard.drain(..) {
-                    last_answer = now;
-                    self.take(&said, now, asker, meter);
+        for mut operation in clients {
+            let latencies = Rc::clone(&load.latencies);
+            load.clients.spawn_local(async move {
+                for _ in 0..times {
+                    let sent = Instant::now();
+                    operation().await?;
+                    latencies.borrow_mut().push(millis(sent.elapsed()));
                 }
-                self.lines.flush(*line)?;
-            }
-            if self.answered == 0 && self.refused >= REFUSALS_ONLY_MAX {
-                return Err(LoadError::Refused {
-                    refused: self.refused,
-                });
-            }
+                Ok(())
+            });
         }
-        Ok(())
+        load
     }
 
-    fn take(&mut self, said: &Heard, now: Instant, asker: &mut dyn Asker, meter: &mut Meter) {
-        let Heard::Ended { tag, messages } = *said else {
-            return;
-        };
-        let client = tag as usize;
-        self.asking -= 1;
-        if messages == 1 {
-            self.answered += 1;
-            meter.count(now - self.asked[client]);
-        } else {
-            self.refused += 1;
-            meter.refuse();
+    /// Runs until all clients have finished or `limit` has passed; returns the latencies of that time.
+    async fn run(&mut self, limit: Duration) -> Result<Vec<f64>> {
+        let deadline = tokio::time::Instant::now() + limit;
+        while let Ok(Some(ended)) =
+            tokio::time::timeout_at(deadline, self.clients.join_next()).await
+        {
+            ended??;
         }
-        self.ask(asker, client, now);
+        Ok(self.latencies.take())
     }
+
+    async fn measure(&mut self, server: &Process, limit: Duration) -> Result<Figures> {
+        let server_cpu = usage::cpu_seconds(server.pid())?;
+        let own_cpu = usage::cpu_seconds(std::process::id())?;
+        let started = Instant::now();
+        let latencies = self.run(limit).await?;
+        let (count, seconds) = (latencies.len() as f64, started.elapsed().as_secs_f64());
+        let server_cpu = usage::cpu_seconds(server.pid())? - server_cpu;
+        let own_cpu = usage::cpu_seconds(std::process::id())? - own_cpu;
+        let mut figures = summarize(latencies)?;
+        figures.extend([
+            (Metric::PerSecond, count / seconds),
+            (Metric::CpuUs, server_cpu * 1e6 / count),
+            (Metric::ResidentMib, usage::resident_mib(server)),
+            (Metric::GeneratorCores, own_cpu / seconds),
+        ]);
+        Ok(figures)
+    }
+}
+
+/// Repeats each client's operation for `--seconds`, after a warm-up.
+pub(crate) async fn timed(
+    run: Run<'_>,
+    server: &Process,
+    clients: impl IntoIterator<Item = impl AsyncFnMut() -> Result<()> + 'static>,
+) -> Result<Figures> {
+    let mut load = Load::start(clients, usize::MAX);
+    load.run(WARM_UP).await?;
+    load.measure(server, Duration::from_secs(run.args.seconds))
+        .await
+}
+
+/// Repeats each client's operation a fixed number of times.
+pub(crate) async fn counted(
+    times: usize,
+    server: &Process,
+    clients: impl IntoIterator<Item = impl AsyncFnMut() -> Result<()> + 'static>,
+) -> Result<Figures> {
+    let mut load = Load::start(clients, times);
+    let figures = load.measure(server, WORK_TIMEOUT).await?;
+    if !load.clients.is_empty() {
+        return Err(format!("the load did not finish within {WORK_TIMEOUT:?}").into());
+    }
+    Ok(figures)
+}
+
+/// The median and the 99th percentile of latencies in milliseconds.
+pub(crate) fn summarize(mut latencies: Vec<f64>) -> Result<Figures> {
+    let mut at = |share| quantile(&mut latencies, share).ok_or("no operation completed");
+    Ok([(Metric::MedianMs, at(0.5)?), (Metric::P99Ms, at(0.99)?)].into())
+}
+
+pub(crate) fn millis(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1e3
 }
 
 #[cfg(test)]
-#[path = "load_tests.rs"]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_operation_counts_once_and_one_failure_fails_the_run() {
+        let client = |works| async move || if works { Ok(()) } else { Err("refused".into()) };
+        let checks = async {
+            let mut load = Load::start([true, true].map(client), 3);
+            assert_eq!(load.run(WORK_TIMEOUT).await.unwrap().len(), 6);
+            assert!(summarize(load.run(WORK_TIMEOUT).await.unwrap()).is_err());
+            let mut load = Load::start([true, false].map(client), 3);
+            assert_eq!(
+                load.run(WORK_TIMEOUT).await.unwrap_err().to_string(),
+                "refused"
+            );
+        };
+        tokio::task::LocalSet::new().run_until(checks).await;
+    }
+}

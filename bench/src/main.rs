@@ -1,86 +1,68 @@
-//! Load generator and side-by-side comparison.
+//! Measures muster and etcd side by side: the same load, in alternating rounds, on fresh data folders.
 //!
-//! `cases` says what is measured, `contender` who; `wire`, `lines`, `load` and `talk` make the load, and
-//! `report` writes down what `sample` collected. Everything but the server that does nothing
-//! runs on one thread.
+//! `cases` lists the measurements, `cluster` starts the stores, `grpc` and `load` generate the load on one thread,
+//! and `report` writes the results.
 
 mod args;
 mod cases;
-mod contender;
-mod cores;
-mod device;
-mod lines;
+mod cluster;
+mod grpc;
 mod load;
-mod patience;
-mod process;
 mod report;
-mod sample;
-mod scale;
-mod soak;
-mod talk;
-mod tournament;
-mod wire;
+mod usage;
 
-use std::error::Error;
-use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use diagnostics::chain;
 
-use crate::args::{Args, Command};
-use crate::contender::serve_nothing;
+use crate::args::Args;
+use crate::cases::{CASES, Case, Run};
+use crate::report::{Figures, Measurement, Report};
+
+/// Any failure ends the benchmark, so callers never need to tell errors apart.
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    let done = match args.command {
-        None => tournament::run(&args).map_err(|error| (error.hint(), error.into())),
-        Some(Command::List) => {
-            for case in cases::CASES {
-                println!("{:20} {}", case.name, case.about);
-            }
-            Ok(())
-        }
-        Some(Command::Scale { json, document }) => {
-            scale(&json, document.as_deref()).map_err(|error| (None, error))
-        }
-        Some(Command::Soak { minutes, pace }) => {
-            soak::run(&args, minutes, pace).map_err(|error| (None, error))
-        }
-        Some(Command::Nothing {
-            listen,
-            value_bytes,
-        }) => nothing(listen, value_bytes).map_err(|error| (None, error)),
-    };
-    match done {
+    match measure(&Args::parse()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err((hint, error)) => {
-            complain(hint, &*error);
+        Err(error) => {
+            eprintln!("error: {}", diagnostics::chain(&*error));
             ExitCode::FAILURE
         }
     }
 }
 
-fn nothing(listen: std::net::SocketAddr, value_bytes: usize) -> Result<(), Box<dyn Error>> {
-    let runtime = tokio::runtime::Runtime::new()?;
-    runtime.block_on(serve_nothing(listen, value_bytes))
+fn measure(args: &Args) -> Result<()> {
+    let mut report = Report::read(args.json.as_deref())?;
+    for case in CASES.iter().filter(|case| args.selects(case)) {
+        let mut measurement = Measurement::new(args)?;
+        for round in 1..=args.rounds {
+            for &store in &args.stores {
+                let figures = run_once(case, Run { args, store })?;
+                eprintln!(
+                    "{} {round}/{} {store:?}: {figures:.3?}",
+                    case.name, args.rounds
+                );
+                measurement.add(store, figures);
+            }
+        }
+        report.insert(case.name, measurement);
+        // After every case, so that a later failure loses nothing.
+        if let Some(path) = &args.json {
+            report.write(path)?;
+        }
+    }
+    print!("{}", report.table(CASES.iter()));
+    match &args.document {
+        Some(path) => report.publish(path),
+        None => Ok(()),
+    }
 }
 
-/// Says what fleets do to a store, by the costs in a report.
-fn scale(json: &Path, document: Option<&Path>) -> Result<(), Box<dyn Error>> {
-    let read = std::fs::read(json).map_err(|error| format!("read {}: {error}", json.display()))?;
-    let tables = scale::tables(&serde_json::from_slice(&read)?)?;
-    println!("{tables}");
-    if let Some(document) = document {
-        report::insert(document, None, &tables)?;
-    }
-    Ok(())
-}
-
-/// Prints an error with all its causes, and what to do about it.
-fn complain(hint: Option<String>, error: &dyn Error) {
-    eprintln!("error: {}", chain(error));
-    if let Some(hint) = hint {
-        eprintln!("hint: {hint}");
-    }
+/// Each run has its own runtime, so none of its connections or tasks outlives it.
+fn run_once(case: &Case, run: Run<'_>) -> Result<Figures> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    tokio::task::LocalSet::new().block_on(&runtime, (case.run)(run))
 }

@@ -1,7 +1,7 @@
-//! The whole chain: a container starts, and nginx answers from it.
+//! The whole chain: from a container's start event to the first response that nginx serves from it.
 //!
-//! Between the two are a registrator, a store and a confd. On muster they run with `--proxy nginx` and no further settings. On etcd the
-//! originals run, where they are given, with a template and the commands of their documentation.
+//! muster runs with `--proxy nginx` and no further settings. On etcd the original registrator and confd run, with a
+//! small template and the check and reload commands of their documentation.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,40 +11,20 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use end_to_end::confdir::Confdir;
 use end_to_end::docker::{Engine, Spec};
 use end_to_end::nginx::Nginx;
+use end_to_end::process::{Process, Signal};
 use end_to_end::{http, port, wait, web};
-use rustix::process::Signal;
 
-use super::registration::Starts;
-use super::{Case, CaseError, Figures, Run};
-use crate::contender::{Contender, Running};
-use crate::cores::Mode;
-use crate::sample::{Meter, Sample};
+use super::Run;
+use crate::cluster::{Cluster, Store};
+use crate::report::Figures;
+use crate::{Result, load};
 
-/// Containers started and removed per run, one after the other; an engine takes half a second for one.
-const CONTAINERS: usize = 25;
+/// Containers per run, started and removed one after the other.
+const CONTAINERS: usize = 9;
 
-/// Longest wait for nginx to follow a container.
-const FOLLOW_WAIT_MAX: Duration = Duration::from_secs(20);
-
-/// Time between two requests, and so the error of the figures.
-const ASK_EVERY: Duration = Duration::from_millis(1);
-
-/// Pause before each start: longer than confd takes changes for a burst, and than nginx takes to retire old workers.
+/// Pause before each start: longer than confd's burst window, and than nginx takes to retire old workers.
 const PAUSE: Duration = Duration::from_millis(1_200);
 
-/// One container after the other.
-pub(crate) const START_TO_ANSWER: Case = Case {
-    name: "start-to-answer",
-    about: "container's start event to the first request that nginx answers from it, after registrator, store and confd; \
-            in muster's row with `--proxy nginx`, on etcd the originals where --registrator and --confd name them",
-    modes: &[Mode::Free],
-    contenders: &[Contender::Etcd, Contender::Muster],
-    members: 1,
-    figures: Figures::Gaps,
-    run: |run| run_case(run),
-};
-
-/// One container's server, or nobody's.
 const TEMPLATE: &str = r#"error_log stderr;
 pid nginx.pid;
 worker_processes auto;
@@ -64,60 +44,119 @@ http {
 }
 "#;
 
-/// The configuration nginx begins with: nobody's.
-const NOBODY: &str = "error_log stderr;\npid nginx.pid;\nevents {}\nhttp {\n    access_log off;\n    server {\n        \
+const INITIAL_CONFIG: &str = "error_log stderr;\npid nginx.pid;\nevents {}\nhttp {\n    access_log off;\n    server {\n        \
                       listen 127.0.0.1:PORT;\n        return 404;\n    }\n}\n";
 
-fn run_case(run: &Run<'_>) -> Result<Sample, CaseError> {
+pub(super) async fn start_to_answer(run: Run<'_>) -> Result<Figures> {
+    let cluster = Cluster::start(run, 1).await?;
     let engine = Engine::of_machine();
     let service = format!("chain-{}", std::process::id());
-    // Builds the image, which is not to be waited for below.
+    // Builds the image before the measurement.
     drop(web::start(&engine, &service));
-    let prefix = run.server.folder().join("nginx");
-    let prefix = std::fs::create_dir_all(&prefix)
-        .and_then(|()| prefix.canonicalize())
-        .map_err(|source| CaseError::File {
-            operation: "make a folder for nginx",
-            source,
-        })?;
-    let port = port::free();
-    let confdir = confdir(&prefix, &service, port);
-    let proxy = SocketAddr::from(([127, 0, 0, 1], port));
-    let starts = Starts::watch()?;
-    let (agents, _nginx) = match run.server.contender() {
-        Contender::Muster => (Agents::with_proxy(run, &engine, proxy)?, None),
-        _ => {
-            let nginx = Nginx::start(&prefix, NOBODY, port);
-            (Agents::start(run, &engine, &confdir)?, Some(nginx))
-        }
+    let proxy = SocketAddr::from(([127, 0, 0, 1], port::free()));
+    let prefix = cluster.folder().join("nginx");
+    std::fs::create_dir(&prefix)?;
+    let confdir = confdir(&prefix, &service, proxy.port());
+    let ([mut registrator, mut confd], _nginx) = match run.store {
+        Store::Muster => (muster_agents(run, &cluster, proxy), None),
+        Store::Etcd => (
+            original_agents(run, &cluster, &confdir)?,
+            Some(Nginx::start(&prefix, INITIAL_CONFIG, proxy.port())),
+        ),
     };
+    let _registrator = Process::spawn(
+        "registrator",
+        registrator.env("DOCKER_HOST", engine.address()),
+    );
+    let mut confd = Process::spawn("confd", &mut confd);
     let spec = Spec::web(&service).label("muster.route", &proxy.ip().to_string());
-    let mut meter = Meter::of_times(run.server);
-    for number in 0..CONTAINERS + 1 {
+    let latencies = latencies(&engine, &spec, proxy);
+    // A killed confd would leave its proxy running.
+    confd.signal(Signal::TERM);
+    confd.wait_exit(wait::LONG);
+    load::summarize(latencies.map_err(|error| format!("{error}\n{}", confd.tail()))?)
+}
+
+fn latencies(engine: &Engine, spec: &Spec, proxy: SocketAddr) -> Result<Vec<f64>> {
+    let mut command = Command::new("docker");
+    command.args([
+        "events",
+        "--filter=event=start",
+        "--format={{.TimeNano}} {{.Actor.ID}}",
+    ]);
+    let mut events = Process::spawn("docker events", &mut command);
+    let mut latencies = Vec::new();
+    for _ in 0..=CONTAINERS {
         std::thread::sleep(PAUSE);
-        let (container, answered) = std::thread::scope(|scope| {
-            // Asks from before the start on: `docker run` ends after the container is up.
-            let answered = scope.spawn(|| answer(proxy, 200));
-            let container = web::start_with(&engine, &spec);
-            (container, answered.join().ok().flatten())
+        let (container, served) = std::thread::scope(|scope| {
+            // Polling starts first, because `docker run` returns after the container is up.
+            let served = scope.spawn(|| first_response(proxy, 200));
+            (web::start_with(engine, spec), served.join().ok().flatten())
         });
-        let (instance, answered) = answered.ok_or_else(|| agents.idle("answer"))?;
-        if instance != container.short_id() {
-            return Err(CaseError::Docker {
-                reason: format!("{instance} answered for {}", container.short_id()),
-            });
-        }
-        let started = starts.of(container.id())?;
-        // The first one only shows that everybody is ready.
-        if number == 0 {
-            meter.begin()?;
-        } else {
-            meter.count(answered.saturating_sub(started));
-        }
+        let served = served.filter(|(instance, _)| *instance == container.short_id());
+        let (_, served) = served.ok_or("nginx did not serve the new container")?;
+        let event = events.wait_line(container.id(), wait::LONG);
+        let started = Duration::from_nanos(event.split(' ').next().unwrap_or_default().parse()?);
+        latencies.push(load::millis(served.duration_since(UNIX_EPOCH + started)?));
         drop(container);
-        answer(proxy, 404).ok_or_else(|| agents.idle("forget a container"))?;
+        first_response(proxy, 404).ok_or("nginx still serves a removed container")?;
     }
-    Ok(meter.finish()?)
+    // The first container is the warm-up.
+    Ok(latencies.split_off(1))
+}
+
+/// Polls every millisecond; returns the instance and the time of the first response with `status`.
+fn first_response(proxy: SocketAddr, status: u16) -> Option<(String, SystemTime)> {
+    let started = Instant::now();
+    while started.elapsed() < wait::LONG {
+        if let Some(response) = http::get(proxy, "/")
+            .ok()
+            .filter(|response| response.status == status)
+        {
+            return Some((
+                response.header("x-instance").unwrap_or_default().to_owned(),
+                SystemTime::now(),
+            ));
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    None
+}
+
+fn muster_agents(run: Run<'_>, cluster: &Cluster, proxy: SocketAddr) -> [Command; 2] {
+    let [mut registrator, mut confd] =
+        ["registrator", "confd"].map(|name| cluster.agent(run, name));
+    registrator.arg("--internal");
+    confd.args([
+        "--proxy=nginx",
+        "--proxy-listen",
+        &proxy.to_string(),
+        "--state-dir",
+    ]);
+    confd.arg(cluster.folder().join("confd"));
+    [registrator, confd]
+}
+
+fn original_agents(run: Run<'_>, cluster: &Cluster, confdir: &Confdir) -> Result<[Command; 2]> {
+    let (Some(registrator), Some(confd)) = (&run.args.registrator, &run.args.confd) else {
+        return Err("start-to-answer needs --registrator and --confd, or --store muster".into());
+    };
+    let [mut registrator, mut confd] = [registrator, confd].map(Command::new);
+    let address = cluster.address();
+    registrator.args([
+        "-internal",
+        "-ttl=60",
+        "-ttl-refresh=20",
+        &format!("etcd://{address}/services"),
+    ]);
+    confd.args([
+        "-backend=etcd",
+        &format!("-node=http://{address}"),
+        "-watch",
+        "-confdir",
+    ]);
+    confd.arg(confdir.path());
+    Ok([registrator, confd])
 }
 
 /// A resource and a template for a configuration of nginx, as users of the original confd write them.
@@ -138,92 +177,4 @@ fn confdir(prefix: &Path, service: &str, port: u16) -> Confdir {
     );
     confdir.write("conf.d/nginx.toml", &resource);
     confdir
-}
-
-/// Who answers, and when, since the epoch, once an answer has this status; `None` when none has.
-fn answer(proxy: SocketAddr, status: u16) -> Option<(String, Duration)> {
-    let begin = Instant::now();
-    while begin.elapsed() < FOLLOW_WAIT_MAX {
-        let response = http::get(proxy, "/").ok();
-        if let Some(response) = response.filter(|response| response.status == status) {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
-            let instance = response.header("x-instance").unwrap_or_default();
-            return Some((instance.to_owned(), now));
-        }
-        std::thread::sleep(ASK_EVERY);
-    }
-    None
-}
-
-/// The two that stand on the store.
-struct Agents {
-    registrator: Running,
-    confd: Running,
-}
-
-impl Agents {
-    fn start(run: &Run<'_>, engine: &Engine, confdir: &Confdir) -> Result<Agents, CaseError> {
-        let (server, address) = (&run.server, run.server.address());
-        let mut registrator = run.programs.registrator(server.contender());
-        registrator
-            .args(["-internal", "-ttl", "60", "-ttl-refresh", "20"])
-            .arg(format!("etcd://{address}/services"))
-            // The original looks for the socket where its image has it.
-            .env("DOCKER_HOST", engine.address());
-        let mut confd = run.programs.confd(server.contender());
-        confd
-            .args(["-backend", "etcd", "-node", &format!("http://{address}")])
-            .arg("-watch")
-            .arg("-confdir")
-            .arg(confdir.path());
-        Self::running(run, registrator, confd)
-    }
-
-    fn with_proxy(run: &Run<'_>, engine: &Engine, proxy: SocketAddr) -> Result<Agents, CaseError> {
-        let [mut registrator, mut confd] = ["registrator", "confd"].map(|part| {
-            let mut command = Command::new(&run.programs.muster);
-            command.args([
-                part,
-                "--endpoints",
-                &format!("http://{}", run.server.address()),
-            ]);
-            command
-        });
-        registrator.args(["--internal", "--docker-host", &engine.address()]);
-        confd.args([
-            "--proxy",
-            "nginx",
-            "--proxy-listen",
-            &proxy.to_string(),
-            "--state-dir",
-        ]);
-        confd.arg(run.server.folder().join("confd"));
-        Self::running(run, registrator, confd)
-    }
-
-    fn running(run: &Run<'_>, registrator: Command, confd: Command) -> Result<Agents, CaseError> {
-        let start = |command, name| Running::start(command, &run.server.folder().join(name));
-        Ok(Agents {
-            registrator: start(registrator, "registrator.log")?,
-            confd: start(confd, "confd.log")?,
-        })
-    }
-
-    fn idle(&self, what: &'static str) -> CaseError {
-        let (registrator, confd) = (self.registrator.last_words(), self.confd.last_words());
-        CaseError::Idle {
-            what,
-            log: format!("{registrator}\n{confd}"),
-        }
-    }
-}
-
-impl Drop for Agents {
-    /// A confd that is killed leaves its proxy running.
-    fn drop(&mut self) {
-        self.confd.signal(Signal::TERM);
-        let _ = wait::try_until("confd to end", FOLLOW_WAIT_MAX, || {
-            self.confd.ended().ok_or_else(String::new)
-        });
-    }
 }

@@ -1,0 +1,160 @@
+//! The list of measurements. A case starts what it needs, runs once against one store and returns its figures.
+
+mod agents;
+mod chain;
+mod failover;
+mod requests;
+mod state;
+mod streams;
+
+use std::pin::Pin;
+
+use end_to_end::process::Signal;
+
+use crate::Result;
+use crate::args::Args;
+use crate::cluster::Store;
+use crate::report::{Figures, Metric};
+
+/// The load of etcd's own performance guide: 1,000 clients on 100 connections.
+const CLIENTS: usize = 1_000;
+const CONNECTIONS: usize = 100;
+
+pub(crate) struct Case {
+    pub(crate) name: &'static str,
+    pub(crate) about: &'static str,
+    /// The figure that the table shows.
+    pub(crate) headline: Metric,
+    pub(crate) by_default: bool,
+    pub(crate) run: fn(Run<'_>) -> Running<'_>,
+}
+
+type Running<'a> = Pin<Box<dyn Future<Output = Result<Figures>> + 'a>>;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Run<'a> {
+    pub(crate) args: &'a Args,
+    pub(crate) store: Store,
+}
+
+impl Run<'_> {
+    /// Applies `--scale`.
+    fn scaled(self, usual: usize) -> usize {
+        usual * usize::from(self.args.scale)
+    }
+}
+
+pub(crate) const CASES: &[Case] = &[
+    Case {
+        name: "put",
+        about: "durable puts, 1,000 clients",
+        headline: Metric::PerSecond,
+        by_default: true,
+        run: |run| Box::pin(requests::put(run)),
+    },
+    Case {
+        name: "put-one",
+        about: "durable put, one client",
+        headline: Metric::MedianMs,
+        by_default: true,
+        run: |run| Box::pin(requests::put_one(run)),
+    },
+    Case {
+        name: "range",
+        about: "linearizable reads, 1,000 clients",
+        headline: Metric::PerSecond,
+        by_default: true,
+        run: |run| Box::pin(requests::range(run)),
+    },
+    Case {
+        name: "keep-alive",
+        about: "lease renewals on 1,000 streams",
+        headline: Metric::PerSecond,
+        by_default: true,
+        run: |run| Box::pin(streams::keep_alive(run)),
+    },
+    Case {
+        name: "watch-create",
+        about: "watchers created on 100 streams",
+        headline: Metric::PerSecond,
+        by_default: true,
+        run: |run| Box::pin(streams::watch_create(run)),
+    },
+    Case {
+        name: "watch-streams",
+        about: "memory, 10,000 watch streams on 1,000 connections",
+        headline: Metric::ResidentMib,
+        by_default: true,
+        run: |run| Box::pin(streams::watch_streams(run)),
+    },
+    Case {
+        name: "million",
+        about: "memory, a million keys",
+        headline: Metric::ResidentMib,
+        by_default: true,
+        run: |run| Box::pin(state::million(run)),
+    },
+    Case {
+        name: "first-start",
+        about: "first start to first read",
+        headline: Metric::StartMs,
+        by_default: true,
+        run: |run| Box::pin(state::first_start(run)),
+    },
+    Case {
+        name: "recovery",
+        about: "start after `kill -9`, five million keys",
+        headline: Metric::StartMs,
+        by_default: true,
+        run: |run| Box::pin(state::recovery(run)),
+    },
+    Case {
+        name: "confd",
+        about: "put to replaced file; muster's confd, 1,000 resources, 10,000 keys",
+        headline: Metric::MedianMs,
+        by_default: true,
+        run: |run| Box::pin(agents::confd(run)),
+    },
+    Case {
+        name: "registrator",
+        about: "start of muster's registrator to the last key of 1,000 containers",
+        headline: Metric::StartMs,
+        by_default: true,
+        run: |run| Box::pin(agents::registrator(run)),
+    },
+    Case {
+        name: "routes",
+        about: "put to replaced file of 1,000 routes",
+        headline: Metric::MedianMs,
+        by_default: false,
+        run: |run| Box::pin(agents::routes(run)),
+    },
+    Case {
+        name: "dns",
+        about: "put to changed DNS answer, 1,000 names",
+        headline: Metric::MedianMs,
+        by_default: false,
+        run: |run| Box::pin(agents::dns(run)),
+    },
+    Case {
+        name: "start-to-answer",
+        about: "container start to first response through nginx",
+        headline: Metric::MedianMs,
+        by_default: false,
+        run: |run| Box::pin(chain::start_to_answer(run)),
+    },
+    Case {
+        name: "failover",
+        about: "write outage after `kill -9` of the leader",
+        headline: Metric::MedianMs,
+        by_default: false,
+        run: |run| Box::pin(failover::outage(run, Signal::KILL)),
+    },
+    Case {
+        name: "handover",
+        about: "write outage after SIGTERM to the leader",
+        headline: Metric::MedianMs,
+        by_default: false,
+        run: |run| Box::pin(failover::outage(run, Signal::TERM)),
+    },
+];

@@ -1,0 +1,238 @@
+//! The results: every round as JSON, and a Markdown table of medians and ratios.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+use crate::args::Args;
+use crate::cases::{CASES, Case};
+use crate::cluster::Store;
+
+/// A document names the cases of its table: `<!-- bench: put range -->`.
+const BEGIN: &str = "<!-- bench: ";
+const END: &str = "<!-- bench end -->";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Metric {
+    PerSecond,
+    MedianMs,
+    P99Ms,
+    /// CPU time of the measured process per operation.
+    CpuUs,
+    ResidentMib,
+    StartMs,
+    /// The lower bound of a durable put: one round trip plus one sync.
+    FloorMs,
+    /// Near 1, the generator limited the rate, and only `CpuUs` describes the server.
+    GeneratorCores,
+}
+
+impl Metric {
+    fn format(self, value: f64) -> String {
+        let unit = match self {
+            Self::PerSecond => "/s",
+            Self::MedianMs | Self::P99Ms | Self::StartMs | Self::FloorMs => " ms",
+            Self::CpuUs => " µs",
+            Self::ResidentMib => " MiB",
+            Self::GeneratorCores => " cores",
+        };
+        let decimals = [100.0, 10.0].iter().filter(|bound| value < **bound).count();
+        format!("{value:.decimals$}{unit}")
+    }
+}
+
+/// The result of one run.
+pub(crate) type Figures = BTreeMap<Metric, f64>;
+
+/// All rounds of one case, and the conditions under which they ran.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Measurement {
+    date: String,
+    machine: String,
+    versions: Vec<String>,
+    rounds: BTreeMap<Store, BTreeMap<Metric, Vec<f64>>>,
+}
+
+impl Measurement {
+    pub(crate) fn new(args: &Args) -> Result<Self> {
+        let cpuinfo = std::fs::read_to_string("/proc/cpuinfo")?;
+        let model = cpuinfo
+            .lines()
+            .find_map(|line| line.strip_prefix("model name\t: "));
+        let cores = std::thread::available_parallelism()?;
+        let versions = args.stores.iter().map(|store| match store {
+            Store::Etcd => version(&args.etcd),
+            Store::Muster => version(&args.muster),
+        });
+        Ok(Self {
+            date: jiff::Timestamp::now().strftime("%F").to_string(),
+            machine: format!("{}, {cores} cores", model.unwrap_or(std::env::consts::ARCH)),
+            versions: versions.collect::<Result<_>>()?,
+            rounds: BTreeMap::new(),
+        })
+    }
+
+    pub(crate) fn add(&mut self, store: Store, figures: Figures) {
+        let rounds = self.rounds.entry(store).or_default();
+        for (metric, value) in figures {
+            rounds
+                .entry(metric)
+                .or_default()
+                .push((value * 1e3).round() / 1e3);
+        }
+    }
+
+    /// Both medians, then the median and the range of the ratios of each round.
+    fn cells(&self, metric: Metric) -> String {
+        let values = [Store::Etcd, Store::Muster].map(|store| {
+            let values = self
+                .rounds
+                .get(&store)
+                .and_then(|rounds| rounds.get(&metric));
+            values.cloned().unwrap_or_default()
+        });
+        let mut ratios: Vec<_> = values[0]
+            .iter()
+            .zip(&values[1])
+            .map(|(etcd, muster)| muster / etcd)
+            .collect();
+        let ratio = match [0.5, 0.0, 1.0].map(|share| quantile(&mut ratios, share)) {
+            [Some(median), Some(low), Some(high)] => format!("{median:.2} ({low:.2}–{high:.2})"),
+            _ => String::new(),
+        };
+        let [etcd, muster] = values.map(|mut values| {
+            quantile(&mut values, 0.5).map_or_else(String::new, |median| metric.format(median))
+        });
+        format!("{etcd} | {muster} | {ratio}")
+    }
+}
+
+/// Measurements by case name.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Report(BTreeMap<String, Measurement>);
+
+impl Report {
+    pub(crate) fn read(path: Option<&Path>) -> Result<Self> {
+        let Some(path) = path.filter(|path| path.exists()) else {
+            return Ok(Self::default());
+        };
+        let report = serde_json::from_slice(&std::fs::read(path)?);
+        Ok(report.map_err(|error| format!("failed to read {}: {error}", path.display()))?)
+    }
+
+    pub(crate) fn write(&self, path: &Path) -> Result<()> {
+        Ok(std::fs::write(
+            path,
+            serde_json::to_string_pretty(self)? + "\n",
+        )?)
+    }
+
+    pub(crate) fn insert(&mut self, case: &str, measurement: Measurement) {
+        self.0.insert(case.to_owned(), measurement);
+    }
+
+    /// One row for each of `cases` that was measured, and the conditions below.
+    pub(crate) fn table<'a>(&self, cases: impl Iterator<Item = &'a Case>) -> String {
+        let mut table =
+            "| case | measures | etcd | muster | ratio (range) |\n|---|---|--:|--:|--:|\n"
+                .to_owned();
+        let mut conditions = String::new();
+        for (case, measured) in cases.filter_map(|case| Some((case, self.0.get(case.name)?))) {
+            table += &format!(
+                "| `{}` | {} | {} |\n",
+                case.name,
+                case.about,
+                measured.cells(case.headline)
+            );
+            let line = format!(
+                "Measured {} on {}; {}.\n",
+                measured.date,
+                measured.machine,
+                measured.versions.join(", ")
+            );
+            if !conditions.contains(&line) {
+                conditions += &line;
+            }
+        }
+        format!("{table}\n{conditions}")
+    }
+
+    /// Replaces the table between the markers of a document.
+    pub(crate) fn publish(&self, path: &Path) -> Result<()> {
+        let updated = self.updated(&std::fs::read_to_string(path)?);
+        let updated = updated
+            .ok_or_else(|| format!("{} lacks `{BEGIN}CASES -->` or `{END}`", path.display()))?;
+        Ok(std::fs::write(path, updated)?)
+    }
+
+    fn updated(&self, document: &str) -> Option<String> {
+        let (before, rest) = document.split_once(BEGIN)?;
+        let (names, rest) = rest.split_once(" -->")?;
+        let (_, after) = rest.split_once(END)?;
+        let table = self.table(
+            CASES
+                .iter()
+                .filter(|case| names.split(' ').any(|name| name == case.name)),
+        );
+        Some(format!(
+            "{before}{BEGIN}{names} -->\n\n{table}\n{END}{after}"
+        ))
+    }
+}
+
+/// The value at `share` of the sorted `values`, interpolated between its neighbours.
+pub(crate) fn quantile(values: &mut [f64], share: f64) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    let rank = values.len().checked_sub(1)? as f64 * share;
+    let (below, above) = (values[rank.floor() as usize], values[rank.ceil() as usize]);
+    Some(below + (above - below) * rank.fract())
+}
+
+fn version(program: &Path) -> Result<String> {
+    let output = Command::new(program).arg("--version").output();
+    let output = output.map_err(|error| {
+        format!(
+            "failed to run {}: {error}; set --etcd or --muster",
+            program.display()
+        )
+    })?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    Ok(text
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .replace(" Version:", ""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ratios_compare_runs_of_the_same_round() {
+        let mut measurement = Measurement::default();
+        for (etcd, muster) in [(100.0, 400.0), (300.0, 300.0), (200.0, 600.0)] {
+            measurement.add(Store::Etcd, [(Metric::PerSecond, etcd)].into());
+            measurement.add(Store::Muster, [(Metric::PerSecond, muster)].into());
+        }
+        assert_eq!(
+            measurement.cells(Metric::PerSecond),
+            "200/s | 400/s | 3.00 (1.00–4.00)"
+        );
+        assert_eq!(quantile(&mut [4.0, 1.0], 0.5), Some(2.5));
+    }
+
+    #[test]
+    fn the_published_tables_match_the_data() {
+        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+        let report = Report::read(Some(&docs.join("benchmarks.json"))).unwrap();
+        for page in ["benchmarks.md", "failover.md"] {
+            let text = std::fs::read_to_string(docs.join(page)).unwrap();
+            assert_eq!(report.updated(&text), Some(text));
+        }
+    }
+}

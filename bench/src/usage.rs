@@ -1,0 +1,37 @@
+//! CPU time and memory of a process, from proc(5).
+
+use end_to_end::process::Process;
+
+use crate::Result;
+
+/// User and system time of all threads since the process started.
+pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let ticks = ticks(&stat).ok_or_else(|| format!("no CPU time in {stat:?}"))?;
+    Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
+}
+
+pub(crate) fn resident_mib(process: &Process) -> f64 {
+    process.resident_kib() as f64 / 1024.0
+}
+
+/// Adds fields 14 and 15. The name in field 2 may contain spaces and parentheses, so counting starts after it.
+fn ticks(stat: &str) -> Option<u64> {
+    let fields = stat.rsplit_once(')')?.1.split_whitespace();
+    fields
+        .skip(11)
+        .take(2)
+        .map(|field| field.parse::<u64>().ok())
+        .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn cpu_is_read_behind_any_name() {
+        for name in ["etcd", "a b", "x) S 1 2 (y"] {
+            let stat = format!("7 ({name}) S 1 7 7 0 -1 4194560 2000 0 1 0 150 25 0 0 20 0 9 0 1");
+            assert_eq!(super::ticks(&stat), Some(175), "{name}");
+        }
+    }
+}
