@@ -1,21 +1,18 @@
-# The short way to everything; `make help` lists it. Needs a Rust toolchain (rustup); `make deps` gets the rest.
+# `make help` lists the targets. Needs a Rust toolchain (rustup); `make deps` gets the rest.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 export PATH := $(HOME)/.cargo/bin:$(PATH):/usr/local/sbin:/usr/sbin:/sbin
 
-# Gives the right to use the Docker engine to somebody who was added to its group a moment ago.
+# Applies a membership in the group `docker` that is newer than the login.
 WITH_DOCKER := scripts/with-docker.sh
 
-# Says how long a step took.
+# Prints how long a step took.
 PHASE := scripts/phase.sh
 
-# Where scripts/deps.sh puts what no package of the distribution has.
+# Where scripts/deps.sh installs programs that the distribution lacks.
 CACHE := $(or $(MUSTER_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster)
-
-# Figures are kept of programs that are optimised across crates, as those given away are.
-MEASURED := CARGO_PROFILE_RELEASE_LTO=thin
 
 ## Everyday
 
@@ -50,7 +47,7 @@ fix: deps ## apply what clippy can repair, then format
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
-## To give away
+## Releases
 
 .PHONY: image
 image: ## the image muster:latest, from scratch, with an inventory; under 25 MiB
@@ -93,11 +90,11 @@ simulate: ## the store in 100 simulated worlds that try to break it (more: SEEDS
 	target/debug/simulate --seeds $(or $(SEEDS),100)
 
 .PHONY: fuzz
-fuzz: deps ## what comes in from outside, fuzzed (MINUTES=60 for each target, side by side)
+fuzz: deps ## fuzz the parsers of external input (MINUTES=60 for each target, side by side)
 	scripts/fuzz.sh run $(or $(MINUTES),60)
 
 .PHONY: fuzz-keep
-fuzz-keep: ## merge what the fuzzer has learnt into fuzz/corpus
+fuzz-keep: ## merge the fuzzer's new inputs into fuzz/corpus
 	scripts/fuzz.sh keep
 
 .PHONY: torture
@@ -120,17 +117,18 @@ upgrade: deps ## three members go from an earlier commit or release to this one 
 fmt: ## format the code
 	cargo fmt --all
 
+BENCH := target/release/bench --etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json docs/benchmarks.json
+
 .PHONY: failover
-failover: deps ## how long nobody can write when a leader goes away, beside etcd, about six minutes; writes docs/failover.md
-	$(MEASURED) cargo build --release -p muster -p bench
-	target/release/bench --muster target/release/muster --case failover --case handover --rounds 6 --document docs/failover.md
+failover: deps ## write outage when a leader goes away, beside etcd (ETCD=PROGRAM); writes docs/failover.md
+	cargo build --release -p muster -p bench
+	$(BENCH) --case failover --case handover --document docs/failover.md
 
 .PHONY: bench
-bench: deps ## side by side with etcd, about ten minutes; writes docs/benchmarks.md
-	$(MEASURED) cargo build --release -p muster -p bench
-	target/release/bench --muster target/release/muster --json docs/benchmarks.json --document docs/benchmarks.md
+bench: deps ## side by side with etcd (ETCD=PROGRAM), about twenty minutes; writes docs/benchmarks.md
+	cargo build --release -p muster -p bench
+	$(BENCH) --document docs/benchmarks.md
 
 .PHONY: instructions
-instructions: deps ## instructions of the hot paths beside those kept in docs/instructions.json, about five minutes with the build
-	$(MEASURED) cargo build --release -p instructions
-	target/release/instructions
+instructions: deps ## compare the instruction counts of the hot paths with docs/instructions.json (KEEP=1: record them)
+	cargo run --release -p instructions -- $(if $(KEEP),--keep)

@@ -80,16 +80,27 @@ fn compare(args: &Args) -> Result<(), Box<dyn Error>> {
         args.path.clone()
     };
     let mut counts = Vec::new();
+    let mut regressed = Vec::new();
     for path in chosen {
         let count = count::each(path)?;
         println!(
             "{}",
             table::line(path, count, before.get(path.name).copied())
         );
+        if before
+            .get(path.name)
+            .is_some_and(|before| table::is_regression(*before, count))
+        {
+            regressed.push(path.name);
+        }
         counts.push((path.name.to_owned(), count));
     }
     if args.keep {
         table::write(&args.against, counts)?;
+    } else if !regressed.is_empty() {
+        let names = regressed.join(", ");
+        let hint = "if that is intended, record the new counts with `make instructions KEEP=1`";
+        return Err(format!("more instructions than recorded: {names}\nhint: {hint}").into());
     }
     Ok(())
 }

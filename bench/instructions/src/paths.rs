@@ -1,5 +1,6 @@
 //! What is counted.
 
+#[cfg(feature = "agents")]
 mod agents;
 mod disk;
 mod leases;
@@ -50,6 +51,7 @@ pub(crate) const PATHS: &[Path] = &[
     disk::LOG,
     disk::RECOVER_LOG,
     disk::RECOVER,
+    #[cfg(feature = "agents")]
     agents::RENDER,
 ];
 

@@ -60,7 +60,12 @@ fn failed(operation: &'static str, file: &File, source: io::Error) -> TableError
     }
 }
 
-/// One line for a person.
+/// Allows 5 %: unrelated changes move the compiler's inlining decisions, and with them the counts, by a few percent.
+pub(crate) fn is_regression(before: u64, count: u64) -> bool {
+    count * 100 > before * 105
+}
+
+/// One line of the output.
 pub(crate) fn line(path: &Path, count: u64, before: Option<u64>) -> String {
     let change = match before {
         Some(before) if before > 0 => {
@@ -90,6 +95,14 @@ mod tests {
     }
 
     #[test]
+    fn only_a_clear_increase_is_a_regression() {
+        assert_eq!(
+            [50, 105, 106].map(|count| is_regression(100, count)),
+            [false, false, true]
+        );
+    }
+
+    #[test]
     fn kept_counts_are_of_paths_there_are() {
         let file = File::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/instructions.json");
         let kept: Vec<_> = read(&file).unwrap().into_keys().collect();
@@ -97,7 +110,7 @@ mod tests {
         names.sort();
         assert_eq!(
             kept, names,
-            "run `make instructions` after changing the list"
+            "run `make instructions KEEP=1` after changing the list"
         );
     }
 }
