@@ -19,7 +19,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use store_server::lifecycle::program::Guise;
+use store_server::lifecycle::program::InvokedAs;
 use tokio::runtime::Runtime;
 
 use crate::failure::{Failure, STATUSES};
@@ -124,7 +124,7 @@ fn main() -> ExitCode {
         disable_huge_pages();
     }
     let words: Vec<OsString> = std::env::args_os().collect();
-    let guise = name::guise(&words);
+    let invoked_as = name::invoked_as(&words);
     let mut words = name::spelled_out(words);
     let notes = name::translated(&mut words);
     let logging = match Logging::taken_from(&mut words, |name| std::env::var(name).ok()) {
@@ -141,7 +141,7 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => error.exit(),
     };
-    match run(cli.command, guise, &logging, &notes) {
+    match run(cli.command, invoked_as, &logging, &notes) {
         Ok(status) => status,
         Err(failure) => failure.report(),
     }
@@ -188,7 +188,7 @@ const SELF_EXE: &str = "/proc/self/exe";
 
 fn run(
     command: Command,
-    guise: Guise,
+    invoked_as: InvokedAs,
     logging: &Logging,
     notes: &[String],
 ) -> Result<ExitCode, Failure> {
@@ -201,7 +201,7 @@ fn run(
         // The store sets up logging from its own flags.
         Command::Store(store) => {
             let flags = logging.words.iter().cloned().chain(store.flags);
-            Ok(runtime()?.block_on(store_server::lifecycle::program::run(flags, guise)))
+            Ok(runtime()?.block_on(store_server::lifecycle::program::run(flags, invoked_as)))
         }
         Command::Registrator(args) => {
             logging.start("info");

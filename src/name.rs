@@ -5,7 +5,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use store_server::lifecycle::program::Guise;
+use store_server::lifecycle::program::InvokedAs;
 
 /// muster's aliases and their subcommands.
 pub(crate) const ALIASES: &[(&str, &str)] = &[
@@ -90,11 +90,11 @@ pub(crate) fn spelled_out(mut arguments: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// Whether the store is started as `etcd`.
-pub(crate) fn guise(arguments: &[OsString]) -> Guise {
+pub(crate) fn invoked_as(arguments: &[OsString]) -> InvokedAs {
     if called(arguments) == Some("etcd") {
-        Guise::Etcd
+        InvokedAs::Etcd
     } else {
-        Guise::Own
+        InvokedAs::Muster
     }
 }
 
@@ -123,13 +123,13 @@ mod tests {
     #[test]
     fn etcd_is_known_by_its_name_alone() {
         for (word, wanted) in [
-            ("/usr/bin/etcd", Guise::Etcd),
-            ("muster", Guise::Own),
-            ("etcdctl", Guise::Own),
+            ("/usr/bin/etcd", InvokedAs::Etcd),
+            ("muster", InvokedAs::Muster),
+            ("etcdctl", InvokedAs::Muster),
         ] {
-            assert_eq!(guise(&[word.into(), "etcd".into()]), wanted);
+            assert_eq!(invoked_as(&[word.into(), "etcd".into()]), wanted);
         }
-        assert_eq!(guise(&[]), Guise::Own);
+        assert_eq!(invoked_as(&[]), InvokedAs::Muster);
     }
 
     #[test]

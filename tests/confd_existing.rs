@@ -195,7 +195,10 @@ fn a_folder_is_checked_before_switching() {
     };
     for (name, parts) in [
         ("same", &["same"][..]),
-        ("changes", &["changes", "\"port 2\" removed, \"port 1\" added"]),
+        (
+            "changes",
+            &["changes", "\"port 2\" removed, \"port 1\" added"],
+        ),
         (
             "new",
             &["there is no such file yet", "\"interval\" is not known"],

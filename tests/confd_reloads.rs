@@ -241,10 +241,7 @@ fn what_nginx_refuses_silently_is_noticed_and_taken_back() {
     let line = agent
         .process()
         .wait_line("nginx started no new workers", wait::LONG);
-    assert!(
-        line.contains("keeps its old configuration"),
-        "{line}"
-    );
+    assert!(line.contains("keeps its old configuration"), "{line}");
     wait::until("the old file to be back", wait::LONG, || match conf() {
         text if text == good => Ok(()),
         text => Err(text),

@@ -386,10 +386,7 @@ fn a_set_of_files_is_checked_switched_and_taken_back_as_one() {
         (Some(1), files("first"), 3),
         "{text}"
     );
-    assert!(
-        text.contains("restored the last good one"),
-        "{text}"
-    );
+    assert!(text.contains("restored the last good one"), "{text}");
     let (code, text) = pass("third", "third");
     assert_eq!(
         (code, rendered(), told()),
@@ -442,7 +439,10 @@ fn what_was_in_place_is_listed_and_comes_back() {
     assert_eq!(setup.confdir.rendered("web"), Some(Setup::file("two")));
     let (code, text) = setup.asked("--onetime");
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("this content was rolled back earlier"), "{text}");
+    assert!(
+        text.contains("this content was rolled back earlier"),
+        "{text}"
+    );
     assert_eq!(setup.confdir.rendered("web"), Some(Setup::file("two")));
     // An agent runs: it is asked, also for what was taken back.
     let mut agent = Process::spawn("confd", &mut setup.command("--watch --interval 1s"));

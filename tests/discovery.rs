@@ -155,10 +155,7 @@ fn members_find_each_other_over_another_cluster() {
         assert_eq!(refused.wait_exit(wait::LONG).code(), Some(1));
         let text = refused.lines().join("\n");
         assert!(text.contains("size key not found"), "{text}");
-        assert!(
-            text.contains("hint: set the cluster size first"),
-            "{text}"
-        );
+        assert!(text.contains("hint: set the cluster size first"), "{text}");
         let key = "/_etcd/registry/t1/_config/size";
         assert_eq!(registry.run(&["put", key, "3"]), "OK\n");
         let mut processes = vec![members[0].spawn(&flags)];
@@ -229,8 +226,7 @@ fn members_find_each_other_below_a_url() {
         assert_eq!(refused.wait_exit(wait::LONG).code(), Some(1));
         let text = refused.lines().join("\n");
         assert!(text.contains("size key not found"), "{text}");
-        let hint =
-            format!("hint: set the cluster size first: curl -X PUT {url}/_config/size");
+        let hint = format!("hint: set the cluster size first: curl -X PUT {url}/_config/size");
         assert!(text.contains(&hint), "{text}");
         put(&helper, "/t2/_config/size", "none");
         let mut refused = members[0].spawn(&flags);

@@ -120,7 +120,10 @@ fn a_store_that_is_away_is_wrong_and_so_is_a_word_it_does_not_know() {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(text.contains("WRONG  store"), "{text}");
     assert!(text.contains("-      disk         not measured"), "{text}");
-    assert!(text.contains("→ set --endpoints to a running member"), "{text}");
+    assert!(
+        text.contains("→ set --endpoints to a running member"),
+        "{text}"
+    );
     assert_eq!(doctor("x", &["--no-such-flag"]).status.code(), Some(2));
     let help = doctor("x", &["--help"]);
     assert_eq!(help.status.code(), Some(0));
@@ -301,7 +304,12 @@ fn an_engine_of_old_is_found_and_so_is_one_for_others() {
     says(&look(&mut Command::new(MUSTER)), "ok", "version 29", "");
     engine.grow_old();
     let found = look(&mut Command::new(MUSTER));
-    says(&found, "warning", "version 17.03.2-ce", "upgrade the engine");
+    says(
+        &found,
+        "warning",
+        "version 17.03.2-ce",
+        "upgrade the engine",
+    );
     let socket = engine.address().replace("unix://", "");
     let nobody = std::os::unix::fs::PermissionsExt::from_mode(0o000);
     std::fs::set_permissions(socket, nobody).expect("its mode");

@@ -190,7 +190,10 @@ fn an_old_copy_of_a_folder_and_half_of_one_are_refused() {
     copied(&copy, &cluster.data(member));
     cluster.spawn(member);
     let said = refuses(&mut cluster, member);
-    assert!(said.contains("knows that this member acknowledged entry"), "{said}");
+    assert!(
+        said.contains("knows that this member acknowledged entry"),
+        "{said}"
+    );
 
     // Without its log, or without the file that says whose it is.
     for gone in ["wal", "identity"] {

@@ -296,7 +296,10 @@ fn who_does_not_belong_does_not_join_and_nothing_is_touched() {
     cluster.list(1, true);
     let said = complaint(&cluster, 1, &[]);
     assert!(said.contains("has no member at"), "{said}");
-    assert!(said.contains("hint: add this member first: member add m1"), "{said}");
+    assert!(
+        said.contains("hint: add this member first: member add m1"),
+        "{said}"
+    );
     assert!(!cluster.data(1).exists());
     // Its list leaves another out.
     let url = |member| format!("--peer-urls={}", cluster.peer_url(member));

@@ -491,11 +491,7 @@ fn what_cannot_be_restored_is_refused_before_anything_is_touched() {
             &["--name", "other"][..],
             "does not list a member other",
         ),
-        (
-            "saved.db",
-            &["--bump-revision=-1"],
-            "must not be negative",
-        ),
+        ("saved.db", &["--bump-revision=-1"], "must not be negative"),
         (
             "saved.db",
             &["--initial-cluster", "default"],

@@ -6,15 +6,15 @@ mod consul;
 mod diff;
 mod discovered;
 mod env;
+pub(crate) mod error;
 mod file;
 mod follow;
 mod overlays;
 mod prefix;
 pub(crate) mod redis;
 mod store;
-pub(crate) mod trouble;
 mod vault;
-mod written;
+mod yaml;
 mod zookeeper;
 
 #[cfg(test)]

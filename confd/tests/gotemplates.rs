@@ -15,7 +15,7 @@ use confd::backends::Environment;
 use confd::render::engine::{self, CompileOptions, Globals, Sources};
 use confd::render::tree::{Reader, Scope};
 use confd::{Agent, Config, Status};
-use store_client::mirror::{Entry, Snapshot};
+use store_client::mirror::{KeyState, Snapshot};
 
 /// Longest wait for the agent's one pass; reached only by a failure.
 const LONG: Duration = Duration::from_secs(20);
@@ -33,7 +33,7 @@ fn corpus() -> Vec<PathBuf> {
 
 fn snapshot(keys: BTreeMap<String, String>) -> Snapshot {
     let entries = keys.into_iter().map(|(key, value)| {
-        let entry = Entry {
+        let entry = KeyState {
             value: Bytes::from(value),
             create_revision: 1,
             mod_revision: 1,

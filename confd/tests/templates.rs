@@ -24,7 +24,7 @@ use registrator_catalog::record::{
 use registrator_catalog::route::{Options, Route};
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use store_client::mirror::{Entry, Snapshot};
+use store_client::mirror::{KeyState, Snapshot};
 
 /// Debian's user and group `nobody`.
 const NOBODY: u32 = 65534;
@@ -138,7 +138,7 @@ impl Case {
         let keys = self.keys.clone().into_iter();
         let keys = keys.map(|(key, value)| (1, key, value));
         let entries = keys.chain(records).map(|(revision, key, value)| {
-            let entry = Entry {
+            let entry = KeyState {
                 value: Bytes::from(value),
                 create_revision: revision,
                 mod_revision: revision,

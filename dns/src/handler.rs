@@ -15,7 +15,7 @@ use crate::forward::Forwarder;
 use crate::freshness::Freshness;
 use crate::limiter::{Allowance, Limiter};
 use crate::lookup::Question;
-use crate::message::{Asked, Incoming, Source, Transport};
+use crate::message::{Incoming, Request, Source, Transport};
 use crate::table::Table;
 
 /// State shared by all sockets.
@@ -56,7 +56,7 @@ pub(crate) enum Reply {
 /// A query for the upstream servers.
 #[derive(Debug)]
 pub(crate) struct Forward {
-    asked: Asked,
+    asked: Request,
     transport: Transport,
     came: Instant,
 }
@@ -118,12 +118,12 @@ impl Handler {
     pub(crate) fn handle(&self, packet: Packet<'_>, rng: &mut SmallRng) -> Reply {
         let came = Instant::now();
         let (asked, refused) = match Incoming::read(packet.bytes) {
-            Incoming::Noise => return Reply::Nothing,
+            Incoming::Ignored => return Reply::Nothing,
             Incoming::Refused(refusal) => {
                 let (code, asked) = refusal.into_parts();
                 (asked, Some(code))
             }
-            Incoming::Asked(asked) => (asked, None),
+            Incoming::Request(asked) => (asked, None),
         };
         let kind = asked.query().map(|query| query.query_type);
         let settled = |outcome| self.counts.settled(kind, outcome, came.elapsed());

@@ -35,21 +35,21 @@ pub enum Transport {
 #[derive(Debug)]
 pub enum Incoming {
     /// Gets no response: not a DNS message, or itself a response.
-    Noise,
+    Ignored,
     /// An invalid or unsupported request.
     Refused(Refusal),
-    Asked(Asked),
+    Request(Request),
 }
 
 #[derive(Debug)]
 pub struct Refusal {
     pub code: ResponseCode,
-    asked: Asked,
+    asked: Request,
 }
 
 /// A query and the fields that its response must echo.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct Request {
     metadata: Metadata,
     /// `None` if parsing stopped before the question.
     query: Option<Query>,
@@ -62,12 +62,12 @@ impl Incoming {
     pub fn read(bytes: &[u8]) -> Self {
         let mut decoder = BinDecoder::new(bytes);
         let Ok(header) = Header::read(&mut decoder) else {
-            return Self::Noise;
+            return Self::Ignored;
         };
         if header.message_type == MessageType::Response {
-            return Self::Noise;
+            return Self::Ignored;
         }
-        let mut asked = Asked {
+        let mut asked = Request {
             metadata: header.metadata,
             query: None,
             payload_max: None,
@@ -114,19 +114,19 @@ impl Incoming {
         if !matches!(class, DNSClass::IN | DNSClass::ANY) {
             return refused(ResponseCode::Refused, asked);
         }
-        Self::Asked(asked)
+        Self::Request(asked)
     }
 }
 
 impl Refusal {
     /// The response code and the request as far as it was parsed.
     #[must_use]
-    pub fn into_parts(self) -> (ResponseCode, Asked) {
+    pub fn into_parts(self) -> (ResponseCode, Request) {
         (self.code, self.asked)
     }
 }
 
-impl Asked {
+impl Request {
     /// `None` if parsing stopped before the question.
     #[must_use]
     pub fn query(&self) -> Option<&Query> {
@@ -318,9 +318,9 @@ mod tests {
         }
     }
 
-    fn asked(bytes: &[u8]) -> Asked {
+    fn asked(bytes: &[u8]) -> Request {
         match Incoming::read(bytes) {
-            Incoming::Asked(asked) => asked,
+            Incoming::Request(asked) => asked,
             other => panic!("{other:?}"),
         }
     }
@@ -340,7 +340,7 @@ mod tests {
     #[test]
     fn what_is_no_question_is_refused_or_ignored() {
         let code = |bytes: &[u8]| match Incoming::read(bytes) {
-            Incoming::Noise => None,
+            Incoming::Ignored => None,
             Incoming::Refused(refusal) => {
                 let (code, asked) = refusal.into_parts();
                 let answer = Message::from_vec(&asked.refusal(code)).unwrap();
@@ -349,7 +349,7 @@ mod tests {
                 assert_eq!((answer.id, records), (7, u16::from(code)));
                 Some(code)
             }
-            Incoming::Asked(_) => Some(ResponseCode::NoError),
+            Incoming::Request(_) => Some(ResponseCode::NoError),
         };
         assert_eq!(code(b""), None);
         assert_eq!(code(&query(|_| {})[..11]), None);

@@ -5,7 +5,7 @@
 use store_machine::command::Command;
 use store_machine::reply::Reply;
 use store_machine::revision::{Index, LeaseId};
-use store_v2::{Lives, Look, Params, Path, Verb, decide};
+use store_v2::{LeaseTtls, Lookup, Params, Path, Verb, decide};
 
 use crate::seeds;
 
@@ -31,15 +31,15 @@ pub fn run(data: &[u8]) {
     };
     let mut machine = seeds::machine();
     let look = |path: Path| {
-        let reply = machine.read_txn(&Look::request(&path)).ok()?;
-        Look::of(path, reply, machine.revision().0)
+        let reply = machine.read_txn(&Lookup::request(&path)).ok()?;
+        Lookup::of(path, reply, machine.revision().0)
     };
     if verb == Verb::Get {
         return;
     }
     let path = params.target(machine.revision().0);
     let look = look(path).expect("an answer to what was asked");
-    let plan = match decide(&params, &look, &Lives::new(), NOW_MS) {
+    let plan = match decide(&params, &look, &LeaseTtls::new(), NOW_MS) {
         Ok(plan) => plan,
         Err(error) => return is_json(&error.json()),
     };

@@ -57,13 +57,13 @@ pub fn run(data: &[u8]) {
 
 fn ask(message: &[u8], table: &Table, transport: Transport) {
     let (asked, answer) = match Incoming::read(message) {
-        Incoming::Noise => return,
+        Incoming::Ignored => return,
         Incoming::Refused(refusal) => {
             let (code, asked) = refusal.into_parts();
             let bytes = asked.refusal(code);
             (asked, bytes)
         }
-        Incoming::Asked(asked) => {
+        Incoming::Request(asked) => {
             let Some(query) = asked.query() else { return };
             let question = Question {
                 name: &query.name,

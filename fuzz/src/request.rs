@@ -12,7 +12,7 @@ use store_machine::command::Command;
 use store_machine::reply::{KeyValue, Reply, TxnOpReply, TxnReply};
 use store_machine::request::{KeyRange, RangeEnd};
 use store_machine::revision::Index;
-use store_server::clients::decoding::{Asked, Decoded, of_json, of_protobuf};
+use store_server::clients::decoding::{Decoded, KvOperation, of_json, of_protobuf};
 
 use crate::seeds;
 
@@ -77,7 +77,7 @@ fn check(path: &str, decoded: Decoded) {
         (&decoded.protobuf, &decoded.json)
     );
     match decoded.asked {
-        Some(Asked::Range(range)) => {
+        Some(KvOperation::Range(range)) => {
             let machine = guarded();
             let shown = machine.range(&range).map(|reply| reply.kvs);
             if machine
@@ -87,7 +87,7 @@ fn check(path: &str, decoded: Decoded) {
                 shown.iter().flatten().for_each(permitted);
             }
         }
-        Some(Asked::Read(txn)) => {
+        Some(KvOperation::Read(txn)) => {
             let machine = guarded();
             let shown = machine.read_txn(&txn);
             if machine
@@ -98,7 +98,7 @@ fn check(path: &str, decoded: Decoded) {
                 permitted_txn(&reply);
             }
         }
-        Some(Asked::Command(command)) => {
+        Some(KvOperation::Command(command)) => {
             let mut machine = guarded();
             let mut encoded = Vec::new();
             command.encode(&mut encoded);
@@ -118,7 +118,7 @@ fn check(path: &str, decoded: Decoded) {
                 }
             }
         }
-        Some(Asked::Refused(_)) | None => {}
+        Some(KvOperation::Refused(_)) | None => {}
     }
 }
 

@@ -11,8 +11,8 @@ use store_machine::request::{
 use store_machine::revision::{Index, LeaseId, Revision};
 use store_machine::{Limits, Machine};
 use store_member::input::Read;
-use store_member::peer::admission::{AdmissionMessage, Promise, Standing};
-use store_member::peer::{Ask, Forward, Life, PeerMessage, SnapshotGot};
+use store_member::peer::admission::{AdmissionMessage, AdmissionState, Promise};
+use store_member::peer::{Ask, Forward, Incarnation, PeerMessage, SnapshotAck};
 
 /// The names of the targets, as of the modules and of the folders in `fuzz/corpus/`.
 pub const TARGETS: [&str; 10] = [
@@ -254,25 +254,25 @@ fn messages() -> Vec<PeerMessage> {
     vec![
         PeerMessage::Removed,
         PeerMessage::Admission(AdmissionMessage::Tell {
-            life: Life(7),
-            standing: Standing::Ready,
+            incarnation: Incarnation(7),
+            standing: AdmissionState::Ready,
             promise: Promise { term: 3, index: 9 },
             applied: 9,
             started: vec![1, 2],
         }),
-        PeerMessage::SnapshotGot(SnapshotGot {
+        PeerMessage::SnapshotAck(SnapshotAck {
             transfer: 5,
             next: 1024,
         }),
         PeerMessage::Forward(Box::new(Forward {
             term: 3,
-            life: Life(7),
+            incarnation: Incarnation(7),
             message: 1,
             first: 1,
             commands: commands(),
         })),
         PeerMessage::Ask(Box::new(Ask {
-            life: Life(7),
+            incarnation: Incarnation(7),
             number: 8,
             read: Read::Leases,
         })),

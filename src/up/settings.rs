@@ -165,7 +165,10 @@ impl Settings {
 
     /// An example command that starts a first service.
     pub(crate) fn example(&self) -> &'static str {
-        let is_internal = self.registrator.as_ref().is_some_and(|one| one.internal);
+        let is_internal = self
+            .registrator
+            .as_ref()
+            .is_some_and(|one| one.rules.internal);
         match (self.front_port(), is_internal) {
             (Some(_), _) => "docker run -d --label muster.route=hello.localhost nginx",
             (None, true) => "docker run -d nginx",
@@ -300,7 +303,7 @@ fn confd(
         config
             .front
             .as_ref()
-            .map(confd::settings::front::Front::told),
+            .map(confd::settings::front::Front::summary),
     );
     Ok(Some(config))
 }

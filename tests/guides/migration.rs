@@ -29,12 +29,18 @@ fn walk(heading: &str, old: Option<&Store>) {
 
 #[test]
 fn from_etcd_by_a_snapshot() {
-    walk("From etcd, with a snapshot", Some(&Store::start(Maker::Etcd)));
+    walk(
+        "From etcd, with a snapshot",
+        Some(&Store::start(Maker::Etcd)),
+    );
 }
 
 #[test]
 fn from_etcd_while_it_runs() {
-    walk("From etcd, with a live mirror", Some(&Store::start(Maker::Etcd)));
+    walk(
+        "From etcd, with a live mirror",
+        Some(&Store::start(Maker::Etcd)),
+    );
 }
 
 #[test]

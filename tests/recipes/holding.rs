@@ -178,7 +178,10 @@ fn a_leader_leads_until_it_resigns_or_dies() {
         third.kill();
         scene.becomes(&["get", "--prefix", "job/"], "");
         let (status, _, err) = scene.said(&["elect", "--resign", "job"]);
-        assert_eq!((status, err.as_str()), (1, "Error: election job has no leader\n"));
+        assert_eq!(
+            (status, err.as_str()),
+            (1, "Error: election job has no leader\n")
+        );
     });
 }
 

@@ -79,10 +79,7 @@ fn curl_and_the_commands_meet_in_the_same_keys() {
         &format!(r#"{{"name":"am9icw==","lease":"{lease}"}}"#),
     );
     let taken = first(&["lock", "--try", "jobs", "true"]);
-    assert!(
-        taken.starts_with("Error: already held by jobs/"),
-        "{taken}"
-    );
+    assert!(taken.starts_with("Error: already held by jobs/"), "{taken}");
 
     // Election.
     let body = format!(r#"{{"name":"ZQ==","lease":"{lease}","value":"bWU="}}"#);

@@ -290,10 +290,7 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
         // The one before is taken while the log still goes on from there.
         let older = folder.join("older");
         let (status, _, err) = migrate(data, &older);
-        assert!(
-            status == Some(0) || err.contains("is missing"),
-            "{err}"
-        );
+        assert!(status == Some(0) || err.contains("is missing"), "{err}");
         assert!(
             status != Some(0) || err.contains("skipped a damaged snapshot"),
             "{err}"
@@ -303,7 +300,10 @@ fn damaged_is_refused(data: &Path, folder: &Path) {
     std::fs::remove_file(&log).expect("removed");
     let (status, _, err) = migrate(data, &to);
     assert_eq!(status, Some(1), "{err}");
-    assert!(err.contains("the log after entry") && err.contains("is missing"), "{err}");
+    assert!(
+        err.contains("the log after entry") && err.contains("is missing"),
+        "{err}"
+    );
     assert!(!to.exists(), "something was written");
 }
 

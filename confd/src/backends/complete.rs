@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::diff::Keys;
-use super::trouble::{Reason, SourceError};
+use super::error::{Reason, SourceError};
 use crate::render::tree;
 
 /// The result of reading one part of a source.

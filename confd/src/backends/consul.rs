@@ -27,8 +27,8 @@ use self::answers::Listing;
 use self::watches::Watch;
 use super::complete::{Part, ReadResult};
 use super::diff::Keys;
+use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
-use super::trouble::Reason;
 use super::{Backend, Source, prefix};
 
 /// A server with a leader responds within milliseconds.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use store_client::mirror::{Cause, Change, Entry, Event, KeyRange, Snapshot};
+use store_client::mirror::{Cause, Change, Event, KeyRange, KeyState, Snapshot};
 
 use super::complete::Complete;
 use crate::render::tree;
@@ -51,7 +51,7 @@ impl Differ {
     pub(super) fn advance_to(
         &mut self,
         revision: i64,
-        entries: Vec<(Bytes, Entry)>,
+        entries: Vec<(Bytes, KeyState)>,
         keys: Keys,
     ) -> Option<Event> {
         let (snapshot, changes) = self.next(revision, entries, keys);
@@ -76,14 +76,14 @@ impl Differ {
     fn next(
         &self,
         revision: i64,
-        mut entries: Vec<(Bytes, Entry)>,
+        mut entries: Vec<(Bytes, KeyState)>,
         keys: Keys,
     ) -> (Snapshot, Vec<Change>) {
         entries.extend(keys.into_iter().map(|(key, value)| {
             let before = self.held.get(&key);
             let entry = match before {
                 Some(before) if before.value == value => before.clone(),
-                _ => Entry {
+                _ => KeyState {
                     value,
                     create_revision: before.map_or(revision, |before| before.create_revision),
                     mod_revision: revision,
@@ -162,7 +162,7 @@ mod tests {
     fn a_store_among_others_gives_the_revision() {
         let mut differ = Differ::new(vec![KeyRange::tree("/k"), KeyRange::tree("/own")]);
         let stored = |revision| {
-            let entry = Entry {
+            let entry = KeyState {
                 value: Bytes::from("a"),
                 create_revision: 3,
                 mod_revision: revision,

@@ -8,12 +8,12 @@ use std::time::Duration;
 use diagnostics::chain;
 use store_client::backoff::Backoff;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
-use store_discovery::srv::{self, Found};
+use store_discovery::srv::{self, SrvEndpoint};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::error::Reason;
 use super::follow::{RETRY, running};
-use super::trouble::Reason;
 use super::{Backend, BackendKind, Source};
 
 /// How long a backend may fail before its records are resolved again. A restart takes less than 5 s, and one query
@@ -21,7 +21,8 @@ use super::{Backend, BackendKind, Source};
 const REDISCOVER_AFTER: Duration = Duration::from_secs(5);
 
 /// Builds the backend from the discovered servers.
-pub(crate) type BackendFactory = dyn Fn(&[Found]) -> Result<BackendKind, String> + Send + Sync;
+pub(crate) type BackendFactory =
+    dyn Fn(&[SrvEndpoint]) -> Result<BackendKind, String> + Send + Sync;
 
 #[derive(Clone)]
 pub struct Discovered {
@@ -51,7 +52,7 @@ impl Backend for Discovered {
 }
 
 impl Discovered {
-    async fn find(&self) -> Result<Vec<Found>, String> {
+    async fn find(&self) -> Result<Vec<SrvEndpoint>, String> {
         let mut failed = None;
         for (name, secure) in &self.records {
             match srv::named(name, *secure, self.server).await {
@@ -74,7 +75,7 @@ async fn follow(
     status_tx: watch::Sender<FeedStatus>,
 ) {
     let mut backoff = Backoff::new(RETRY.0, RETRY.1, seed);
-    let mut open: Option<(Vec<Found>, Box<dyn Source>)> = None;
+    let mut open: Option<(Vec<SrvEndpoint>, Box<dyn Source>)> = None;
     loop {
         let found = wanted.find().await;
         let made = found.and_then(|found| {
@@ -82,7 +83,7 @@ async fn follow(
                 return Ok(());
             }
             let kind = (wanted.make)(&found)?;
-            let urls: Vec<String> = found.iter().map(Found::address).collect();
+            let urls: Vec<String> = found.iter().map(SrvEndpoint::address).collect();
             tracing::info!(
                 "discovered servers through SRV records: {}",
                 urls.join(", ")
@@ -176,7 +177,7 @@ mod tests {
             make: Arc::new(|_| Ok(BackendKind::Environment)),
         };
         let found = wanted.find().await.unwrap();
-        let found: Vec<String> = found.iter().map(Found::address).collect();
+        let found: Vec<String> = found.iter().map(SrvEndpoint::address).collect();
         assert_eq!(found, ["a.example.test:8501", "b.example.test:8500"]);
         wanted.records.truncate(1);
         let error = wanted.find().await.unwrap_err();

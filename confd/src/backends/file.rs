@@ -16,9 +16,9 @@ use tokio::sync::mpsc;
 
 use super::complete::{Part, ReadResult};
 use super::diff::Keys;
+use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
-use super::trouble::Reason;
-use super::{Backend, Source, written};
+use super::{Backend, Source, yaml};
 use crate::render::glob::Glob;
 use crate::system::file_watch::{self, FileWatcher, POLL_INTERVAL};
 
@@ -106,7 +106,7 @@ impl Files {
         }
         let text = std::fs::read(path).map_err(io)?;
         let text = textfile::decode(text).map_err(|why| fault(why.to_string()))?;
-        let value = written::parse(&text).map_err(|error| {
+        let value = yaml::parse(&text).map_err(|error| {
             let line = error.location().map_or(usize::MAX, |at| at.line());
             match textfile::lookalike(&text, line) {
                 Some(hint) => fault(format!("{error}; {hint}")),

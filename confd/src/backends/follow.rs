@@ -12,8 +12,8 @@ use tokio::sync::{mpsc, watch};
 use super::Source;
 use super::complete::{LastKnown, Part};
 use super::diff::Differ;
-use super::trouble::Reason;
-pub(super) use super::trouble::SourceError;
+use super::error::Reason;
+pub(super) use super::error::SourceError;
 
 /// Backoff bounds. A restarting server is back within seconds, and one request every 5 s is negligible load.
 pub(super) const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));

@@ -23,8 +23,8 @@ use self::names::Names;
 use self::node::{Node, StoredValue};
 use super::complete::Part;
 use super::diff::Keys;
+use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
-use super::trouble::Reason;
 use super::{Backend, Source, prefix};
 
 /// Interval of full reads, which make up for notifications lost on a dead connection.

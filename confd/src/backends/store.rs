@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::complete::{LastKnown, Part, ReadResult};
 use super::diff::{Differ, Keys};
+use super::error::{Reason, SourceError};
 use super::follow::running;
-use super::trouble::{Reason, SourceError};
 use super::{Backend, Source, prefix};
 
 /// Backoff bounds for checking whether a denied range has become readable.

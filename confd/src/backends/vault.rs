@@ -23,8 +23,8 @@ use self::login::IssuedToken;
 pub use self::login::Login;
 use self::session::{Root, Session, is_denied, quoted};
 use super::complete::{Part, ReadResult};
+use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
-use super::trouble::Reason;
 use super::{Backend, Source};
 
 /// Minimum interval between logins while new tokens are denied too.

@@ -15,8 +15,8 @@ use zookeeper::{Client, Error, Watch};
 
 use super::complete::Part;
 use super::diff::Keys;
+use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
-use super::trouble::Reason;
 use super::{Backend, Source, prefix};
 
 /// Session timeout. Only watches depend on our session.

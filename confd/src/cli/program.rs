@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diagnostics::chain;
-use store_client::mirror::Entry;
+use store_client::mirror::KeyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -113,7 +113,7 @@ fn with_proxy(config: Config) -> Result<Config, ExitCode> {
     let config =
         with_front(config).map_err(|error| refuse(FAILED, &error, error.hint().as_deref()))?;
     if let Some(front) = &config.front {
-        tracing::info!("{}", front.told());
+        tracing::info!("{}", front.summary());
     }
     Ok(config)
 }
@@ -121,16 +121,16 @@ fn with_proxy(config: Config) -> Result<Config, ExitCode> {
 /// Validates resources and templates. With `--preflight`, also checks that their keys can be read.
 #[expect(clippy::print_stdout, reason = "this is the command's output")]
 async fn check(config: &Config) -> ExitCode {
-    let units = match run::load(config) {
-        Ok(units) => units,
+    let compiled_resources = match run::load(config) {
+        Ok(compiled_resources) => compiled_resources,
         Err(error) => return refuse(FAILED, &error, error.hint().as_deref()),
     };
     let mut faults = 0;
-    for (name, unit) in &units {
-        match unit {
-            Ok(unit) => {
-                println!("{name}: valid, writes {}", unit.resource.dest.display());
-                for warning in &unit.resource.warnings {
+    for (name, compiled) in &compiled_resources {
+        match compiled {
+            Ok(compiled) => {
+                println!("{name}: valid, writes {}", compiled.resource.dest.display());
+                for warning in &compiled.resource.warnings {
                     println!("{name}: warning: {warning}");
                 }
             }
@@ -143,13 +143,20 @@ async fn check(config: &Config) -> ExitCode {
             }
         }
     }
-    if let Some(only) = config.only.as_ref().filter(|_| units.is_empty()) {
+    if let Some(only) = config
+        .only
+        .as_ref()
+        .filter(|_| compiled_resources.is_empty())
+    {
         println!("{only}: no such resource");
         faults += 1;
     }
-    println!("{} resources, {faults} with faults", units.len());
+    println!(
+        "{} resources, {faults} with faults",
+        compiled_resources.len()
+    );
     if config.preflight {
-        match verb::snapshot(config, &units).await {
+        match verb::snapshot(config, &compiled_resources).await {
             Ok(snapshot) => println!(
                 "{} keys can be read",
                 snapshot.iter().filter(is_key).count()
@@ -183,7 +190,7 @@ async fn serve(agent: &Agent, signals: &mut Signals) {
 }
 
 /// Whether the entry is a real key rather than the marker that a backend's namespace has been read.
-fn is_key((key, _): &(&Bytes, &Entry)) -> bool {
+fn is_key((key, _): &(&Bytes, &KeyState)) -> bool {
     !key.ends_with(b")")
 }
 

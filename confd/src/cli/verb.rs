@@ -22,10 +22,10 @@ use crate::daemon::run::redact_output::hide_in;
 use crate::decide::agent::{Fault, Output};
 use crate::decide::each;
 use crate::decide::output::render;
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 use crate::render::engine::Globals;
 use crate::render::tree::Scope;
-use crate::settings::confdir::{Unit, Units};
+use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::{Config, Request, Verb};
 use crate::settings::layers;
 
@@ -94,46 +94,56 @@ fn print_note(text: &str) {
 }
 
 /// Loads the selected resources, including invalid ones with their errors.
-fn units(config: &Config) -> Result<Units, Fault> {
-    let units = run::load(config).map_err(|error| Fault {
+fn compiled_resources(config: &Config) -> Result<CompiledResources, Fault> {
+    let compiled_resources = run::load(config).map_err(|error| Fault {
         message: chain(&error),
         hint: error.hint(),
     })?;
     match &config.only {
-        Some(only) if units.is_empty() => Err(Fault {
+        Some(only) if compiled_resources.is_empty() => Err(Fault {
             message: format!("there is no resource {only:?}"),
             hint: Some(
                 "a resource's name is its file name in conf.d without the extension".to_owned(),
             ),
         }),
-        _ => Ok(units),
+        _ => Ok(compiled_resources),
     }
 }
 
 /// Replaces each set with its files, named `set/file`.
-fn single(units: Units) -> Units {
-    let each = units.into_iter().flat_map(|(name, unit)| match unit {
-        Ok(unit) if !unit.files.is_empty() => {
-            let named = |part: Unit| (part.resource.name.clone(), Ok(part));
-            unit.files.into_iter().map(named).collect()
-        }
-        unit => vec![(name, unit)],
-    });
+fn single(compiled_resources: CompiledResources) -> CompiledResources {
+    let each = compiled_resources
+        .into_iter()
+        .flat_map(|(name, compiled)| match compiled {
+            Ok(compiled) if !compiled.files.is_empty() => {
+                let named = |part: CompiledResource| (part.resource.name.clone(), Ok(part));
+                compiled.files.into_iter().map(named).collect()
+            }
+            compiled => vec![(name, compiled)],
+        });
     each.collect()
 }
 
 /// Reads the resources' keys at one revision. If only some backends respond, prints a note and returns their keys;
 /// [`rendered`] then fails for the resources that need the others.
-pub(crate) async fn snapshot(config: &Config, units: &Units) -> Result<Snapshot, Fault> {
-    let good = units.values().flatten();
-    let ranges = good.flat_map(|unit| each::ranges(&unit.resource)).collect();
+pub(crate) async fn snapshot(
+    config: &Config,
+    compiled_resources: &CompiledResources,
+) -> Result<Snapshot, Fault> {
+    let good = compiled_resources.values().flatten();
+    let ranges = good
+        .flat_map(|compiled| each::ranges(&compiled.resource))
+        .collect();
     let rest = Arc::from(run::backend(config));
-    let resources = units.values().flatten().map(|unit| &*unit.resource);
+    let resources = compiled_resources
+        .values()
+        .flatten()
+        .map(|compiled| &*compiled.resource);
     let (ranges, seed) = (KeyRange::normalise(ranges), std::process::id().into());
     let mut source = layers::open(&rest, config, resources, ranges, seed);
     let is_whole = |keys: &Snapshot| {
-        let mut good = units.values().flatten();
-        good.all(|unit| scope(unit).may_render(keys))
+        let mut good = compiled_resources.values().flatten();
+        good.all(|compiled| scope(compiled).may_render(keys))
     };
     let mut part = None;
     let whole = async {
@@ -158,8 +168,8 @@ pub(crate) async fn snapshot(config: &Config, units: &Units) -> Result<Snapshot,
     let message = format!("no keys within {:?}: {problem}", config.startup_timeout);
     // A partial snapshot must at least contain the names of all `for_each` resources.
     let is_named = |keys: &Snapshot| {
-        let mut good = units.values().flatten();
-        good.all(|unit| unit.resource.for_each.is_none() || scope(unit).is_read(keys))
+        let mut good = compiled_resources.values().flatten();
+        good.all(|compiled| compiled.resource.for_each.is_none() || scope(compiled).is_read(keys))
     };
     match part.filter(is_named) {
         Some(part) => {
@@ -170,24 +180,28 @@ pub(crate) async fn snapshot(config: &Config, units: &Units) -> Result<Snapshot,
     }
 }
 
-/// Expands `for_each` resources, including the deleted names that the book records.
-fn expanded(units: Units, snapshot: &Snapshot, book: &Book) -> Units {
+/// Expands `for_each` resources, including the deleted names that the manifest records.
+fn expanded(
+    compiled_resources: CompiledResources,
+    snapshot: &Snapshot,
+    manifest: &Manifest,
+) -> CompiledResources {
     let mut instances = Instances::default();
-    instances.load(units);
-    instances.make(Some(snapshot), book)
+    instances.load(compiled_resources);
+    instances.make(Some(snapshot), manifest)
 }
 
-fn scope(unit: &Unit) -> Scope {
-    unit.resource.scope()
+fn scope(compiled: &CompiledResource) -> Scope {
+    compiled.resource.scope()
 }
 
 /// Renders a resource and redacts secrets in its error.
-fn rendered(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
-    if !scope(unit).may_render(snapshot) {
+fn rendered(compiled: &CompiledResource, snapshot: &Snapshot, globals: &Globals) -> Output {
+    if !scope(compiled).may_render(snapshot) {
         let fault = Fault {
             message: format!(
                 "resource {}: its backends were not read",
-                unit.resource.name
+                compiled.resource.name
             ),
             hint: None,
         };
@@ -198,9 +212,14 @@ fn rendered(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
             waits_for: None,
         };
     }
-    let mut output = render(&unit.resource, &*unit.template, snapshot.clone(), globals);
+    let mut output = render(
+        &compiled.resource,
+        &*compiled.template,
+        snapshot.clone(),
+        globals,
+    );
     if let Err(fault) = &mut output.result {
-        hide_in(fault, unit, snapshot);
+        hide_in(fault, compiled, snapshot);
     }
     output
 }

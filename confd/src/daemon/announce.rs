@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use registrator_catalog::agent::{self, Agent, Confd, Failure, RESOURCES_MAX};
 use registrator_catalog::timestamp::format_millis;
-use store_client::announce::{Announcer, Options, Said};
+use store_client::announce::{Announcer, Options, StatusValue};
 use tokio::sync::watch;
 
 use self::proxies::Proxies;
@@ -103,7 +103,7 @@ impl Announcement {
 }
 
 impl Summarizer {
-    fn summary(&self, status: &Status) -> Said {
+    fn summary(&self, status: &Status) -> StatusValue {
         let announced = |one: &Resource| resource(one, self.proxies.all.get(&one.name).cloned());
         let mut resources: Vec<agent::Resource> = status.resources.iter().map(announced).collect();
         // Failures first, then proxies. The sort is stable, so ties keep their order by name.
@@ -122,7 +122,7 @@ impl Summarizer {
             resources,
             left_out,
         });
-        Said {
+        StatusValue {
             value: agent.to_json(),
             essence: agent.essence().to_json(),
         }

@@ -49,7 +49,7 @@ use crate::deliver::disk;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::deliver::supervisor::Change;
-use crate::settings::confdir::{self, Units};
+use crate::settings::confdir::{self, CompiledResources};
 use crate::settings::config::Config;
 use crate::settings::layers;
 
@@ -166,8 +166,8 @@ impl Agent {
                         config.certificates(),
                     ),
                 };
-                let units = match load(&config) {
-                    Ok(units) => units,
+                let compiled_resources = match load(&config) {
+                    Ok(compiled_resources) => compiled_resources,
                     // Fails only if the caller has stopped waiting.
                     Err(error) => return drop(begun_tx.send(Err(error))),
                 };
@@ -177,7 +177,7 @@ impl Agent {
                     Announcement::start(&config, hostname(), started, status, seed(started));
                 let mut runner = Runner::new(config, backend, status_tx, exec);
                 let mut effects = Vec::new();
-                runner.loaded(units, &mut effects);
+                runner.loaded(compiled_resources, &mut effects);
                 runner.publish();
                 // Fails only if the caller has stopped waiting.
                 let _ = begun_tx.send(Ok(()));
@@ -247,18 +247,18 @@ impl Agent {
 }
 
 /// Loads the configured resources.
-pub(crate) fn load(config: &Config) -> Result<Units, confdir::ConfdirError> {
-    let mut units = confdir::load(&config.confdir, &config.defaults)?;
-    exec::add_front(&mut units, config);
+pub(crate) fn load(config: &Config) -> Result<CompiledResources, confdir::ConfdirError> {
+    let mut compiled_resources = confdir::load(&config.confdir, &config.defaults)?;
+    exec::add_front(&mut compiled_resources, config);
     if let Some(only) = &config.only {
-        confdir::only_of(&mut units, only);
+        confdir::retain_only(&mut compiled_resources, only);
     }
-    layers::refuse(config, &mut units);
+    layers::refuse(config, &mut compiled_resources);
     let child = config.child.as_ref();
     if let Some(file) = child.and_then(|child| child.env_file.as_ref()) {
-        confdir::hold_environment(&mut units, file);
+        confdir::require_env_format(&mut compiled_resources, file);
     }
-    Ok(units)
+    Ok(compiled_resources)
 }
 
 pub(crate) fn backend(config: &Config) -> Box<dyn Backend> {
@@ -295,7 +295,7 @@ impl Runner {
         exec: Option<mpsc::Sender<Change>>,
     ) -> Self {
         let mut problems = Vec::new();
-        let (state, book) = StateFile::open(config.state_dir.clone()).unwrap_or_else(|error| {
+        let (state, manifest) = StateFile::open(config.state_dir.clone()).unwrap_or_else(|error| {
             let directory = config.state_dir.clone().unwrap_or_default();
             let problem = format!(
                 "state directory {} cannot be used: {error}; after a crash a reload may be missed (let user {} write there, or \
@@ -320,7 +320,7 @@ impl Runner {
             resync: config.interval,
             seed: seed(started_unix),
         };
-        let mut machine = Machine::new(options, book);
+        let mut machine = Machine::new(options, manifest);
         if exec.is_some() {
             let only = config.child.as_ref().and_then(|child| child.only.clone());
             machine.enable_exec(only);
@@ -442,8 +442,8 @@ impl Runner {
                 _ => break,
             }
         }
-        let book = Arc::new(self.machine.book().clone());
-        self.jobs.perform(Effect::Save { book });
+        let manifest = Arc::new(self.machine.manifest().clone());
+        self.jobs.perform(Effect::Save { manifest });
         self.publish();
     }
 
@@ -516,7 +516,7 @@ impl Runner {
                     // `loaded` reopens the source. Files stay unchanged until it has been read.
                     self.source = None;
                 }
-                self.loaded(found.units, effects);
+                self.loaded(found.compiled_resources, effects);
             }
             Ok(Err(error)) => {
                 tracing::warn!(error = %chain(&error), "configuration not reloaded");
@@ -525,32 +525,32 @@ impl Runner {
         }
     }
 
-    fn loaded(&mut self, units: Units, effects: &mut Vec<Effect>) {
-        self.instances.log_new_problems(&units);
-        self.instances.load(units);
+    fn loaded(&mut self, compiled_resources: CompiledResources, effects: &mut Vec<Effect>) {
+        self.instances.log_new_problems(&compiled_resources);
+        self.instances.load(compiled_resources);
         self.expand(effects);
     }
 
     /// Expands the `for_each` resources again if their names have changed.
     fn follow_names(&mut self, effects: &mut Vec<Effect>) {
-        let (snapshot, book) = (self.machine.snapshot(), self.machine.book());
-        if self.instances.is_outdated(snapshot, book) {
+        let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
+        if self.instances.is_outdated(snapshot, manifest) {
             self.expand(effects);
         }
     }
 
     fn expand(&mut self, effects: &mut Vec<Effect>) {
-        let (snapshot, book) = (self.machine.snapshot(), self.machine.book());
-        let units = self.instances.make(snapshot, book);
-        self.jobs.load(&units);
+        let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
+        let compiled_resources = self.instances.make(snapshot, manifest);
+        self.jobs.load(&compiled_resources);
         let ranges = self
             .jobs
-            .units()
-            .flat_map(|unit| unit.resource.scope().ranges());
+            .compiled_resources()
+            .flat_map(|compiled| compiled.resource.scope().ranges());
         let ranges = KeyRange::normalise(ranges.chain(self.instances.ranges()).collect());
-        let inputs: BTreeMap<_, _> = units
+        let inputs: BTreeMap<_, _> = compiled_resources
             .into_iter()
-            .map(|(name, unit)| (name, unit.map(|unit| (&unit).into())))
+            .map(|(name, compiled)| (name, compiled.map(|compiled| (&compiled).into())))
             .collect();
         if self.source.is_none() || ranges != self.ranges {
             tracing::info!(
@@ -564,7 +564,10 @@ impl Runner {
             }
             // The new source lists all keys again; unchanged output causes no write. An invalid resource is represented
             // by its last valid version.
-            let resources = self.jobs.units().map(|unit| &*unit.resource);
+            let resources = self
+                .jobs
+                .compiled_resources()
+                .map(|compiled| &*compiled.resource);
             let resources = resources.chain(self.instances.bases());
             let source_seed = seed(self.started_unix);
             let source = layers::open(

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use diagnostics::chain;
-use store_client::mirror::{Cause, Change, Entry, Snapshot};
+use store_client::mirror::{Cause, Change, KeyState, Snapshot};
 use tempfile::TempDir;
 
 use super::*;
@@ -69,8 +69,8 @@ impl Memory {
     }
 }
 
-fn entry(value: &str) -> Entry {
-    Entry {
+fn entry(value: &str) -> KeyState {
+    KeyState {
         value: Bytes::copy_from_slice(value.as_bytes()),
         create_revision: 1,
         mod_revision: 1,
@@ -755,8 +755,8 @@ async fn copies_are_kept_where_a_service_is_told() {
             wait_for(&agent, "the old content", |_| home.read("out/web") == "one").await;
         }
         agent.stop().await;
-        let book = StateFile::read(Some(&state)).unwrap();
-        let record = book.record(&home.path("out/web")).unwrap();
+        let manifest = StateFile::read(Some(&state)).unwrap();
+        let record = manifest.record(&home.path("out/web")).unwrap();
         let generations = Generations::open(Some(state)).unwrap();
         let whole = |good: &crate::decide::plan::Generation| generations.content(good.hash).is_ok();
         assert!(record.good.iter().all(whole), "{more}: {record:?}");

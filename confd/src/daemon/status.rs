@@ -9,7 +9,7 @@ use diagnostics::metrics::{Exposition, Kind};
 use serde::Serialize;
 use store_client::mirror::{Cause, FeedStatus};
 
-use crate::backends::trouble::Reason;
+use crate::backends::error::Reason;
 use crate::decide::agent::Durations;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

@@ -15,14 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use store_client::mirror::{Change, Entry, Event, Snapshot};
+use store_client::mirror::{Change, Event, KeyState, Snapshot};
 
 pub use self::durations::Durations;
 use self::exec::Exec;
 use self::groups::{Groups, Reload};
 use self::reconciler::{Next, Outcome, Peers, Reconciler};
 pub use self::report::{Phase, Report, Routing, Step};
-use crate::decide::plan::{Book, Generation};
+use crate::decide::plan::{Generation, Manifest};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
@@ -144,8 +144,8 @@ pub enum Effect {
     Replace {
         name: String,
         pass: u64,
-        /// The book to save first; `None` if a crash could lose neither a reload nor the file's owner.
-        book: Option<Arc<Book>>,
+        /// The manifest to save first; `None` if a crash could lose neither a reload nor the file's owner.
+        manifest: Option<Arc<Manifest>>,
         /// No rollback target exists yet, so save a copy of the current file first.
         first: bool,
     },
@@ -163,8 +163,8 @@ pub enum Effect {
         name: String,
         pass: u64,
         content: ContentHash,
-        /// The book to save before changing the file. It marks the reload as unconfirmed.
-        book: Option<Arc<Book>>,
+        /// The manifest to save before changing the file. It marks the reload as unconfirmed.
+        manifest: Option<Arc<Manifest>>,
     },
     /// Save a copy of the current file for rollback.
     Keep {
@@ -182,8 +182,8 @@ pub enum Effect {
     },
     /// Remove the staged file.
     Discard { name: String },
-    /// Save the book.
-    Save { book: Arc<Book> },
+    /// Save the manifest.
+    Save { manifest: Arc<Manifest> },
     /// Start the `--exec` service.
     Start,
 }
@@ -209,7 +209,7 @@ pub struct Machine {
     snapshot: Option<Snapshot>,
     /// The snapshot lacks newly requested key ranges, so new and edited resources wait for the next one.
     is_partial: bool,
-    book: Book,
+    manifest: Manifest,
     /// The last pass number. Unique across resources, so that a removed resource's late result matches no other pass.
     passes: u64,
     groups: Groups,
@@ -219,8 +219,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Creates a machine from the book that the previous run saved.
-    pub fn new(options: Options, book: Book) -> Self {
+    /// Creates a machine from the manifest that the previous run saved.
+    pub fn new(options: Options, manifest: Manifest) -> Self {
         Self {
             options,
             reconcilers: BTreeMap::new(),
@@ -228,7 +228,7 @@ impl Machine {
             loaded: false,
             snapshot: None,
             is_partial: false,
-            book,
+            manifest,
             passes: 0,
             groups: Groups::default(),
             exec: Exec::default(),
@@ -281,7 +281,7 @@ impl Machine {
             .get_mut(name)
             .ok_or_else(|| format!("there is no resource {name:?}"))?;
         let pass = self.passes + 1;
-        let (good, restore) = reconciler.start_rollback(pass, to, &self.book)?;
+        let (good, restore) = reconciler.start_rollback(pass, to, &self.manifest)?;
         self.passes = pass;
         effects.push(restore);
         Ok(good)
@@ -311,9 +311,9 @@ impl Machine {
             .any(|reconciler| reconciler.schedule.is_debouncing())
     }
 
-    /// The current book, which the caller saves again at shutdown.
-    pub fn book(&self) -> &Book {
-        &self.book
+    /// The current manifest, which the caller saves again at shutdown.
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifest
     }
 
     /// The newest snapshot.
@@ -332,7 +332,7 @@ impl Machine {
         let reconcilers = self
             .reconcilers
             .iter()
-            .map(|(name, reconciler)| (name.clone(), reconciler.report(newest, &self.book)));
+            .map(|(name, reconciler)| (name.clone(), reconciler.report(newest, &self.manifest)));
         let broken = self
             .broken
             .iter()
@@ -360,7 +360,7 @@ impl Machine {
     fn gone(&self, listing: &Snapshot) -> Vec<Change> {
         let before = self.snapshot.iter().flat_map(Snapshot::iter);
         let gone = before.filter(|(key, _)| listing.get(key).is_none());
-        let change = |(key, entry): (&Bytes, &Entry)| Change {
+        let change = |(key, entry): (&Bytes, &KeyState)| Change {
             key: key.clone(),
             before: Some(entry.clone()),
             after: None,
@@ -391,8 +391,9 @@ impl Machine {
                 (Ok(loaded), Some(reconciler)) => reconciler.loaded(now, loaded),
                 (Ok(loaded), None) => {
                     let dest = &loaded.resource.dest;
-                    self.book.clear_bad_of_other_version(dest, loaded.version);
-                    let failures = self.book.failures(dest);
+                    self.manifest
+                        .clear_bad_of_other_version(dest, loaded.version);
+                    let failures = self.manifest.failures(dest);
                     let mut reconciler =
                         Reconciler::new(now, name.clone(), loaded, &self.options, failures);
                     reconciler.exec.state = self.exec.state_for(&name);
@@ -468,8 +469,8 @@ impl Machine {
         let Some(reconciler) = reconciler.filter(|reconciler| reconciler.pass() == pass) else {
             return;
         };
-        let next = reconciler.done(now, done, peers, &mut self.book);
-        let must_save = reconciler.record_failures(&mut self.book)
+        let next = reconciler.done(now, done, peers, &mut self.manifest);
+        let must_save = reconciler.record_failures(&mut self.manifest)
             || matches!(next, Next::KeepAndSave(_) | Next::Save);
         match (next, reconciler.group()) {
             (Next::Nothing | Next::Save, _) => {}
@@ -486,12 +487,12 @@ impl Machine {
             (Next::KeepAndSave(content), _) => effects.push(Effect::Keep {
                 name,
                 content,
-                kept: Arc::new(self.book.kept().collect()),
+                kept: Arc::new(self.manifest.kept().collect()),
             }),
         }
         if must_save {
-            let book = Arc::new(self.book.clone());
-            effects.push(Effect::Save { book });
+            let manifest = Arc::new(self.manifest.clone());
+            effects.push(Effect::Save { manifest });
         }
     }
 

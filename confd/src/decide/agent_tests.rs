@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use store_client::mirror::{ChangeKind, Entry};
+use store_client::mirror::{ChangeKind, KeyState};
 
 use super::*;
 
@@ -15,7 +15,7 @@ pub(super) fn event(
     after: &BTreeMap<String, String>,
     revision: i64,
 ) -> Event {
-    let entry = |value: &String| Entry {
+    let entry = |value: &String| KeyState {
         value: Bytes::from(value.clone()),
         create_revision: 1,
         mod_revision: revision,
@@ -99,7 +99,7 @@ struct Script {
 impl Script {
     fn new() -> Self {
         Self {
-            agent: Machine::new(options(), Book::default()),
+            agent: Machine::new(options(), Manifest::default()),
             now: Duration::ZERO,
             keys: BTreeMap::new(),
             revision: 0,
@@ -127,7 +127,7 @@ impl Script {
                         },
                     }
                 }
-                self.agent = Machine::new(options, Book::default());
+                self.agent = Machine::new(options, Manifest::default());
                 if let Some(only) = keeps {
                     self.agent.enable_exec(only);
                 }
@@ -139,9 +139,9 @@ impl Script {
                 done: Done::Started,
             }),
             "crash" => {
-                // What a new life knows is the book.
-                let book = Book::from_json(&self.agent.book.to_json());
-                self.agent = Machine::new(options(), book);
+                // What a new life knows is the manifest.
+                let manifest = Manifest::from_json(&self.agent.manifest.to_json());
+                self.agent = Machine::new(options(), manifest);
                 self.keys.clear();
                 String::new()
             }
@@ -285,8 +285,8 @@ impl Script {
                     writeln!(out, "stage {name} {text}").unwrap();
                 }
                 Effect::Check { name, .. } => writeln!(out, "check {name}").unwrap(),
-                Effect::Replace { name, book, .. } => {
-                    let save = if book.is_some() { "save, " } else { "" };
+                Effect::Replace { name, manifest, .. } => {
+                    let save = if manifest.is_some() { "save, " } else { "" };
                     writeln!(out, "{save}replace {name}").unwrap();
                 }
                 Effect::Reload { name, .. } => writeln!(out, "reload {name}").unwrap(),
@@ -364,7 +364,7 @@ struct World {
     // What survives a crash:
     disk: Option<Arc<str>>,
     service: Option<Arc<str>>,
-    saved: Book,
+    saved: Manifest,
     kept: BTreeMap<ContentHash, Arc<str>>,
     /// Content the service refuses though it is well.
     poison: Option<u8>,
@@ -390,7 +390,7 @@ enum Move {
 impl World {
     fn new() -> Self {
         let mut world = Self {
-            agent: Machine::new(options(), Book::default()),
+            agent: Machine::new(options(), Manifest::default()),
             now: Duration::ZERO,
             value: 0,
             revision: 1,
@@ -399,7 +399,7 @@ impl World {
             staged: None,
             disk: None,
             service: None,
-            saved: Book::default(),
+            saved: Manifest::default(),
             kept: BTreeMap::new(),
             poison: None,
             broken: [false; 5],
@@ -411,7 +411,7 @@ impl World {
     fn start(&mut self) {
         self.effects.clear();
         self.staged = None;
-        self.agent = Machine::new(options(), Book::from_json(&self.saved.to_json()));
+        self.agent = Machine::new(options(), Manifest::from_json(&self.saved.to_json()));
         let resources = BTreeMap::from([(
             "web".to_owned(),
             Ok(loaded("web", &["check", "reload", "verify"])),
@@ -432,9 +432,9 @@ impl World {
         self.agent.step(self.now, input, &mut self.effects);
     }
 
-    fn save(&mut self, book: &Book) {
-        if book.version() > self.saved.version() {
-            self.saved = book.clone();
+    fn save(&mut self, manifest: &Manifest) {
+        if manifest.version() > self.saved.version() {
+            self.saved = manifest.clone();
         }
     }
 
@@ -487,11 +487,11 @@ impl World {
             Effect::Replace {
                 name,
                 pass,
-                book,
+                manifest,
                 first,
             } => {
-                if let Some(book) = book {
-                    self.save(&book);
+                if let Some(manifest) = manifest {
+                    self.save(&manifest);
                 }
                 let found = self.disk.clone().filter(|_| first).map(|text| {
                     let hash = ContentHash::of(text.as_bytes());
@@ -533,15 +533,15 @@ impl World {
                 name,
                 pass,
                 content,
-                book,
+                manifest,
             } => {
                 // Somebody edited the file before it could be copied.
                 let copy = self.kept.get(&content).cloned();
                 let restored = result(3).and_then(|()| copy.ok_or_else(|| fault("no copy")));
                 let restored = restored.map(|copy| {
                     let same = self.disk.as_ref() == Some(&copy);
-                    if let Some(book) = book.filter(|_| !same) {
-                        self.save(&book);
+                    if let Some(manifest) = manifest.filter(|_| !same) {
+                        self.save(&manifest);
                     }
                     self.disk = Some(copy);
                     same
@@ -559,7 +559,7 @@ impl World {
                 self.kept.retain(|hash, _| kept.contains(hash));
                 return;
             }
-            Effect::Save { book } => return self.save(&book),
+            Effect::Save { manifest } => return self.save(&manifest),
             Effect::Discard { .. } => return self.staged = None,
             Effect::Compare { .. } | Effect::Start => panic!("not in this mode"),
         };
@@ -584,7 +584,7 @@ impl World {
         let wanted: Arc<str> = Arc::from(format!("value {}", self.value));
         let refused = self
             .agent
-            .book()
+            .manifest()
             .is_bad(Path::new("/dest/web"), ContentHash::of(wanted.as_bytes()));
         if refused {
             assert_ne!(self.disk.as_ref(), Some(&wanted));
@@ -726,7 +726,7 @@ fn a_listing_by_a_new_source_tells_of_keys_that_are_gone() {
 
 #[test]
 fn a_first_start_with_many_resources_is_bounded() {
-    let mut agent = Machine::new(options(), Book::default());
+    let mut agent = Machine::new(options(), Manifest::default());
     let resources = (0..50)
         .map(|n| (format!("r{n:02}"), Ok(loaded(&format!("r{n:02}"), &[]))))
         .collect();

@@ -26,7 +26,7 @@ pub struct Settings {
     /// Stop signal, without `SIG`.
     pub end: &'static str,
     /// Time between the stop signal and `SIGKILL`.
-    pub patience: Duration,
+    pub kill_timeout: Duration,
     /// File of environment variables, read at each start.
     pub env_file: Option<PathBuf>,
     /// The only resource that the child reads; `None` means all.
@@ -99,7 +99,7 @@ impl Machine {
     }
 
     /// Whether the child is running and has been started or signalled since the last change.
-    pub fn is_told(&self) -> bool {
+    pub fn is_up_to_date(&self) -> bool {
         matches!(self.phase, Phase::Running { .. }) && self.notified == self.version
     }
 
@@ -178,7 +178,7 @@ impl Machine {
 
     fn end(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         self.phase = Phase::Ending {
-            kill_at: now + self.settings.patience,
+            kill_at: now + self.settings.kill_timeout,
             killed: false,
         };
         effects.push(Effect::Signal(self.settings.end));
@@ -194,7 +194,7 @@ mod tests {
             command: "x".to_owned(),
             change,
             end: "TERM",
-            patience: Duration::from_secs(5),
+            kill_timeout: Duration::from_secs(5),
             env_file: None,
             only: None,
         };

@@ -1,5 +1,5 @@
 //! Pure: Expands a `for_each` resource into one resource per name below a path, and finds the files of deleted names.
-//! The book records the owner of each file, so leftovers are found after a crash too.
+//! The manifest records the owner of each file, so leftovers are found after a crash too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use store_client::mirror::{KeyRange, Snapshot};
 
 use crate::decide::guard::Guard;
-use crate::decide::plan::{Book, Owner};
+use crate::decide::plan::{Manifest, Owner};
 use crate::decide::resource::{OnMissing, Resource};
 use crate::render::hash::ContentHash;
 use crate::render::tree::{Reader, Scope};
@@ -81,7 +81,7 @@ pub fn names(base: &Resource, snapshot: &Snapshot) -> (BTreeSet<String>, Vec<Str
 }
 
 /// Returns the items by resource name: one per current name, and one per leftover file.
-pub fn wanted(base: &Resource, snapshot: &Snapshot, book: &Book) -> BTreeMap<String, Item> {
+pub fn wanted(base: &Resource, snapshot: &Snapshot, manifest: &Manifest) -> BTreeMap<String, Item> {
     let mut wanted = BTreeMap::new();
     for name in names(base, snapshot).0 {
         let item = Item {
@@ -96,8 +96,8 @@ pub fn wanted(base: &Resource, snapshot: &Snapshot, book: &Book) -> BTreeMap<Str
         return wanted;
     }
     let dests: BTreeSet<PathBuf> = wanted.values().map(|item| item.dest.clone()).collect();
-    let guarded = loses_too_many(base, &dests, book);
-    for (dest, name) in book.owned_by(&base.name) {
+    let guarded = loses_too_many(base, &dests, manifest);
+    for (dest, name) in manifest.owned_by(&base.name) {
         if dests.contains(dest) {
             continue;
         }
@@ -119,25 +119,28 @@ pub fn wanted(base: &Resource, snapshot: &Snapshot, book: &Book) -> BTreeMap<Str
 }
 
 /// Whether more files would be deleted at once than the guard allows. Each file counts as one upstream.
-fn loses_too_many(base: &Resource, dests: &BTreeSet<PathBuf>, book: &Book) -> bool {
+fn loses_too_many(base: &Resource, dests: &BTreeSet<PathBuf>, manifest: &Manifest) -> bool {
     let Some(guard) = base.guard else {
         return false;
     };
     // A file that was emptied earlier does not count.
     let empty = Some(ContentHash::of(b""));
     let is_full = |dest: &Path| {
-        book.record(dest)
+        manifest
+            .record(dest)
             .is_none_or(|record| record.applied != empty)
     };
-    let owned = book.owned_by(&base.name).filter(|(dest, _)| is_full(dest));
+    let owned = manifest
+        .owned_by(&base.name)
+        .filter(|(dest, _)| is_full(dest));
     let (there, gone): (Vec<_>, Vec<_>) = owned.partition(|(dest, _)| dests.contains(*dest));
     !guard.allows_removal(gone.len(), there.len() + gone.len())
 }
 
-/// Returns the items recorded in the book, by resource name, whose files still match `dest`.
-pub fn made(base: &Resource, book: &Book) -> BTreeMap<String, Item> {
+/// Returns the items recorded in the manifest, by resource name, whose files still match `dest`.
+pub fn made(base: &Resource, manifest: &Manifest) -> BTreeMap<String, Item> {
     let pattern = base.dest.to_string_lossy();
-    let owned = book.owned_by(&base.name);
+    let owned = manifest.owned_by(&base.name);
     let here = owned.filter(|(dest, name)| *dest == Path::new(&substitute(&pattern, name)));
     here.map(|(dest, name)| {
         let item = Item {
@@ -202,7 +205,7 @@ pub fn resource(base: &Resource, part: &str, item: &Item) -> Resource {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use store_client::mirror::Entry;
+    use store_client::mirror::KeyState;
 
     use super::*;
     use crate::decide::defaults::Defaults;
@@ -210,7 +213,7 @@ mod tests {
 
     fn snapshot(keys: &[&str]) -> Snapshot {
         let entries = keys.iter().map(|key| {
-            let entry = Entry {
+            let entry = KeyState {
                 value: Bytes::new(),
                 create_revision: 1,
                 mod_revision: 1,
@@ -226,17 +229,17 @@ mod tests {
         parse("sites.yaml", &text, &Defaults::default()).unwrap()
     }
 
-    fn own(book: &mut Book, resource: &str, name: &str, dest: &Path, content: &str) {
+    fn own(manifest: &mut Manifest, resource: &str, name: &str, dest: &Path, content: &str) {
         let owner = Owner {
             resource: resource.to_owned(),
             name: name.to_owned(),
         };
-        book.begin(dest, ContentHash::of(content.as_bytes()), 1);
-        assert!(book.set_owner(dest, &owner) && !book.set_owner(dest, &owner));
+        manifest.begin(dest, ContentHash::of(content.as_bytes()), 1);
+        assert!(manifest.set_owner(dest, &owner) && !manifest.set_owner(dest, &owner));
     }
 
-    fn shown(base: &Resource, keys: &[&str], book: &Book) -> Vec<String> {
-        wanted(base, &snapshot(keys), book)
+    fn shown(base: &Resource, keys: &[&str], manifest: &Manifest) -> Vec<String> {
+        wanted(base, &snapshot(keys), manifest)
             .iter()
             .map(|(part, item)| {
                 let gone = if item.gone { " gone" } else { "" };
@@ -254,10 +257,10 @@ mod tests {
             "/sites/-rf/x",
             "/other/c",
         ];
-        let mut book = Book::default();
+        let mut manifest = Manifest::default();
         let sites = base("keys: ['/sites/{{name}}']");
         let both = ["sites/a: /etc/sites/a.conf", "sites/b: /etc/sites/b.conf"];
-        assert_eq!(shown(&sites, &keys, &book), both);
+        assert_eq!(shown(&sites, &keys, &manifest), both);
         assert_eq!(names(&sites, &snapshot(&keys)).1, ["-rf", ".."]);
         for (resource, name, dest) in [
             ("sites", "a", "/etc/sites/a.conf"),
@@ -265,10 +268,10 @@ mod tests {
             ("sites", "b", "/elsewhere/b.conf"),
             ("others", "x", "/etc/others/x"),
         ] {
-            own(&mut book, resource, name, Path::new(dest), "");
+            own(&mut manifest, resource, name, Path::new(dest), "");
         }
         assert_eq!(
-            shown(&sites, &keys, &book),
+            shown(&sites, &keys, &manifest),
             [
                 both[0],
                 both[1],
@@ -276,8 +279,8 @@ mod tests {
                 "sites/old: /etc/sites/old.conf gone",
             ]
         );
-        assert_eq!(shown(&base("on_missing: keep"), &keys, &book), both);
-        let made: Vec<String> = made(&sites, &book).into_keys().collect();
+        assert_eq!(shown(&base("on_missing: keep"), &keys, &manifest), both);
+        let made: Vec<String> = made(&sites, &manifest).into_keys().collect();
         assert_eq!(made, ["sites/a", "sites/old"]);
     }
 
@@ -294,7 +297,7 @@ mod tests {
             ("true", &["a", "b", "c", "d", "moved"], 0),
             ("false", &[], 0),
         ] {
-            let mut book = Book::default();
+            let mut manifest = Manifest::default();
             for (name, content) in [
                 ("a", "x"),
                 ("b", "x"),
@@ -303,15 +306,15 @@ mod tests {
                 ("emptied", ""),
             ] {
                 let dest = PathBuf::from(format!("/etc/sites/{name}.conf"));
-                own(&mut book, "sites", name, &dest, content);
+                own(&mut manifest, "sites", name, &dest, content);
             }
             if there.contains(&"moved") {
-                own(&mut book, "sites", "moved", Path::new("/old"), "x");
+                own(&mut manifest, "sites", "moved", Path::new("/old"), "x");
             }
             let keys: Vec<String> = there.iter().map(|name| format!("/sites/{name}")).collect();
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
             let sites = base(&format!("guard: {guard}"));
-            let wanted = wanted(&sites, &snapshot(&keys), &book);
+            let wanted = wanted(&sites, &snapshot(&keys), &manifest);
             let judged = wanted
                 .iter()
                 .filter(|(part, item)| resource(&sites, part, item).guard.is_some() && item.gone)

@@ -8,7 +8,7 @@ use store_client::mirror::Snapshot;
 use crate::decide::agent::{Fault, Output};
 use crate::decide::resource::{MissingKeys, Resource};
 use crate::render::engine::{Globals, Template};
-use crate::render::hash::{ContentHash, HASH_PLACE};
+use crate::render::hash::{ContentHash, HASH_PLACEHOLDER};
 use crate::render::tree::Reader;
 
 /// Hex digits of the config hash. 128 bits rule out collisions.
@@ -20,7 +20,7 @@ fn hashed(text: Vec<u8>) -> Vec<u8> {
     if !text.contains(&0) {
         return text;
     }
-    let place = HASH_PLACE.as_bytes();
+    let place = HASH_PLACEHOLDER.as_bytes();
     let find = |text: &[u8]| text.windows(place.len()).position(|part| part == place);
     let Some(mut next) = find(&text) else {
         return text;

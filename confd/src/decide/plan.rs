@@ -1,4 +1,4 @@
-//! Pure: The book: a persistent record, per destination, of the content that was applied and reloaded.
+//! Pure: The manifest: a persistent record, per destination, of the content that was applied and reloaded.
 //!
 //! `applied` is written and `reloaded` cleared *before* the file is replaced; `reloaded` is written after the reload
 //! succeeds. After a crash at any step, confd therefore finds either an outdated file, which it replaces, or an
@@ -77,7 +77,7 @@ pub enum Plan {
 
 /// Records of all destinations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Book {
+pub struct Manifest {
     /// Increases with every change, so that the writer can skip outdated copies.
     #[serde(default)]
     version: u64,
@@ -88,8 +88,8 @@ pub struct Book {
     trials: BTreeMap<PathBuf, Failures>,
 }
 
-impl Book {
-    /// Parses a book; invalid input gives an empty one. That can lose a reload only after a host crash, when the
+impl Manifest {
+    /// Parses a manifest; invalid input gives an empty one. That can lose a reload only after a host crash, when the
     /// service has restarted and read the current file anyway.
     pub fn from_json(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
@@ -107,7 +107,7 @@ impl Book {
         self.records.get(dest)
     }
 
-    /// Records the file's owner. Returns whether the book changed.
+    /// Records the file's owner. Returns whether the manifest changed.
     pub fn set_owner(&mut self, dest: &Path, owner: &Owner) -> bool {
         let record = self.records.entry(dest.to_owned()).or_default();
         if record.owner.as_ref() == Some(owner) {
@@ -122,7 +122,7 @@ impl Book {
         self.trials.get(dest).copied().unwrap_or_default()
     }
 
-    /// Records the failure count. Returns whether the book changed.
+    /// Records the failure count. Returns whether the manifest changed.
     pub fn set_failures(&mut self, dest: &Path, trials: Failures) -> bool {
         if self.failures(dest) == trials {
             return false;
@@ -195,7 +195,7 @@ impl Book {
             .is_some_and(|record| !record.good.is_empty())
     }
 
-    /// Records that the service, if there is one, runs on this content. Returns whether the book changed.
+    /// Records that the service, if there is one, runs on this content. Returns whether the manifest changed.
     pub fn settle(&mut self, dest: &Path, content: ContentHash, revision: i64) -> bool {
         let record = self.records.entry(dest.to_owned()).or_default();
         let settled = (Some(content), Some(content), None);
@@ -338,52 +338,61 @@ mod tests {
     fn plans() {
         let dest = Path::new("/d");
         let (a, b) = (hash("a"), hash("b"));
-        let mut book = Book::default();
+        let mut manifest = Manifest::default();
         assert_eq!(
-            book.plan(dest, a, true, true),
+            manifest.plan(dest, a, true, true),
             Plan::Nothing,
             "a file that was right before we came"
         );
-        assert_eq!(book.plan(dest, a, false, true), Plan::Replace);
-        book.begin(dest, a, 5);
+        assert_eq!(manifest.plan(dest, a, false, true), Plan::Replace);
+        manifest.begin(dest, a, 5);
         assert_eq!(
-            book.plan(dest, a, true, true),
+            manifest.plan(dest, a, true, true),
             Plan::Reload,
             "crash between rename and reload"
         );
         assert_eq!(
-            book.plan(dest, a, true, false),
+            manifest.plan(dest, a, true, false),
             Plan::Nothing,
             "nobody to reload"
         );
         assert_eq!(
-            book.plan(dest, a, false, true),
+            manifest.plan(dest, a, false, true),
             Plan::Replace,
             "crash before rename"
         );
-        assert!(book.settle(dest, a, 5));
-        assert!(!book.settle(dest, a, 6));
-        assert_eq!(book.plan(dest, a, true, true), Plan::Nothing);
-        book.begin(dest, b, 7);
+        assert!(manifest.settle(dest, a, 5));
+        assert!(!manifest.settle(dest, a, 6));
+        assert_eq!(manifest.plan(dest, a, true, true), Plan::Nothing);
+        manifest.begin(dest, b, 7);
         assert_eq!(
-            book.plan(dest, a, true, true),
+            manifest.plan(dest, a, true, true),
             Plan::Reload,
             "back to a after a crash: nothing is proven"
         );
-        assert_eq!(book.record(dest).map(|record| record.generation), Some(2));
+        assert_eq!(
+            manifest.record(dest).map(|record| record.generation),
+            Some(2)
+        );
     }
 
     #[test]
     fn the_way_back_keeps_what_the_keys_give_away() {
         let dest = Path::new("/d");
-        let mut book = Book::default();
-        assert!(book.plan_rollback(dest, None).is_err());
+        let mut manifest = Manifest::default();
+        assert!(manifest.plan_rollback(dest, None).is_err());
         for (revision, text) in [(1, "one"), (2, "two"), (3, "three")] {
-            book.begin(dest, hash(text), revision);
-            book.settle(dest, hash(text), revision);
+            manifest.begin(dest, hash(text), revision);
+            manifest.settle(dest, hash(text), revision);
         }
-        assert!(book.plan_rollback(dest, Some(3)).is_err(), "it is there");
-        assert!(book.plan_rollback(dest, Some(4)).is_err(), "there is none");
+        assert!(
+            manifest.plan_rollback(dest, Some(3)).is_err(),
+            "it is there"
+        );
+        assert!(
+            manifest.plan_rollback(dest, Some(4)).is_err(),
+            "there is none"
+        );
         // By hand from number to number: expected to be bad then.
         for (to, bad, place) in [
             (None, "three", "two"),
@@ -391,15 +400,15 @@ mod tests {
             (None, "three", "two"),
             (Some(3), "two", "three"),
         ] {
-            let (unwanted, good) = book.plan_rollback(dest, to).unwrap();
+            let (unwanted, good) = manifest.plan_rollback(dest, to).unwrap();
             assert_eq!((unwanted, good.hash), (hash(bad), hash(place)), "{to:?}");
-            book.roll_back(dest, unwanted, good, true);
-            book.set_bad_version(dest, hash("version"));
-            book.clear_bad_of_other_version(dest, hash("version"));
-            assert!(book.is_bad(dest, hash(bad)));
+            manifest.roll_back(dest, unwanted, good, true);
+            manifest.set_bad_version(dest, hash("version"));
+            manifest.clear_bad_of_other_version(dest, hash("version"));
+            assert!(manifest.is_bad(dest, hash(bad)));
             // The agent, looking again, finds the same.
             if place != "three" {
-                let again = book.last_good(dest, hash(bad));
+                let again = manifest.last_good(dest, hash(bad));
                 assert_eq!(again.map(|good| good.hash), Some(hash(place)));
             }
         }
@@ -408,38 +417,42 @@ mod tests {
     #[test]
     fn another_version_of_the_resource_is_not_to_blame() {
         let dest = Path::new("/d");
-        let mut book = Book::default();
+        let mut manifest = Manifest::default();
         for text in ["one", "two"] {
-            book.begin(dest, hash(text), 1);
-            book.settle(dest, hash(text), 1);
+            manifest.begin(dest, hash(text), 1);
+            manifest.settle(dest, hash(text), 1);
         }
-        let (bad, good) = book.plan_rollback(dest, None).unwrap();
-        book.roll_back(dest, bad, good, true);
+        let (bad, good) = manifest.plan_rollback(dest, None).unwrap();
+        manifest.roll_back(dest, bad, good, true);
         // As an earlier program has left it.
-        book.clear_bad_of_other_version(dest, hash("version"));
-        assert!(book.is_bad(dest, bad));
-        book.set_bad_version(dest, hash("version"));
-        book.clear_bad_of_other_version(dest, hash("other"));
-        assert!(!book.is_bad(dest, bad));
+        manifest.clear_bad_of_other_version(dest, hash("version"));
+        assert!(manifest.is_bad(dest, bad));
+        manifest.set_bad_version(dest, hash("version"));
+        manifest.clear_bad_of_other_version(dest, hash("other"));
+        assert!(!manifest.is_bad(dest, bad));
     }
 
     #[test]
     fn books_survive_as_text_and_damage_is_an_empty_book() {
-        let mut book = Book::default();
-        book.begin(Path::new("/d"), hash("a"), 5);
-        book.settle(Path::new("/e"), hash("b"), 6);
+        let mut manifest = Manifest::default();
+        manifest.begin(Path::new("/d"), hash("a"), 5);
+        manifest.settle(Path::new("/e"), hash("b"), 6);
         let trials = Failures {
             failed: 2,
             content: Some(hash("c")),
         };
         assert!(
-            book.set_failures(Path::new("/f"), trials)
-                && !book.set_failures(Path::new("/f"), trials)
+            manifest.set_failures(Path::new("/f"), trials)
+                && !manifest.set_failures(Path::new("/f"), trials)
         );
-        assert!(book.record(Path::new("/f")).is_none());
-        assert_eq!(Book::from_json(&book.to_json()), book);
+        assert!(manifest.record(Path::new("/f")).is_none());
+        assert_eq!(Manifest::from_json(&manifest.to_json()), manifest);
         for damaged in ["", "{", "[]", r#"{"records":{"/d":{"applied":"zz"}}}"#] {
-            assert_eq!(Book::from_json(damaged), Book::default(), "{damaged}");
+            assert_eq!(
+                Manifest::from_json(damaged),
+                Manifest::default(),
+                "{damaged}"
+            );
         }
     }
 }

@@ -40,7 +40,7 @@ pub struct Resource {
     pub src: String,
     /// Template language; `None` derives it from the file extension.
     pub engine: Option<EngineName>,
-    /// Absolute path of the file to write. For a set, the first file, which also identifies the set in the book.
+    /// Absolute path of the file to write. For a set, the first file, which also identifies the set in the manifest.
     pub dest: PathBuf,
     /// The files of a set, each with its own settings; empty for a single file.
     pub files: Vec<Resource>,
@@ -143,7 +143,7 @@ impl Resource {
     pub fn scope(&self) -> Scope {
         let space = self.space();
         match self.by_beginning {
-            true => Scope::of_beginnings(&space, &self.prefix, &self.keys),
+            true => Scope::of_prefixes(&space, &self.prefix, &self.keys),
             false => Scope::within(&space, &self.prefix, &self.keys),
         }
     }
@@ -328,7 +328,7 @@ fn is_toml(file: &str) -> bool {
 }
 
 /// Strips a resource file's extension.
-pub(crate) fn without_ending(name: &str) -> &str {
+pub(crate) fn without_extension(name: &str) -> &str {
     let endings = [".toml", ".yaml", ".yml"];
     let short = endings.iter().find_map(|ending| name.strip_suffix(ending));
     short.unwrap_or(name)

@@ -102,7 +102,7 @@ fn summary(output: &str) -> String {
 
 /// Substitutes `{{src}}` (the staged file) and `{{dest}}` in a command. confd's spelling `{{.src}}` works too.
 pub fn expand(command: &str, src: &Path, dest: &Path) -> String {
-    let places = Places {
+    let places = Placeholders {
         src,
         dest,
         set: None,
@@ -113,7 +113,7 @@ pub fn expand(command: &str, src: &Path, dest: &Path) -> String {
 
 /// The values of the path placeholders in a resource's commands and texts.
 #[derive(Debug, Clone, Copy)]
-pub struct Places<'a> {
+pub struct Placeholders<'a> {
     /// `{{src}}`, the staged file.
     pub src: &'a Path,
     /// `{{dest}}`.
@@ -124,7 +124,7 @@ pub struct Places<'a> {
     pub wrap: Option<&'a Path>,
 }
 
-impl Places<'_> {
+impl Placeholders<'_> {
     /// Substitutes the paths with shell quoting.
     pub fn in_command(&self, command: &str) -> String {
         // Quoting fails only for NUL, which a path cannot contain.

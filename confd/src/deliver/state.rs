@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 
 /// File name in the state directory.
 const NAME: &str = "state.json";
@@ -21,49 +21,49 @@ pub(crate) struct StateFile {
 
 impl StateFile {
     /// Loads the state, creating the directory if needed. With `None` nothing is persisted.
-    pub(crate) fn open(directory: Option<PathBuf>) -> io::Result<(Self, Book)> {
+    pub(crate) fn open(directory: Option<PathBuf>) -> io::Result<(Self, Manifest)> {
         let nowhere = Self {
             path: None,
             written: Mutex::new(0),
         };
         let Some(directory) = directory else {
-            return Ok((nowhere, Book::default()));
+            return Ok((nowhere, Manifest::default()));
         };
         std::fs::create_dir_all(&directory)?;
-        let book = Self::read(Some(&directory))?;
+        let manifest = Self::read(Some(&directory))?;
         let path = directory.join(NAME);
         let file = Self {
             path: Some(path),
-            written: Mutex::new(book.version()),
+            written: Mutex::new(manifest.version()),
         };
-        Ok((file, book))
+        Ok((file, manifest))
     }
 
     /// Loads the state without creating anything.
-    pub(crate) fn read(directory: Option<&Path>) -> io::Result<Book> {
+    pub(crate) fn read(directory: Option<&Path>) -> io::Result<Manifest> {
         let Some(directory) = directory else {
-            return Ok(Book::default());
+            return Ok(Manifest::default());
         };
         match std::fs::read_to_string(directory.join(NAME)) {
-            Ok(text) => Ok(Book::from_json(&text)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Book::default()),
+            Ok(text) => Ok(Manifest::from_json(&text)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Manifest::default()),
             Err(error) => Err(error),
         }
     }
 
     /// Writes the state unless this version or a newer one has been written.
-    pub(crate) fn save(&self, book: &Book) -> io::Result<()> {
+    pub(crate) fn save(&self, manifest: &Manifest) -> io::Result<()> {
         let Some(path) = &self.path else {
             return Ok(());
         };
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
-        if book.version() <= *written {
+        if manifest.version() <= *written {
             return Ok(());
         }
         let staged = path.with_extension("json.new");
-        std::fs::write(&staged, book.to_json())?;
+        std::fs::write(&staged, manifest.to_json())?;
         std::fs::rename(&staged, path)?;
-        *written = book.version();
+        *written = manifest.version();
         Ok(())
     }
 }
@@ -77,19 +77,19 @@ mod tests {
     fn the_newest_book_stays() {
         let home = tempfile::tempdir().unwrap();
         let directory = home.path().join("a/b");
-        let (file, mut book) = StateFile::open(Some(directory.clone())).unwrap();
-        book.begin(Path::new("/d"), ContentHash::of(b"1"), 1);
-        let older = book.clone();
-        book.begin(Path::new("/d"), ContentHash::of(b"2"), 2);
-        file.save(&book).unwrap();
+        let (file, mut manifest) = StateFile::open(Some(directory.clone())).unwrap();
+        manifest.begin(Path::new("/d"), ContentHash::of(b"1"), 1);
+        let older = manifest.clone();
+        manifest.begin(Path::new("/d"), ContentHash::of(b"2"), 2);
+        file.save(&manifest).unwrap();
         file.save(&older).unwrap();
-        assert_eq!(StateFile::open(Some(directory)).unwrap().1, book);
+        assert_eq!(StateFile::open(Some(directory)).unwrap().1, manifest);
     }
 
     #[test]
     fn nowhere_is_fine_and_no_directory_is_not() {
-        let (file, book) = StateFile::open(None).unwrap();
-        file.save(&book).unwrap();
+        let (file, manifest) = StateFile::open(None).unwrap();
+        file.save(&manifest).unwrap();
         assert!(StateFile::open(Some("/dev/null/x".into())).is_err());
     }
 }

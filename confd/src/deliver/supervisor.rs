@@ -61,7 +61,7 @@ pub(crate) async fn supervise(
             input = Input::Ended;
             continue;
         }
-        if machine.is_told() {
+        if machine.is_up_to_date() {
             for change in unanswered.drain(..) {
                 // Fails only if the caller has stopped waiting.
                 let _ = change.send(Ok(()));
@@ -284,7 +284,7 @@ mod tests {
             // Not HUP: started by nohup, a shell can do nothing about that one.
             change: Some("USR2"),
             end: "TERM",
-            patience: Duration::from_secs(20),
+            kill_timeout: Duration::from_secs(20),
             env_file: None,
             only: None,
         };
@@ -319,7 +319,7 @@ mod tests {
             ),
             change: None,
             end: "TERM",
-            patience: Duration::from_secs(20),
+            kill_timeout: Duration::from_secs(20),
             env_file: Some(file.clone()),
             only: None,
         };

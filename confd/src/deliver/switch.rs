@@ -27,7 +27,7 @@ struct Step {
 
 /// The outcome of crash recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Found {
+pub enum Recovery {
     /// No switch had been interrupted.
     Nothing,
     /// The new files are all in place now.
@@ -82,10 +82,10 @@ fn write(
         .map_err(failed("write", path))
 }
 
-/// Moves all staged files into place and returns warnings. [`heal`] must run before staging, because it removes staged
+/// Moves all staged files into place and returns warnings. [`recover`] must run before staging, because it removes staged
 /// files.
 ///
-/// An error rolls all destinations back. If the rollback fails too, the next [`heal`] repairs the set.
+/// An error rolls all destinations back. If the rollback fails too, the next [`recover`] repairs the set.
 pub fn all(
     disk: &dyn Disk,
     resource: &Resource,
@@ -195,17 +195,17 @@ fn clean_up(disk: &dyn Disk, journal: &Path, steps: &[Step]) -> Result<(), FileE
 }
 
 /// Completes or rolls back an interrupted switch. After an error the journal remains for the next attempt.
-pub fn heal(disk: &dyn Disk, resource: &Resource) -> Result<Found, FileError> {
+pub fn recover(disk: &dyn Disk, resource: &Resource) -> Result<Recovery, FileError> {
     let journal = journal(resource);
     let text = match disk.read(&journal) {
         Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Recovery::Nothing),
         Err(error) => return Err(failed("read", &journal)(error)),
     };
     // An incomplete journal means that no file had been replaced yet.
     let Ok(steps) = serde_json::from_slice::<Vec<Step>>(&text) else {
         disk.remove(&journal).map_err(failed("remove", &journal))?;
-        return Ok(Found::Nothing);
+        return Ok(Recovery::Nothing);
     };
     let done = |step: &Step| has_content(disk, &step.target, step.hash);
     let on = steps
@@ -223,7 +223,7 @@ pub fn heal(disk: &dyn Disk, resource: &Resource) -> Result<Found, FileError> {
             .map_err(failed("remove", &step.staged))?;
     }
     clean_up(disk, &journal, &steps)?;
-    Ok(if on { Found::New } else { Found::Old })
+    Ok(if on { Recovery::New } else { Recovery::Old })
 }
 
 #[cfg(test)]

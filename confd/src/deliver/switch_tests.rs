@@ -124,16 +124,16 @@ fn whenever_it_ends_all_are_new_or_all_are_old() {
         }
         // The next life ends within healing as well.
         for more in 1..6 {
-            let _ = heal(&Failing::new(more, false), &set);
+            let _ = recover(&Failing::new(more, false), &set);
         }
-        let found = heal(&OsDisk, &set).unwrap();
+        let found = recover(&OsDisk, &set).unwrap();
         let new = is_new(home.path(), operations);
         match found {
-            Found::New => assert!(new, "{operations}"),
-            Found::Old => assert!(!new, "{operations}"),
-            Found::Nothing => {}
+            Recovery::New => assert!(new, "{operations}"),
+            Recovery::Old => assert!(!new, "{operations}"),
+            Recovery::Nothing => {}
         }
-        assert_eq!(heal(&OsDisk, &set).unwrap(), Found::Nothing);
+        assert_eq!(recover(&OsDisk, &set).unwrap(), Recovery::Nothing);
         seen.push(new);
     }
     assert!(seen.contains(&true) && seen.contains(&false), "{seen:?}");
@@ -167,6 +167,6 @@ fn what_is_switched_leaves_nothing_behind() {
     assert_eq!(left, 3);
     // A journal that was torn says nothing.
     std::fs::write(journal(&set), "[{\"staged\"").unwrap();
-    assert_eq!(heal(&OsDisk, &set).unwrap(), Found::Nothing);
+    assert_eq!(recover(&OsDisk, &set).unwrap(), Recovery::Nothing);
     assert!(!journal(&set).exists());
 }

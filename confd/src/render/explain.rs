@@ -199,7 +199,7 @@ pub fn remarks(calls: &[Call], keys: &[String]) -> Vec<(bool, String)> {
 mod tests {
     use crate::render::engine::EngineName;
     use bytes::Bytes;
-    use store_client::mirror::Entry;
+    use store_client::mirror::KeyState;
 
     use super::*;
     use crate::render::calls::calls;
@@ -213,7 +213,7 @@ mod tests {
             ("/p/up/x", "2", 4),
         ];
         let entries = entries.map(|(key, value, revision)| {
-            let entry = Entry {
+            let entry = KeyState {
                 value: Bytes::from(value),
                 create_revision: revision,
                 mod_revision: revision,

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 /// The placeholder that `config_hash()` emits; it is replaced when the output is complete. It cannot occur by accident,
 /// because configurations contain no NUL.
-pub(crate) const HASH_PLACE: &str = "\0config hash\0";
+pub(crate) const HASH_PLACEHOLDER: &str = "\0config hash\0";
 
 /// SHA-256 of a file's content.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

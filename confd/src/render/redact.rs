@@ -169,7 +169,7 @@ fn named(line: &str) -> Option<(usize, usize)> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use store_client::mirror::{Entry, Snapshot};
+    use store_client::mirror::{KeyState, Snapshot};
 
     use super::*;
     use crate::render::engine::{CompileOptions, Engine, Globals, GoTemplates, Tera};
@@ -210,7 +210,7 @@ mod tests {
         let sources = [(name.to_owned(), text.as_bytes().to_vec())].into();
         let options = CompileOptions { trim_blocks: true };
         let template = engine.compile(name, &sources, &options).unwrap();
-        let entry = Entry {
+        let entry = KeyState {
             value: Bytes::copy_from_slice(secret.as_bytes()),
             create_revision: 1,
             mod_revision: 1,

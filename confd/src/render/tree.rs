@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use registrator_catalog::record::{Record, State};
-use store_client::mirror::{Entry, KeyRange, Snapshot};
+use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 use crate::render::glob::{Glob, GlobError};
 use crate::render::reads::{ReadSet, RoutesRead};
@@ -61,7 +61,7 @@ impl Scope {
     }
 
     /// Like [`Scope::within`], but `keys` match as string prefixes, as in the original's env and file backends.
-    pub fn of_beginnings(space: &str, prefix: &str, keys: &[String]) -> Self {
+    pub fn of_prefixes(space: &str, prefix: &str, keys: &[String]) -> Self {
         let scope = Self::within(space, prefix, keys);
         let ranges = scope.keys.iter().map(|key| {
             let beginning = format!("{}{key}", scope.prefix);
@@ -452,7 +452,7 @@ impl Reader {
         found
     }
 
-    fn entry(&self, path: &str) -> Option<&Entry> {
+    fn entry(&self, path: &str) -> Option<&KeyState> {
         let key = format!("{}{path}", self.scope.prefix);
         self.scope.path(key.as_bytes())?;
         self.snapshot.get(key.as_bytes())
@@ -462,7 +462,7 @@ impl Reader {
     fn below<'a>(
         &'a self,
         directory: &str,
-    ) -> impl Iterator<Item = (&'a str, &'a Entry)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a str, &'a KeyState)> + use<'a> {
         let from = format!("{}{directory}/", self.scope.prefix);
         let skip = directory.len();
         let scope = &self.scope;
@@ -477,7 +477,7 @@ impl Reader {
 }
 
 /// Whether this is a directory marker of the etcd v2 keys API: a key with a trailing slash and an empty value.
-fn is_folder_mark(path: &str, entry: &Entry) -> bool {
+fn is_folder_mark(path: &str, entry: &KeyState) -> bool {
     path.ends_with('/') && entry.value.is_empty()
 }
 
@@ -490,7 +490,7 @@ fn rooted(path: &str) -> String {
     }
 }
 
-fn pair(key: &str, entry: &Entry) -> Pair {
+fn pair(key: &str, entry: &KeyState) -> Pair {
     Pair {
         key: key.to_owned(),
         value: entry.value.clone(),

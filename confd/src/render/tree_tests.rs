@@ -7,7 +7,7 @@ fn snapshot(pairs: &[(&str, &str)]) -> Snapshot {
     let entries = pairs
         .iter()
         .map(|(key, value)| {
-            let entry = Entry {
+            let entry = KeyState {
                 value: Bytes::copy_from_slice(value.as_bytes()),
                 create_revision: 1,
                 mod_revision: 1,
@@ -125,11 +125,11 @@ fn the_prefix_is_stripped_and_the_scope_is_kept() {
 #[test]
 fn keys_may_be_beginnings() {
     let pairs = [("/app/db", "a"), ("/apple", "b"), ("/b", "c")];
-    let scope = Scope::of_beginnings("", "", &["/app".to_owned()]);
+    let scope = Scope::of_prefixes("", "", &["/app".to_owned()]);
     assert_eq!(scope.ranges(), [KeyRange::prefix(b"/app")]);
     let mut reader = Reader::new(snapshot(&pairs), scope);
     assert!(reader.exists("/app/db") && reader.exists("/apple") && !reader.exists("/b"));
-    let root = Scope::of_beginnings("", "/p", &["/".to_owned()]);
+    let root = Scope::of_prefixes("", "/p", &["/".to_owned()]);
     assert_eq!(root.ranges(), [KeyRange::prefix(b"/p/")]);
 }
 
@@ -169,7 +169,7 @@ fn a_tree_nests_and_keeps_a_value_beside_its_children() {
 
 #[test]
 fn binary_values_are_an_error_where_text_is_wanted() {
-    let entry = Entry {
+    let entry = KeyState {
         value: Bytes::from_static(&[0xff]),
         create_revision: 1,
         mod_revision: 1,

@@ -20,16 +20,16 @@ const DEPTH_MAX: usize = 8;
 
 /// A resource ready to be rendered.
 #[derive(Clone)]
-pub struct Unit {
+pub struct CompiledResource {
     pub resource: Arc<Resource>,
     pub template: Arc<dyn Template>,
     /// Hash of the resource file and all templates that it uses.
     pub version: ContentHash,
     /// The files of a set, in the resource's order; empty for a single file.
-    pub files: Vec<Unit>,
+    pub files: Vec<CompiledResource>,
 }
 
-impl Unit {
+impl CompiledResource {
     /// The files of a set, or just `self` for a single file.
     pub fn parts(&self) -> &[Self] {
         match self.files.is_empty() {
@@ -39,14 +39,14 @@ impl Unit {
     }
 }
 
-impl std::fmt::Debug for Unit {
+impl std::fmt::Debug for CompiledResource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Unit({} {:?})", self.resource.name, self.version)
     }
 }
 
-impl From<&Unit> for Loaded {
-    fn from(unit: &Unit) -> Self {
+impl From<&CompiledResource> for Loaded {
+    fn from(unit: &CompiledResource) -> Self {
         Self {
             resource: unit.resource.clone(),
             version: unit.version,
@@ -55,7 +55,7 @@ impl From<&Unit> for Loaded {
 }
 
 /// All resources by name, each compiled or with its error.
-pub type Units = BTreeMap<String, Result<Unit, Fault>>;
+pub type CompiledResources = BTreeMap<String, Result<CompiledResource, Fault>>;
 
 /// Returns an error if the directory exists but has no `conf.d`, which the original confd rejects.
 pub fn missing(confdir: &Path) -> Option<ConfdirError> {
@@ -66,10 +66,10 @@ pub fn missing(confdir: &Path) -> Option<ConfdirError> {
 }
 
 /// Loads all resources. A missing directory counts as empty. Fails only if `conf.d` or `templates` cannot be listed.
-pub fn load(confdir: &Path, defaults: &Defaults) -> Result<Units, ConfdirError> {
+pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, ConfdirError> {
     let templates = confdir.join("templates");
     let (mut sources, mut unreadable) = sources(&templates)?;
-    let mut units = Units::new();
+    let mut units = CompiledResources::new();
     for (name, path) in files(&confdir.join("conf.d"))? {
         if !name
             .rsplit('/')
@@ -87,7 +87,7 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<Units, ConfdirError> 
         let stem = name
             .rsplit_once('.')
             .map_or(name.as_str(), |(stem, _)| stem);
-        let parts: Vec<(String, Result<Unit, Fault>)> = match parts {
+        let parts: Vec<(String, Result<CompiledResource, Fault>)> = match parts {
             Ok(parts) => parts
                 .into_iter()
                 .map(|part| {
@@ -95,7 +95,7 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<Units, ConfdirError> 
                         if resource.lenient {
                             settle(&mut resource, &templates, &mut sources, &mut unreadable);
                         }
-                        let said = format!("{defaults:?}\0{}", part.said);
+                        let said = format!("{defaults:?}\0{}", part.source);
                         compiled(resource, &said, &sources, &unreadable)
                     });
                     (part.name, made)
@@ -143,12 +143,12 @@ fn settle(
 }
 
 /// Keeps only the resource named `only`, or else the resources from the file of that name.
-pub(crate) fn only_of(units: &mut Units, only: &str) {
+pub(crate) fn retain_only(units: &mut CompiledResources, only: &str) {
     if units.contains_key(only) {
         return units.retain(|name, _| name == only);
     }
     // `only` has had its extension stripped, but a resource's name may include one.
-    let is_it = |name: &str| resource::without_ending(name) == only;
+    let is_it = |name: &str| resource::without_extension(name) == only;
     let is_within = |name: &str| {
         name.strip_prefix(only)
             .is_some_and(|rest| rest.starts_with('/'))
@@ -162,14 +162,14 @@ pub(crate) fn built_in(
     text: &str,
     sources: &Sources,
     defaults: &Defaults,
-) -> Result<Unit, Fault> {
+) -> Result<CompiledResource, Fault> {
     let resource = resource::parse(&format!("{name}.yaml"), text, defaults)?;
     compiled(resource, text, sources, &BTreeMap::new())
 }
 
 /// Marks a resource as failed if another has the same destination. Between two TOML resources, the later one wins.
-pub(crate) fn refuse_duplicates(units: &mut Units) {
-    let resources = |units: &Units| -> Vec<Resource> {
+pub(crate) fn refuse_duplicates(units: &mut CompiledResources) {
+    let resources = |units: &CompiledResources| -> Vec<Resource> {
         let good = units.values().flatten();
         good.map(|unit| (*unit.resource).clone()).collect()
     };
@@ -187,7 +187,7 @@ pub(crate) fn refuse_duplicates(units: &mut Units) {
 }
 
 /// Makes the resource that writes the `--exec-env` file validate its output as `NAME=value` lines.
-pub(crate) fn hold_environment(units: &mut Units, file: &Path) {
+pub(crate) fn require_env_format(units: &mut CompiledResources, file: &Path) {
     let Ok(file) = std::path::absolute(file) else {
         return;
     };
@@ -208,7 +208,7 @@ fn compiled(
     said: &str,
     sources: &Sources,
     unreadable: &BTreeMap<String, String>,
-) -> Result<Unit, Fault> {
+) -> Result<CompiledResource, Fault> {
     if let Some(problem) = unreadable.get(&resource.src) {
         return Err(Fault {
             message: format!("template {}: {problem}", resource.src),
@@ -231,13 +231,13 @@ fn compiled(
         all.extend(sources.get(file).into_iter().flatten());
     }
     let parts = resource.files.iter().cloned();
-    let files: Vec<Unit> = parts
+    let files: Vec<CompiledResource> = parts
         .map(|part| compiled(part, said, sources, unreadable))
         .collect::<Result<_, _>>()?;
     for part in &files {
         all.extend(part.version.to_string().bytes());
     }
-    Ok(Unit {
+    Ok(CompiledResource {
         resource: Arc::new(resource),
         template: template.into(),
         version: ContentHash::of(&all),

@@ -276,7 +276,7 @@ pub struct Config {
     /// One warning for each setting that has no effect.
     pub notes: Vec<String>,
     /// Hash of the configuration file and the certificate files, to detect changed settings.
-    pub said: ContentHash,
+    pub fingerprint: ContentHash,
 }
 
 impl Config {
@@ -313,7 +313,7 @@ impl Config {
             status_name: None,
             origin: None,
             notes: Vec::new(),
-            said: ContentHash::of(b""),
+            fingerprint: ContentHash::of(b""),
         }
     }
 }
@@ -401,7 +401,7 @@ impl Args {
                 .filter(|name| !name.is_empty()),
             origin: Some(Origin(Arc::new(self.clone()))),
             notes: [file.notes()?, self.ignored(&file)].concat(),
-            said: self.said(&file),
+            fingerprint: self.fingerprint(&file),
         })
     }
 
@@ -480,7 +480,7 @@ impl Args {
         let name = given
             .rsplit_once("conf.d/")
             .map_or(given.as_str(), |(_, name)| name);
-        Some(resource::without_ending(name).to_owned())
+        Some(resource::without_extension(name).to_owned())
     }
 
     fn connect(&self, file: &File) -> Result<connect::Options, ConfigError> {

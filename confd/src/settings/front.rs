@@ -82,7 +82,7 @@ pub struct Front {
 impl Front {
     /// One line with the listen addresses, and the reason for any fallback port.
     #[must_use]
-    pub fn told(&self) -> String {
+    pub fn summary(&self) -> String {
         let why = self.why.as_ref().map(|why| format!(" ({why})"));
         let tls = self.tls.as_ref();
         let tls = tls.map(|(address, _)| format!(" and https://{address}"));
@@ -149,7 +149,7 @@ impl Front {
             command,
             change: Some("HUP"),
             end,
-            patience: STOP_TIMEOUT,
+            kill_timeout: STOP_TIMEOUT,
             env_file: None,
             only: Some(NAME.to_owned()),
         }
@@ -253,11 +253,11 @@ mod tests {
             };
             assert!(check.starts_with("'/usr/sbin/x y' "));
             assert!(front.service().command.contains("'/run/a b"));
-            let told = format!(
+            let summary = format!(
                 "{} serves routes at http://127.0.0.1:8080 (port 80 is taken)",
                 proxy.name()
             );
-            assert_eq!(front.told(), told);
+            assert_eq!(front.summary(), summary);
         }
     }
 }

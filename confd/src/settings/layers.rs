@@ -8,11 +8,11 @@ use store_client::mirror::KeyRange;
 use crate::backends::{Backend, Overlays, Source, of};
 use crate::decide::agent::Fault;
 use crate::decide::resource::{Layer, Resource};
-use crate::settings::confdir::Units;
+use crate::settings::confdir::CompiledResources;
 use crate::settings::config::Config;
 
 /// Marks resources with an invalid backend as failed.
-pub(crate) fn refuse(config: &Config, units: &mut Units) {
+pub(crate) fn refuse(config: &Config, units: &mut CompiledResources) {
     for unit in units.values_mut() {
         let Ok(good) = unit else { continue };
         let notes = good.resource.layers.iter();

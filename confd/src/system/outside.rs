@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use store_discovery::srv::{self, Found};
+use store_discovery::srv::{self, SrvEndpoint};
 
 use crate::render::engine::{Outside, SrvRecord};
 use crate::system::keyring;
@@ -61,7 +61,7 @@ impl Outside for Machine {
 /// Resolves SRV records with the system's name servers.
 async fn look_up(record: &str) -> Vec<SrvRecord> {
     let found = srv::named(record, false, None).await.unwrap_or_default();
-    let service = |one: Found| SrvRecord {
+    let service = |one: SrvEndpoint| SrvRecord {
         // Go returns fully qualified names, with a trailing dot.
         target: format!("{}.", one.host),
         port: one.port,

@@ -42,7 +42,7 @@ pub enum Kind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct LayoutEntry {
     pub key: String,
     pub value: String,
 }
@@ -141,7 +141,7 @@ impl Layout {
 
     /// The entries for `record`; empty if it takes no traffic and this layout cannot express states. Fails if a
     /// consumer could not read them.
-    pub fn entries(&self, record: &Record) -> Result<Vec<Entry>, LayoutError> {
+    pub fn entries(&self, record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
         // A slash in a name makes further levels, as gliderlabs registrator writes it.
         let slashes = matches!(self.kind, Kind::Registrator | Kind::SkyDns | Kind::Consul);
         check_segment("service name", &record.name, slashes)?;
@@ -158,14 +158,14 @@ impl Layout {
             Kind::ZooKeeper => return zookeeper::entries(&self.prefix, record),
             Kind::Native => {
                 check_segment("instance", &record.instance, false)?;
-                Entry {
+                LayoutEntry {
                     key: format!("{}/{}/{}", self.prefix, record.name, record.instance),
                     value: record.to_json(),
                 }
             }
             Kind::Registrator => {
                 check_segment("id", &record.id, false)?;
-                Entry {
+                LayoutEntry {
                     key: format!("{}/{}/{}", self.prefix, record.name, record.id),
                     value: SocketAddr::new(record.address, record.port).to_string(),
                 }

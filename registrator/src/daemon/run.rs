@@ -339,7 +339,6 @@ pub(crate) fn backend(
 /// The rules that follow from the settings, for a host called `node`.
 pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     let mut rules = config.rules.clone();
-    rules.internal = config.internal;
     node.clone_into(&mut rules.node);
     rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference);
     rules

@@ -1,12 +1,12 @@
 //! Publishes the agent's status in the store, on its lease. The status is written only when it changes, and
-//! rate-limited by `store_client::announce::Pace`.
+//! rate-limited by `store_client::announce::WriteSchedule`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use registrator_catalog::agent::{self, Agent, Registrator};
 use registrator_catalog::timestamp;
-use store_client::announce::{Pace, Said};
+use store_client::announce::{StatusValue, WriteSchedule};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -19,7 +19,7 @@ pub(crate) struct Announce {
     status: watch::Receiver<Status>,
     began: Instant,
     since: String,
-    pace: Pace,
+    pace: WriteSchedule,
     /// Revision of this agent's last write.
     revision: i64,
     /// Whether publishing is disabled, or was rejected by the store.
@@ -39,7 +39,7 @@ impl Announce {
             status,
             began: Instant::now(),
             since: timestamp::format_millis(since),
-            pace: Pace::new(Duration::ZERO),
+            pace: WriteSchedule::new(Duration::ZERO),
             revision: 0,
             silent: !wanted,
             settings,
@@ -121,9 +121,9 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
     }
 }
 
-fn said(registrator: Registrator) -> Said {
+fn said(registrator: Registrator) -> StatusValue {
     let value = Agent::Registrator(registrator).to_json();
-    Said {
+    StatusValue {
         essence: value.clone(),
         value,
     }

@@ -1,7 +1,7 @@
 //! [pure] A user-defined layout: a key template and a value template, rendered from the record. Only instances that are
 //! up are written. Values are not validated; a key that is malformed or outside its root is rejected.
 
-use registrator_catalog::layout::Entry;
+use registrator_catalog::layout::LayoutEntry;
 use registrator_catalog::record::{Record, State};
 use tera::{Context, Tera};
 
@@ -52,7 +52,7 @@ impl OwnLayout {
     }
 
     /// Renders the entry of `record`; `None` unless it is up. Fails on a template error or an invalid key.
-    pub fn entry(&self, record: &Record) -> Result<Option<Entry>, String> {
+    pub fn entry(&self, record: &Record) -> Result<Option<LayoutEntry>, String> {
         if record.state != State::Up {
             return Ok(None);
         }
@@ -74,7 +74,7 @@ impl OwnLayout {
                 "key: {key:?} is invalid; it must stay under its fixed folder, without whitespace or empty segments"
             ));
         }
-        Ok(Some(Entry {
+        Ok(Some(LayoutEntry {
             key,
             value: fill("value", &self.value)?,
         }))

@@ -62,8 +62,6 @@ pub struct Config {
     pub ttl_seconds: i64,
     /// What to register and how. The node name and the detected addresses are filled in at startup.
     pub rules: Rules,
-    /// Register container addresses instead of published ports.
-    pub internal: bool,
     /// Name of this host; `None` asks the engine.
     pub node: Option<String>,
     /// Identity of the lease; `None` takes the node's name.
@@ -137,7 +135,6 @@ impl Config {
             store: Options::new(endpoints),
             ttl_seconds: TTL_SECONDS_DEFAULT,
             rules: Rules::new("", vec![Layout::new(Kind::Native, PREFIX_DEFAULT)]),
-            internal: false,
             node: None,
             node_id: None,
             resync: RESYNC_DEFAULT,
@@ -332,7 +329,7 @@ impl Config {
                 })?);
             }
         }
-        config.internal = args.internal;
+        config.rules.internal = args.internal;
         config.publish_status = args.publish_status.unwrap_or(true);
         config.rules.admission = Admission {
             opt_in: args.opt_in,

@@ -22,7 +22,10 @@ fn a_file_says_the_same_as_flags() {
     assert_eq!(config.store.endpoints.len(), 2);
     assert_eq!((config.ttl_seconds, config.resync.as_secs()), (15, 120));
     assert_eq!(config.rules.layouts, [Layout::new(Kind::Registrator, "x")]);
-    assert_eq!((config.node.as_deref(), config.internal), (Some("n"), true));
+    assert_eq!(
+        (config.node.as_deref(), config.rules.internal),
+        (Some("n"), true)
+    );
     let gate = Gate {
         policy: crate::rules::gate::Policy::Mark,
         timeout_ms: Some(1_500),
@@ -154,7 +157,7 @@ fn upstream_s_command_line() {
         config.rules.host.configured,
         ["10.0.0.7".parse::<IpAddr>().unwrap()]
     );
-    assert!(config.internal && config.rules.upstream_names);
+    assert!(config.rules.internal && config.rules.upstream_names);
     assert_eq!(config.rules.keep_failed_ms, Some(40_000));
     assert_eq!(config.rules.tags, ["a", "b"]);
     assert_eq!(

@@ -248,7 +248,7 @@ fn what_somebody_else_deletes_or_overwrites_is_put_back() {
 fn published_ports_in_the_layout_of_registrator() {
     let scene = Scene::new();
     let mut config = scene.config();
-    config.internal = false;
+    config.rules.internal = false;
     config.rules.host.configured = vec!["127.0.0.1".parse().unwrap()];
     config.rules.layouts = vec![Layout::new(Kind::Registrator, "/compat")];
     let agent = Running::start(config);

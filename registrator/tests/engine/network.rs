@@ -206,7 +206,7 @@ fn many_at_once_with_busy_health_checks() {
 fn a_port_that_is_published_for_ipv6_alone() {
     let scene = Scene::new();
     let mut config = scene.config();
-    config.internal = false;
+    config.rules.internal = false;
     config.rules.host.configured = vec!["10.9.9.9".parse().unwrap(), "fd00:9::9".parse().unwrap()];
     let agent = Running::start(config).ready();
     let container = scene.container(&["--publish=[::]:0:80"], GENTLE);
@@ -222,7 +222,7 @@ fn a_port_that_is_published_for_ipv6_alone() {
 
     // A host that has no such address offers nothing, rather than an address that leads elsewhere.
     let mut config = scene.config();
-    config.internal = false;
+    config.rules.internal = false;
     config.rules.host.configured = vec!["10.9.9.9".parse().unwrap()];
     let agent = Running::start(config).ready();
     let _container = scene.container(&["--publish=[::]:0:80"], GENTLE);

@@ -124,7 +124,7 @@ fn rootless_containers_are_registered_where_they_are_published() {
     let podman = Podman::start(Owner::Nobody);
     let scene = scene(&podman);
     let mut config = scene.config();
-    config.internal = false;
+    config.rules.internal = false;
     config.rules.host.configured = vec!["10.9.9.9".parse().unwrap()];
     config.resync = Duration::from_secs(3600);
     let _agent = Running::start(config).ready();

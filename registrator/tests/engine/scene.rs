@@ -62,7 +62,7 @@ impl Scene {
         config.docker_host = self.engine.address();
         config.node = Some(self.service.clone());
         config.ttl_seconds = 3;
-        config.internal = true;
+        config.rules.internal = true;
         config
     }
 

@@ -25,7 +25,7 @@ fn tasks_are_registered_from_their_labels() {
     docker(&["swarm", "init", at[0], at[1]]);
     let mut config = scene.config();
     config.docker_host = engine.address();
-    config.internal = false;
+    config.rules.internal = false;
     config.rules.host.configured = vec!["10.9.9.9".parse().unwrap()];
     let agent = Running::start(config).ready();
     let name = format!("SERVICE_NAME={}", scene.service);

@@ -1,4 +1,4 @@
-//! Publishes an agent's status key: rarely, and under a lease so that it expires with the agent. [`Pace`] is the pure
+//! Publishes an agent's status key: rarely, and under a lease so that it expires with the agent. [`WriteSchedule`] is the pure
 //! write schedule; [`Announcer`] writes the key over a separate connection and lease. The value is opaque here.
 
 use std::time::Duration;
@@ -34,7 +34,7 @@ const FORBIDDEN_RETRY: Duration = Duration::from_secs(600);
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Said {
+pub struct StatusValue {
     pub value: String,
     /// The value without its progress fields. A change here is written soon; other changes are delayed.
     pub essence: String,
@@ -42,12 +42,12 @@ pub struct Said {
 
 /// Decides when to write a value. All times come from one monotonic clock.
 #[derive(Clone, Debug)]
-pub struct Pace {
+pub struct WriteSchedule {
     began: Duration,
-    written: Option<(Duration, Said)>,
+    written: Option<(Duration, StatusValue)>,
 }
 
-impl Pace {
+impl WriteSchedule {
     #[must_use]
     pub fn new(now: Duration) -> Self {
         Self {
@@ -58,7 +58,7 @@ impl Pace {
 
     /// When to write `status`; `None` if it is already stored.
     #[must_use]
-    pub fn due(&self, status: &Said) -> Option<Duration> {
+    pub fn due(&self, status: &StatusValue) -> Option<Duration> {
         match &self.written {
             None => Some(self.began + FIRST_DELAY),
             Some((_, written)) if written.value == status.value => None,
@@ -68,7 +68,7 @@ impl Pace {
     }
 
     /// Records a write that has completed or is in flight.
-    pub fn wrote(&mut self, now: Duration, status: Said) {
+    pub fn wrote(&mut self, now: Duration, status: StatusValue) {
         self.written = Some((now, status));
     }
 
@@ -97,7 +97,7 @@ pub struct Announcer {
 impl Announcer {
     /// Spawns the task on the current runtime. It stops when the sender of `status` is dropped.
     #[must_use]
-    pub fn start(options: Options, status: watch::Receiver<Said>) -> Self {
+    pub fn start(options: Options, status: watch::Receiver<StatusValue>) -> Self {
         let (stop, stopped) = oneshot::channel();
         Self {
             stop,
@@ -122,7 +122,7 @@ enum SessionEnd {
 
 async fn keep(
     options: Options,
-    mut status: watch::Receiver<Said>,
+    mut status: watch::Receiver<StatusValue>,
     mut stopped: oneshot::Receiver<()>,
 ) {
     let lease = lease_id(&options.key, TTL_SECONDS);
@@ -180,14 +180,14 @@ async fn session(
     client: &Client,
     key: &str,
     lease: i64,
-    status: &mut watch::Receiver<Said>,
+    status: &mut watch::Receiver<StatusValue>,
     backoff: &mut Backoff,
 ) -> Result<SessionEnd, SessionEnd> {
     let taken = Lease::take(client, lease, TTL_SECONDS).await;
     let lease = taken.map_err(|error| session_end(error.class(), error.to_string()))?;
     let mut held = std::pin::pin!(lease.lease.hold(client, |_| {}));
     let began = Instant::now();
-    let mut pace = Pace::new(Duration::ZERO);
+    let mut pace = WriteSchedule::new(Duration::ZERO);
     loop {
         let wanted = status.borrow_and_update().clone();
         let due = pace.due(&wanted);
@@ -242,8 +242,8 @@ fn session_end(class: Class, why: String) -> SessionEnd {
 mod tests {
     use super::*;
 
-    fn status(value: &str, essence: &str) -> Said {
-        Said {
+    fn status(value: &str, essence: &str) -> StatusValue {
+        StatusValue {
             value: value.into(),
             essence: essence.into(),
         }
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn news_are_written_soon_progress_late_and_nothing_twice() {
         let at = Duration::from_secs;
-        let mut pace = Pace::new(at(10));
+        let mut pace = WriteSchedule::new(at(10));
         let first = status("a1", "a");
         assert_eq!(pace.due(&first), Some(at(10) + FIRST_DELAY));
         pace.wrote(at(11), first.clone());

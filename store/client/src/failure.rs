@@ -3,7 +3,7 @@
 
 use etcd_client::Error;
 
-use crate::retry::Meaning;
+use crate::retry::FailureKind;
 
 /// What to do after a failed call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,25 +25,25 @@ pub enum Class {
 #[must_use]
 pub fn classify(error: &Error) -> Class {
     match error {
-        Error::GRpcStatus(status) => Meaning::of_status(status).into(),
+        Error::GRpcStatus(status) => FailureKind::of_status(status).into(),
         Error::InvalidArgs(_) | Error::InvalidUri(_) | Error::Utf8Error(_) => Class::Refused,
         Error::LeaseKeepAliveError(text) if text.contains("not found") => Class::LeaseGone,
         _ => Class::Unreachable,
     }
 }
 
-impl From<Meaning> for Class {
-    fn from(meaning: Meaning) -> Self {
+impl From<FailureKind> for Class {
+    fn from(meaning: FailureKind) -> Self {
         match meaning {
-            Meaning::Undone
-            | Meaning::Elsewhere
-            | Meaning::Unknown
-            | Meaning::Broken
-            | Meaning::Damaged => Self::Unreachable,
-            Meaning::Busy | Meaning::OldLogin | Meaning::Full => Self::Busy,
-            Meaning::LeaseGone => Self::LeaseGone,
-            Meaning::NoLogin | Meaning::Forbidden => Self::Forbidden,
-            Meaning::Refused => Self::Refused,
+            FailureKind::NotExecuted
+            | FailureKind::Elsewhere
+            | FailureKind::Unknown
+            | FailureKind::Broken
+            | FailureKind::Damaged => Self::Unreachable,
+            FailureKind::Busy | FailureKind::OldLogin | FailureKind::Full => Self::Busy,
+            FailureKind::LeaseGone => Self::LeaseGone,
+            FailureKind::NoLogin | FailureKind::Forbidden => Self::Forbidden,
+            FailureKind::Refused => Self::Refused,
         }
     }
 }

@@ -22,4 +22,4 @@ pub use input::{Header, Input, KeyEvent};
 pub use machine::{Mirror, Stats};
 pub use ranges::KeyRange;
 pub use rights::may_read;
-pub use snapshot::{Entry, Snapshot};
+pub use snapshot::{KeyState, Snapshot};

@@ -8,9 +8,9 @@ use tonic::{Code, ConnectError, Status};
 
 /// The kind of a request failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meaning {
+pub enum FailureKind {
     /// Not executed: no connection, or no leader. Retry shortly on any member.
-    Undone,
+    NotExecuted,
     /// Not executed: the member is overloaded. Retry shortly on the same member.
     Busy,
     /// Not executed: a learner does not serve this request. Retry on another member.
@@ -70,25 +70,28 @@ const REPEATABLE: [&str; 22] = [
 ];
 
 /// Messages that are more specific than their code. Matched as substrings, because a proxy may add a prefix.
-const TEXTS: [(&str, Meaning); 11] = [
-    ("etcdserver: no leader", Meaning::Undone),
-    ("etcdserver: too many requests", Meaning::Busy),
+const TEXTS: [(&str, FailureKind); 11] = [
+    ("etcdserver: no leader", FailureKind::NotExecuted),
+    ("etcdserver: too many requests", FailureKind::Busy),
     (
         "etcdserver: rpc not supported for learner",
-        Meaning::Elsewhere,
+        FailureKind::Elsewhere,
     ),
     (
         "etcdserver: revision of auth store is old",
-        Meaning::OldLogin,
+        FailureKind::OldLogin,
     ),
-    ("etcdserver: invalid auth token", Meaning::NoLogin),
-    ("etcdserver: user name is empty", Meaning::NoLogin),
-    ("authentication failed", Meaning::Forbidden),
-    ("etcdserver: requested lease not found", Meaning::LeaseGone),
-    ("database space exceeded", Meaning::Full),
-    ("etcdserver: request is too large", Meaning::Refused),
+    ("etcdserver: invalid auth token", FailureKind::NoLogin),
+    ("etcdserver: user name is empty", FailureKind::NoLogin),
+    ("authentication failed", FailureKind::Forbidden),
+    (
+        "etcdserver: requested lease not found",
+        FailureKind::LeaseGone,
+    ),
+    ("database space exceeded", FailureKind::Full),
+    ("etcdserver: request is too large", FailureKind::Refused),
     // etcd's raft temporarily rejects proposals.
-    ("raft proposal dropped", Meaning::Undone),
+    ("raft proposal dropped", FailureKind::NotExecuted),
 ];
 
 impl Effect {
@@ -104,7 +107,7 @@ impl Effect {
     }
 }
 
-impl Meaning {
+impl FailureKind {
     /// Classifies a member's error response.
     #[must_use]
     pub fn of_answer(code: Code, text: &str) -> Self {
@@ -133,12 +136,12 @@ impl Meaning {
         let mut next = Some(error);
         while let Some(error) = next {
             if error.is::<ConnectError>() {
-                return Some(Self::Undone);
+                return Some(Self::NotExecuted);
             }
             if let Some(error) = error.downcast_ref::<hyper::Error>() {
                 // The request never left the connection's queue.
                 if error.is_canceled() {
-                    return Some(Self::Undone);
+                    return Some(Self::NotExecuted);
                 }
                 broken = true;
             }
@@ -146,7 +149,7 @@ impl Meaning {
                 // RFC 9113, 6.8 and 8.7: the server has not processed these streams.
                 let refused = error.reason() == Some(h2::Reason::REFUSED_STREAM);
                 if error.is_remote() && (error.is_go_away() || refused) {
-                    return Some(Self::Undone);
+                    return Some(Self::NotExecuted);
                 }
                 broken = true;
             }
@@ -167,7 +170,9 @@ impl Meaning {
     #[must_use]
     pub fn may_repeat(self, effect: Effect) -> bool {
         match self {
-            Self::Undone | Self::Busy | Self::Elsewhere | Self::OldLogin | Self::NoLogin => true,
+            Self::NotExecuted | Self::Busy | Self::Elsewhere | Self::OldLogin | Self::NoLogin => {
+                true
+            }
             Self::Unknown => effect == Effect::Repeatable,
             Self::Broken
             | Self::Damaged
@@ -189,7 +194,7 @@ impl Meaning {
     pub fn wants_another_member(self) -> bool {
         matches!(
             self,
-            Self::Undone | Self::Elsewhere | Self::Unknown | Self::Broken
+            Self::NotExecuted | Self::Elsewhere | Self::Unknown | Self::Broken
         )
     }
 }

@@ -2,7 +2,7 @@
 
 use tonic::{Code, Status};
 
-use super::{Effect, Meaning};
+use super::{Effect, FailureKind};
 
 /// What becomes of a read, and of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,14 +103,17 @@ fn a_read_is_repeated_and_a_write_only_when_nothing_was_done() {
         let [name, text, wanted] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
             panic!("{line}");
         };
-        let meaning = Meaning::of_answer(code(name), text);
+        let meaning = FailureKind::of_answer(code(name), text);
         let again = match [Effect::Repeatable, Effect::Write].map(|one| meaning.may_repeat(one)) {
             [true, true] => Again::Both,
             [true, false] => Again::Reads,
             [false, _] => Again::Neither,
         };
         assert_eq!(format!("{again:?}"), wanted, "{line}: {meaning:?}");
-        assert_eq!(Meaning::of_status(&Status::new(code(name), text)), meaning);
+        assert_eq!(
+            FailureKind::of_status(&Status::new(code(name), text)),
+            meaning
+        );
         count += 1;
     }
     assert_eq!(count, 71);
@@ -139,7 +142,11 @@ fn streams_are_opened_again_unless_the_store_refuses() {
             false,
         ),
     ] {
-        assert_eq!(Meaning::of_answer(code, text).may_resume(), again, "{text}");
+        assert_eq!(
+            FailureKind::of_answer(code, text).may_resume(),
+            again,
+            "{text}"
+        );
     }
 }
 
@@ -168,15 +175,24 @@ fn what_was_never_sent_was_not_carried_out() {
     use std::io;
     let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
     let unsent = tonic::ConnectError(Box::new(refused()));
-    assert_eq!(Meaning::of_connection(&unsent), Some(Meaning::Undone));
-    // Out of a connection that is there, the same may come late.
-    assert_eq!(Meaning::of_connection(&refused()), Some(Meaning::Unknown));
-    let reset = h2::Error::from(h2::Reason::CANCEL);
-    assert_eq!(Meaning::of_connection(&reset), Some(Meaning::Unknown));
-    let other = std::fmt::Error;
-    assert_eq!(Meaning::of_connection(&other), None);
     assert_eq!(
-        Meaning::of_status(&Status::from_error(Box::new(unsent))),
-        Meaning::Undone
+        FailureKind::of_connection(&unsent),
+        Some(FailureKind::NotExecuted)
+    );
+    // Out of a connection that is there, the same may come late.
+    assert_eq!(
+        FailureKind::of_connection(&refused()),
+        Some(FailureKind::Unknown)
+    );
+    let reset = h2::Error::from(h2::Reason::CANCEL);
+    assert_eq!(
+        FailureKind::of_connection(&reset),
+        Some(FailureKind::Unknown)
+    );
+    let other = std::fmt::Error;
+    assert_eq!(FailureKind::of_connection(&other), None);
+    assert_eq!(
+        FailureKind::of_status(&Status::from_error(Box::new(unsent))),
+        FailureKind::NotExecuted
     );
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use store_client::backoff::Backoff;
-use store_client::retry::{Effect, Meaning};
+use store_client::retry::{Effect, FailureKind};
 use store_transport::tls::for_http2;
 use store_transport::tls::rustls::ClientConfig;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -211,24 +211,25 @@ impl Connection {
                     Some(status) if status.code() == Code::Ok => return Ok(answer),
                     Some(status) => {
                         status.message().clone_into(&mut reason);
-                        (Meaning::of_status(&status), Ok(answer))
+                        (FailureKind::of_status(&status), Ok(answer))
                     }
                 },
                 Ok(Err(error)) => {
                     reason = root_cause(&error);
-                    let meaning = Meaning::of_connection(&error).unwrap_or(Meaning::Unknown);
+                    let meaning =
+                        FailureKind::of_connection(&error).unwrap_or(FailureKind::Unknown);
                     (meaning, Err(error))
                 }
             };
             let should_retry = match meaning {
-                Meaning::Elsewhere => self.0.members.len() > 1,
-                Meaning::NoLogin => login.is_some_and(Login::may_renew),
+                FailureKind::Elsewhere => self.0.members.len() > 1,
+                FailureKind::NoLogin => login.is_some_and(Login::may_renew),
                 meaning => meaning.may_repeat(effect),
             };
             if !should_retry {
                 return give_up(meaning, effect, reason, answer);
             }
-            if matches!(meaning, Meaning::NoLogin | Meaning::OldLogin)
+            if matches!(meaning, FailureKind::NoLogin | FailureKind::OldLogin)
                 && let Some(login) = login.filter(|login| login.may_renew() && login.is(&shown))
                 && let Err(failure) = login.renew(&self).await
             {
@@ -249,12 +250,12 @@ impl Connection {
 
 /// Builds the result of a failed request that will not be retried.
 fn give_up(
-    meaning: Meaning,
+    meaning: FailureKind,
     effect: Effect,
     reason: String,
     answer: Result<Response<Body>, tonic::transport::Error>,
 ) -> Result<Response<Body>, StdError> {
-    if meaning == Meaning::Unknown && effect == Effect::Write {
+    if meaning == FailureKind::Unknown && effect == Effect::Write {
         let text = reason.clone();
         return Err(status(
             Code::Unavailable,

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::process::ExitCode;
 
 use store_client::connect::clock_hint;
-use store_client::retry::Meaning;
+use store_client::retry::FailureKind;
 use store_utl::Exit;
 use tonic::Status;
 
@@ -158,7 +158,7 @@ impl From<store_utl::Failure> for Failure {
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         let mut failure = Self::error(status.message());
-        failure.is_transient = Meaning::of_status(&status).may_resume();
+        failure.is_transient = FailureKind::of_status(&status).may_resume();
         match Outcome::of(&status) {
             Some(Outcome::NotApplied(reason)) => return failure.hint(reason),
             Some(Outcome::Unknown(reason)) => {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser};
-use store_discovery::srv::{Domain, Found, Role};
+use store_discovery::srv::{Domain, Role, SrvEndpoint};
 use store_duration::ParseDurationError;
 pub(crate) use store_flags::boolean as go_bool;
 
@@ -234,7 +234,7 @@ impl Globals {
             );
             return Err(Failure::error(line).hint("allow them with --insecure-discovery"));
         }
-        located.endpoints = found.iter().map(Found::url).collect();
+        located.endpoints = found.iter().map(SrvEndpoint::url).collect();
         Ok(located)
     }
 }

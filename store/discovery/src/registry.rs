@@ -54,7 +54,7 @@ pub struct Registry {
 
 /// A member's registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Newcomer {
+pub struct Registration {
     pub id: u64,
     /// In `--initial-cluster` syntax: one `name=url` per peer URL.
     pub entry: String,
@@ -146,12 +146,12 @@ impl Registry {
     /// indefinitely, and reports them and its progress through the callback.
     pub async fn join(
         &self,
-        newcomer: &Newcomer,
+        registration: &Registration,
         mut report: impl FnMut(&str),
     ) -> Result<String, RegistryError> {
         let mut pause = RETRY_DELAY_MIN;
         loop {
-            match self.try_to_join(newcomer, &mut report).await {
+            match self.try_to_join(registration, &mut report).await {
                 Ok(cluster) => return Ok(cluster),
                 Err(AttemptError::Permanent(error)) => return Err(error),
                 Err(AttemptError::Transient(why)) => report(&format!("{why}; trying again")),
@@ -163,16 +163,16 @@ impl Registry {
 
     async fn try_to_join(
         &self,
-        newcomer: &Newcomer,
+        registration: &Registration,
         report: &mut impl FnMut(&str),
     ) -> Result<String, AttemptError> {
         let calls = self.connect().await?;
         let size = self.size(&calls).await?;
         let (found, _) = self.members(&calls).await?;
-        if admitted(&found, size, newcomer, &self.token)? == RegistrationState::Unknown {
+        if admitted(&found, size, registration, &self.token)? == RegistrationState::Unknown {
             let request = PutRequest {
-                key: format!("{}{:x}", self.members_prefix(), newcomer.id).into(),
-                value: newcomer.entry.clone().into(),
+                key: format!("{}{:x}", self.members_prefix(), registration.id).into(),
+                value: registration.entry.clone().into(),
                 ..PutRequest::default()
             };
             let mut client = KvClient::new(calls.channel.clone());
@@ -180,7 +180,7 @@ impl Registry {
         }
         loop {
             let (found, revision) = self.members(&calls).await?;
-            admitted(&found, size, newcomer, &self.token)?;
+            admitted(&found, size, registration, &self.token)?;
             if found.len() >= size {
                 let entries: Vec<String> =
                     found.into_iter().take(size).map(|one| one.entry).collect();
@@ -236,7 +236,7 @@ impl Registry {
     }
 
     /// Returns the members in registration order, and the store revision.
-    async fn members(&self, calls: &Connection) -> Result<(Vec<Newcomer>, i64), AttemptError> {
+    async fn members(&self, calls: &Connection) -> Result<(Vec<Registration>, i64), AttemptError> {
         let prefix = self.members_prefix();
         let answer = self.range(calls, prefix.clone(), end_of(&prefix)).await?;
         let revision = answer.header.map_or(0, |header| header.revision);
@@ -248,7 +248,7 @@ impl Registry {
                 .and_then(|id| u64::from_str_radix(id, 16).ok());
             let entry = String::from_utf8_lossy(&pair.value).into_owned();
             if let Some(id) = id.filter(|_| entry.contains('=')) {
-                by_revision.insert((pair.create_revision, key), Newcomer { id, entry });
+                by_revision.insert((pair.create_revision, key), Registration { id, entry });
             }
         }
         Ok((by_revision.into_values().collect(), revision))
@@ -371,15 +371,15 @@ pub(crate) enum RegistrationState {
 
 /// Checks that the member is, or can still become, one of the first `size` registrations.
 pub(crate) fn admitted(
-    found: &[Newcomer],
+    found: &[Registration],
     size: usize,
-    newcomer: &Newcomer,
+    registration: &Registration,
     token: &str,
 ) -> Result<RegistrationState, RegistryError> {
-    let at = found.iter().position(|other| other.id == newcomer.id);
+    let at = found.iter().position(|other| other.id == registration.id);
     match at {
-        Some(at) if found[at].entry != newcomer.entry => Err(RegistryError::Registered {
-            id: newcomer.id,
+        Some(at) if found[at].entry != registration.entry => Err(RegistryError::Registered {
+            id: registration.id,
             found: found[at].entry.clone(),
         }),
         Some(at) if at < size => Ok(RegistrationState::Member),
@@ -412,8 +412,8 @@ fn root_cause(error: &dyn Error) -> String {
 mod tests {
     use super::*;
 
-    fn newcomer(id: u64, name: &str) -> Newcomer {
-        Newcomer {
+    fn registration(id: u64, name: &str) -> Registration {
+        Registration {
             id,
             entry: format!("{name}=http://{name}:2380"),
         }
@@ -421,27 +421,31 @@ mod tests {
 
     #[test]
     fn the_first_ones_are_the_members() {
-        let three = [newcomer(1, "a"), newcomer(2, "b"), newcomer(3, "c")];
-        let judge = |size, newcomer: &Newcomer| admitted(&three, size, newcomer, "t");
+        let three = [
+            registration(1, "a"),
+            registration(2, "b"),
+            registration(3, "c"),
+        ];
+        let judge = |size, registration: &Registration| admitted(&three, size, registration, "t");
         assert_eq!(judge(3, &three[2]).unwrap(), RegistrationState::Member);
         assert_eq!(
-            judge(4, &newcomer(4, "d")).unwrap(),
+            judge(4, &registration(4, "d")).unwrap(),
             RegistrationState::Unknown
         );
-        for (size, newcomer, said) in [
+        for (size, registration, said) in [
             (
                 3,
-                newcomer(4, "d"),
+                registration(4, "d"),
                 "discovery: cluster is full: t has its 3 members",
             ),
-            (2, newcomer(3, "c"), "discovery: cluster is full"),
+            (2, registration(3, "c"), "discovery: cluster is full"),
             (
                 3,
-                newcomer(3, "x"),
+                registration(3, "x"),
                 "member 3 is already registered as c=http://c:2380",
             ),
         ] {
-            let error = judge(size, &newcomer).unwrap_err().to_string();
+            let error = judge(size, &registration).unwrap_err().to_string();
             assert!(error.contains(said), "{error}");
         }
     }

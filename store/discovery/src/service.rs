@@ -18,8 +18,8 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use crate::registry::{
-    Newcomer, POLL_INTERVAL, RETRY_DELAY_MAX, RETRY_DELAY_MIN, RegistrationState, RegistryError,
-    SIZE_MAX, admitted,
+    POLL_INTERVAL, RETRY_DELAY_MAX, RETRY_DELAY_MIN, Registration, RegistrationState,
+    RegistryError, SIZE_MAX, admitted,
 };
 
 /// 1 MiB: a response lists at most a thousand members with their URLs.
@@ -134,12 +134,12 @@ impl Service {
     /// indefinitely, and reports them and its progress through the callback.
     pub async fn join(
         &self,
-        newcomer: &Newcomer,
+        registration: &Registration,
         mut report: impl FnMut(&str),
     ) -> Result<String, ServiceError> {
         let mut pause = RETRY_DELAY_MIN;
         loop {
-            match self.try_to_join(newcomer, &mut report).await {
+            match self.try_to_join(registration, &mut report).await {
                 Ok(cluster) => return Ok(cluster),
                 Err(AttemptError::Permanent(error)) => return Err(error),
                 Err(AttemptError::Transient(why)) => report(&format!("{why}; trying again")),
@@ -151,17 +151,17 @@ impl Service {
 
     async fn try_to_join(
         &self,
-        newcomer: &Newcomer,
+        registration: &Registration,
         report: &mut impl FnMut(&str),
     ) -> Result<String, AttemptError> {
         let size = self.size().await?;
         let (found, _) = self.members().await?;
-        if admitted(&found, size, newcomer, &self.url)? == RegistrationState::Unknown {
-            self.add(newcomer).await?;
+        if admitted(&found, size, registration, &self.url)? == RegistrationState::Unknown {
+            self.add(registration).await?;
         }
         loop {
             let (found, index) = self.members().await?;
-            admitted(&found, size, newcomer, &self.url)?;
+            admitted(&found, size, registration, &self.url)?;
             if found.len() >= size {
                 let entries = found.into_iter().take(size).map(|one| one.entry);
                 return Ok(entries.collect::<Vec<_>>().join(","));
@@ -202,7 +202,7 @@ impl Service {
     }
 
     /// Returns the members in registration order, and the store's index.
-    async fn members(&self) -> Result<(Vec<Newcomer>, u64), AttemptError> {
+    async fn members(&self) -> Result<(Vec<Registration>, u64), AttemptError> {
         let (answer, index) = self.with_timeout(Method::GET, "", String::new()).await?;
         if answer["node"]["dir"] != true {
             return Err(self.unexpected(&answer));
@@ -212,11 +212,11 @@ impl Service {
             let (_, id) = node["key"].as_str()?.rsplit_once('/')?;
             let id = u64::from_str_radix(id, 16).ok()?;
             let entry = node["value"].as_str().filter(|entry| entry.contains('='))?;
-            let newcomer = Newcomer {
+            let registration = Registration {
                 id,
                 entry: entry.to_owned(),
             };
-            Some((node["createdIndex"].as_u64()?, newcomer))
+            Some((node["createdIndex"].as_u64()?, registration))
         });
         let mut found: Vec<_> = found.collect();
         found.sort_unstable_by_key(|(created, one)| (*created, one.id));
@@ -225,9 +225,9 @@ impl Service {
 
     /// Registers the member. An existing key is accepted: it is either from an attempt whose response was lost, or a
     /// conflict that the next listing detects.
-    async fn add(&self, newcomer: &Newcomer) -> Result<(), AttemptError> {
-        let key = format!("/{:x}?prevExist=false", newcomer.id);
-        let form = format!("value={}", escaped(&newcomer.entry));
+    async fn add(&self, registration: &Registration) -> Result<(), AttemptError> {
+        let key = format!("/{:x}?prevExist=false", registration.id);
+        let form = format!("value={}", escaped(&registration.entry));
         let (answer, _) = self.with_timeout(Method::PUT, &key, form).await?;
         if answer["action"] == "create" || answer["errorCode"] == ALREADY_EXISTS {
             Ok(())

@@ -39,7 +39,7 @@ pub struct Domain {
 
 /// An endpoint from an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct SrvEndpoint {
     /// Whether it uses TLS.
     pub secure: bool,
     /// Host name without the trailing dot.
@@ -51,7 +51,7 @@ pub struct Found {
     pub weight: u16,
 }
 
-impl Found {
+impl SrvEndpoint {
     /// Returns `host:port`.
     #[must_use]
     pub fn address(&self) -> String {
@@ -110,7 +110,7 @@ impl Domain {
     }
 
     /// Returns the TLS records, then the others, each sorted by priority, host and port. Fails if it finds no record.
-    pub async fn find(&self, role: Role) -> Result<Vec<Found>, SrvError> {
+    pub async fn find(&self, role: Role) -> Result<Vec<SrvEndpoint>, SrvError> {
         let resolver = resolver(self.server)?;
         let mut all = Vec::new();
         let mut failed = None;
@@ -139,7 +139,7 @@ pub async fn named(
     record: &str,
     secure: bool,
     server: Option<SocketAddr>,
-) -> Result<Vec<Found>, SrvError> {
+) -> Result<Vec<SrvEndpoint>, SrvError> {
     look_up(&resolver(server)?, record.to_owned(), secure).await
 }
 
@@ -170,7 +170,7 @@ async fn look_up(
     resolver: &TokioResolver,
     name: String,
     secure: bool,
-) -> Result<Vec<Found>, SrvError> {
+) -> Result<Vec<SrvEndpoint>, SrvError> {
     let answer = match resolver.srv_lookup(name.as_str()).await {
         Ok(answer) => answer,
         Err(error) if error.is_no_records_found() => return Ok(Vec::new()),
@@ -184,7 +184,7 @@ async fn look_up(
                 continue;
             }
             let host = srv.target.to_utf8();
-            all.push(Found {
+            all.push(SrvEndpoint {
                 secure,
                 host: host.trim_end_matches('.').to_owned(),
                 port: srv.port,
@@ -194,7 +194,7 @@ async fn look_up(
         }
     }
     all.sort_by(|one, other| {
-        let key = |found: &Found| (found.priority, found.host.clone(), found.port);
+        let key = |found: &SrvEndpoint| (found.priority, found.host.clone(), found.port);
         key(one).cmp(&key(other))
     });
     Ok(all)
@@ -255,7 +255,7 @@ mod tests {
             ),
         ]);
         let found = domain(&dns).find(Role::Client).await.unwrap();
-        let urls: Vec<String> = found.iter().map(Found::url).collect();
+        let urls: Vec<String> = found.iter().map(SrvEndpoint::url).collect();
         assert_eq!(
             urls,
             [

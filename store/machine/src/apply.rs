@@ -246,9 +246,9 @@ impl Machine {
         }
     }
 
-    /// Fails while CORRUPT alarms stop the whole cluster; see [`Machine::unsound`].
+    /// Fails while CORRUPT alarms stop the whole cluster; see [`Machine::is_cluster_corrupt`].
     pub(crate) fn check_not_corrupt(&self) -> Result<(), Refusal> {
-        if self.unsound() {
+        if self.is_cluster_corrupt() {
             Err(Refusal::Corrupt)
         } else {
             Ok(())

@@ -44,14 +44,14 @@ pub struct TrailMark {
 
 /// The revision range `(after, until]` that contains the first difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct RevisionRange {
     /// The last revision known to match.
     pub after: Revision,
     /// The first revision known to differ.
     pub until: Revision,
 }
 
-impl Span {
+impl RevisionRange {
     /// The first differing revision, when it is known.
     #[must_use]
     pub const fn exact(self) -> Option<Revision> {
@@ -191,7 +191,11 @@ fn read_digest(reader: &mut Reader) -> Option<u64> {
 /// Locates the first difference between two checksums with the same origin. Returns `None` if all revisions retained by
 /// both match.
 #[must_use]
-pub fn first_difference(origin: Revision, one: &[TrailMark], other: &[TrailMark]) -> Option<Span> {
+pub fn first_difference(
+    origin: Revision,
+    one: &[TrailMark],
+    other: &[TrailMark],
+) -> Option<RevisionRange> {
     let mut after = origin;
     let mut others = other.iter().peekable();
     for mark in one {
@@ -203,7 +207,7 @@ pub fn first_difference(origin: Revision, one: &[TrailMark], other: &[TrailMark]
             Some(other) if other.revision == mark.revision => {
                 if other.digest != mark.digest {
                     let until = mark.revision;
-                    return Some(Span { after, until });
+                    return Some(RevisionRange { after, until });
                 }
                 after = mark.revision;
             }
@@ -287,7 +291,7 @@ mod tests {
                 &trail(60, 1_000).marks(),
                 &trail(60, differs_from).marks(),
             );
-            let expected = Span {
+            let expected = RevisionRange {
                 after: Revision(after),
                 until: Revision(until),
             };
@@ -299,7 +303,7 @@ mod tests {
         // The other trail ends earlier.
         let behind = trail(55, 54).marks();
         let span = first_difference(Revision::FIRST, &same, &behind);
-        assert_eq!(span.and_then(Span::exact), Some(Revision(54)));
+        assert_eq!(span.and_then(RevisionRange::exact), Some(Revision(54)));
     }
 
     #[test]

@@ -189,7 +189,7 @@ impl Machine {
     /// stop. Otherwise, or if an alarm names an unknown member, no state can be trusted. etcd stops the cluster in
     /// either case.
     #[must_use]
-    pub fn unsound(&self) -> bool {
+    pub fn is_cluster_corrupt(&self) -> bool {
         let mut corrupt = self.alarms.of(AlarmKind::Corrupt).peekable();
         if corrupt.peek().is_none() {
             return false;

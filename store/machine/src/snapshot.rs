@@ -28,7 +28,7 @@ use crate::mvcc::Segment;
 use crate::revision::{Index, Revision};
 pub use parts::Rebuild;
 pub use restore::{Restore, RestoreError};
-pub use state::State;
+pub use state::SnapshotState;
 
 /// First bytes of every snapshot.
 const MAGIC: &[u8; 8] = b"muster-s";

@@ -45,7 +45,7 @@ use crate::effects::{Append, Effects, Envelope, Fatal, Notice};
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::PeerMessage;
-use crate::peer::admission::{AdmissionMessage, Promise, Standing};
+use crate::peer::admission::{AdmissionMessage, AdmissionState, Promise};
 use crate::record::Vote;
 
 /// Number of the append that persists readiness. Raft's own appends start at 1.
@@ -76,7 +76,7 @@ enum AdmissionStage {
     Ready,
     /// Added to a running cluster, with an empty disk.
     Joining,
-    TakesPart,
+    Participating,
 }
 
 /// The contents of the disk at startup.
@@ -122,7 +122,7 @@ enum Decision {
 #[derive(Debug)]
 pub(crate) struct Admission {
     stage: AdmissionStage,
-    others: BTreeMap<u64, Option<Standing>>,
+    others: BTreeMap<u64, Option<AdmissionState>>,
     /// While joining: the applied index at which `others` was determined.
     others_of: u64,
     /// The last log index of each term this member has been in, starting with the term on disk. Bounds the promises
@@ -143,14 +143,14 @@ impl Admission {
         others: impl Iterator<Item = u64>,
         now: Moment,
     ) -> Self {
-        let others: BTreeMap<u64, Option<Standing>> = others.map(|id| (id, None)).collect();
+        let others: BTreeMap<u64, Option<AdmissionState>> = others.map(|id| (id, None)).collect();
         let stage = match found {
             // There is no peer to check against.
-            _ if others.is_empty() => AdmissionStage::TakesPart,
+            _ if others.is_empty() => AdmissionStage::Participating,
             DiskContents::Empty => AdmissionStage::Empty,
             DiskContents::Ready => AdmissionStage::Ready,
             DiskContents::EmptyJoining => AdmissionStage::Joining,
-            DiskContents::Data => AdmissionStage::TakesPart,
+            DiskContents::Data => AdmissionStage::Participating,
         };
         // Every new log starts with the same term and entry, so they account for no promise.
         let disk = match found {
@@ -173,26 +173,28 @@ impl Admission {
     }
 
     fn participates(&self) -> bool {
-        self.stage == AdmissionStage::TakesPart
+        self.stage == AdmissionStage::Participating
     }
 
     /// The state reported to peers.
-    const fn standing(&self) -> Standing {
+    const fn standing(&self) -> AdmissionState {
         match self.stage {
             AdmissionStage::Empty | AdmissionStage::Recording | AdmissionStage::Joining => {
-                Standing::Empty
+                AdmissionState::Empty
             }
-            AdmissionStage::Ready => Standing::Ready,
-            AdmissionStage::TakesPart => Standing::TakesPart,
+            AdmissionStage::Ready => AdmissionState::Ready,
+            AdmissionStage::Participating => AdmissionState::Participating,
         }
     }
 
     /// Returns the peers that have not responded or have not reached the required state.
     fn missing(&self) -> impl Iterator<Item = u64> {
-        let enough = |standing: Option<Standing>| match self.stage {
-            AdmissionStage::Ready => standing.is_some_and(|standing| standing != Standing::Empty),
-            AdmissionStage::Joining => standing == Some(Standing::TakesPart),
-            AdmissionStage::Empty | AdmissionStage::Recording | AdmissionStage::TakesPart => {
+        let enough = |standing: Option<AdmissionState>| match self.stage {
+            AdmissionStage::Ready => {
+                standing.is_some_and(|standing| standing != AdmissionState::Empty)
+            }
+            AdmissionStage::Joining => standing == Some(AdmissionState::Participating),
+            AdmissionStage::Empty | AdmissionStage::Recording | AdmissionStage::Participating => {
                 standing.is_some()
             }
         };
@@ -221,7 +223,12 @@ impl Admission {
     }
 
     /// Handles a peer's response: its state and the latest promise it holds from this member.
-    fn handle_response(&mut self, from: u64, standing: Standing, promise: Promise) -> Decision {
+    fn handle_response(
+        &mut self,
+        from: u64,
+        standing: AdmissionState,
+        promise: Promise,
+    ) -> Decision {
         if self.ask_at == Moment::NEVER {
             return Decision::Wait;
         }
@@ -233,8 +240,10 @@ impl Admission {
             None => return Decision::Wait,
         }
         match self.stage {
-            AdmissionStage::TakesPart if !self.accounts_for(promise) => Decision::Older(promise),
-            AdmissionStage::Empty if standing == Standing::TakesPart => Decision::Lost,
+            AdmissionStage::Participating if !self.accounts_for(promise) => {
+                Decision::Older(promise)
+            }
+            AdmissionStage::Empty if standing == AdmissionState::Participating => Decision::Lost,
             _ if !self.accounts_for(promise) => Decision::Lost,
             _ => self.decide(),
         }
@@ -262,7 +271,7 @@ impl Admission {
     fn decide(&mut self) -> Decision {
         let taking_part = self.others.values();
         let taking_part = taking_part
-            .filter(|it| **it == Some(Standing::TakesPart))
+            .filter(|it| **it == Some(AdmissionState::Participating))
             .count();
         match self.stage {
             AdmissionStage::Empty if self.missing().next().is_none() => {
@@ -283,7 +292,7 @@ impl Admission {
     }
 
     fn admit(&mut self) -> Decision {
-        self.stage = AdmissionStage::TakesPart;
+        self.stage = AdmissionStage::Participating;
         // The disk is new, so no further queries are needed.
         self.ask_at = Moment::NEVER;
         Decision::Admit
@@ -335,10 +344,10 @@ impl Member {
             let members = missing.clone();
             out.notices.push(Notice::Awaits { members });
         }
-        let life = self.forwarding.life();
+        let incarnation = self.forwarding.incarnation();
         out.sends.extend(missing.into_iter().map(|to| Envelope {
             to,
-            message: PeerMessage::Admission(AdmissionMessage::Ask { life }),
+            message: PeerMessage::Admission(AdmissionMessage::Ask { incarnation }),
         }));
     }
 
@@ -349,10 +358,10 @@ impl Member {
         out: &mut Effects,
     ) {
         match message {
-            AdmissionMessage::Ask { life } => out.sends.push(Envelope {
+            AdmissionMessage::Ask { incarnation } => out.sends.push(Envelope {
                 to: from,
                 message: PeerMessage::Admission(AdmissionMessage::Tell {
-                    life,
+                    incarnation,
                     standing: self.admission.standing(),
                     promise: self.promised_by(from),
                     applied: self.machine.applied().0,
@@ -360,13 +369,13 @@ impl Member {
                 }),
             }),
             AdmissionMessage::Tell {
-                life,
+                incarnation,
                 standing,
                 promise,
                 applied,
                 started,
-            } if life == self.forwarding.life() => {
-                if standing == Standing::TakesPart && !started.contains(&self.config.id) {
+            } if incarnation == self.forwarding.incarnation() => {
+                if standing == AdmissionState::Participating && !started.contains(&self.config.id) {
                     self.admission.update_peers(applied, &started);
                 }
                 self.handle_peer_state(from, standing, promise, out);
@@ -392,14 +401,14 @@ impl Member {
         );
         // A joining member must learn its past promises, and a raft message does not carry them.
         if speaks && self.admission.stage != AdmissionStage::Joining {
-            self.handle_peer_state(from, Standing::TakesPart, Promise::default(), out);
+            self.handle_peer_state(from, AdmissionState::Participating, Promise::default(), out);
         }
     }
 
     fn handle_peer_state(
         &mut self,
         from: u64,
-        standing: Standing,
+        standing: AdmissionState,
         promise: Promise,
         out: &mut Effects,
     ) {

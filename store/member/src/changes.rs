@@ -148,7 +148,7 @@ impl Member {
             out.sends.push(Envelope {
                 to: origin.member,
                 message: PeerMessage::Declined(Box::new(Declined {
-                    life: origin.life,
+                    incarnation: origin.incarnation,
                     proposals: vec![(origin.number, failure)],
                 })),
             });

@@ -23,14 +23,14 @@ use crate::limits::{AUDIT_BYTES_PER_TURN, AUDIT_RECORDS_PER_TURN, CHECK_CONTENTS
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::PeerMessage;
-use crate::peer::check::{CheckMessage, CheckOrder, CheckPoint, Difference};
+use crate::peer::check::{CheckMessage, CheckPoint, CheckRequest, Difference};
 use crate::verdict::Aspect;
 
 /// A member's corruption check state.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     /// The requester's id and its request, waiting for the entry to be applied.
-    order: Option<(u64, CheckOrder)>,
+    order: Option<(u64, CheckRequest)>,
     audit: Option<Auditing>,
     /// When to ask the leader for a round; `None` if that is no longer needed.
     ask_at: Option<Moment>,
@@ -63,7 +63,7 @@ struct Auditing {
 
 #[derive(Debug)]
 struct Round {
-    order: CheckOrder,
+    order: CheckRequest,
     /// Set if this round only narrows down a known mismatch.
     narrow: Option<Narrow>,
     /// Members that have not reported yet.
@@ -169,7 +169,7 @@ impl Member {
         }
         self.watch_dirty = true;
         out.notices.push(if corrupt {
-            Notice::StandsApart
+            Notice::StoppedServing
         } else {
             Notice::ServesAgain
         });
@@ -279,7 +279,7 @@ impl Member {
         }
     }
 
-    fn take_order(&mut self, now: Moment, by: u64, order: CheckOrder, out: &mut Effects) {
+    fn take_order(&mut self, now: Moment, by: u64, order: CheckRequest, out: &mut Effects) {
         let under_way = |auditing: &Auditing| (auditing.by, auditing.round) == (by, order.round);
         if self.checks.audit.as_ref().is_some_and(under_way) {
             return;
@@ -300,7 +300,7 @@ impl Member {
     /// Captures the state for the pending check request once its entry has been applied.
     pub(crate) fn capture(&mut self, out: &mut Effects) {
         let applied = self.machine.applied().0;
-        let reached = |(_, order): &mut (u64, CheckOrder)| order.index <= applied;
+        let reached = |(_, order): &mut (u64, CheckRequest)| order.index <= applied;
         let Some((by, order)) = self.checks.order.take_if(reached) else {
             return;
         };

@@ -108,7 +108,7 @@ pub enum Notice {
     /// A member's state differs from that of the others.
     Differs(Difference),
     /// This member is corrupt and stops serving clients.
-    StandsApart,
+    StoppedServing,
     /// This member serves clients again.
     ServesAgain,
     /// No peer was available for the initial corruption check; this member serves clients without it.

@@ -12,7 +12,7 @@ use crate::input::{Read, Token};
 use crate::limits::{FORWARD_WINDOW, READS_MAX, SENDERS_MAX};
 use crate::member::Member;
 use crate::moment::Moment;
-use crate::peer::{Answer, Ask, Declined, Forward, Life, Origin, PeerMessage};
+use crate::peer::{Answer, Ask, Declined, Forward, Incarnation, Origin, PeerMessage};
 use store_machine::error::Refusal;
 
 /// The originator of a read.
@@ -23,7 +23,7 @@ pub(crate) enum Requester {
     /// A client of another member, which forwarded the read.
     Peer {
         member: u64,
-        life: Life,
+        incarnation: Incarnation,
         number: u64,
     },
 }
@@ -41,7 +41,7 @@ struct PendingQuery {
 /// The follower's pending queries and the leader's duplicate detection.
 #[derive(Debug)]
 pub(crate) struct Forwarding {
-    life: Life,
+    incarnation: Incarnation,
     /// Messages forwarded so far.
     messages: u64,
     /// Keyed by query number. Deadlines ascend with the number.
@@ -52,9 +52,9 @@ pub(crate) struct Forwarding {
     /// Some query may not have been sent yet.
     unasked: bool,
     /// Leader only: the messages received from each member incarnation in this term.
-    senders: BTreeMap<(u64, Life), Window>,
+    senders: BTreeMap<(u64, Incarnation), Window>,
     /// The keys of `senders` in insertion order; the oldest is evicted first.
-    senders_by_age: VecDeque<(u64, Life)>,
+    senders_by_age: VecDeque<(u64, Incarnation)>,
 }
 
 /// A sliding window for detecting a sender's duplicate messages.
@@ -91,9 +91,9 @@ impl Window {
 }
 
 impl Forwarding {
-    pub(crate) const fn new(life: u64) -> Self {
+    pub(crate) const fn new(incarnation: u64) -> Self {
         Self {
-            life: Life(life),
+            incarnation: Incarnation(incarnation),
             messages: 0,
             queries: BTreeMap::new(),
             next_query: 0,
@@ -104,8 +104,8 @@ impl Forwarding {
         }
     }
 
-    pub(crate) const fn life(&self) -> Life {
-        self.life
+    pub(crate) const fn incarnation(&self) -> Incarnation {
+        self.incarnation
     }
 
     /// Queues a client's lease query for the leader.
@@ -132,8 +132,8 @@ impl Forwarding {
         self.senders_by_age.clear();
     }
 
-    fn first_time(&mut self, member: u64, life: Life, message: u64) -> bool {
-        let sender = (member, life);
+    fn first_time(&mut self, member: u64, incarnation: Incarnation, message: u64) -> bool {
+        let sender = (member, incarnation);
         if !self.senders.contains_key(&sender) {
             if self.senders.len() == SENDERS_MAX
                 && let Some(oldest) = self.senders_by_age.pop_front()
@@ -181,7 +181,7 @@ impl Member {
             self.forwarding.messages += 1;
             let forward = Forward {
                 term,
-                life: self.forwarding.life,
+                incarnation: self.forwarding.incarnation,
                 message: self.forwarding.messages,
                 first,
                 commands,
@@ -219,7 +219,7 @@ impl Member {
             out.sends.push(Envelope {
                 to: term_and_leader.1,
                 message: PeerMessage::Ask(Box::new(Ask {
-                    life: forwarding.life,
+                    incarnation: forwarding.incarnation,
                     number,
                     read: query.read.clone(),
                 })),
@@ -249,7 +249,7 @@ impl Member {
             || self.node.raft.term != forward.term
             || !self
                 .forwarding
-                .first_time(from, forward.life, forward.message)
+                .first_time(from, forward.incarnation, forward.message)
         {
             return;
         }
@@ -258,7 +258,7 @@ impl Member {
         for (number, command) in (forward.first..).zip(forward.commands) {
             let origin = Origin {
                 member: from,
-                life: forward.life,
+                incarnation: forward.incarnation,
                 number,
             };
             if !self.takes(&command) {
@@ -274,7 +274,7 @@ impl Member {
             out.sends.push(Envelope {
                 to: from,
                 message: PeerMessage::Declined(Box::new(Declined {
-                    life: forward.life,
+                    incarnation: forward.incarnation,
                     proposals: declined,
                 })),
             });
@@ -283,7 +283,7 @@ impl Member {
 
     /// Fails the forwarded proposals that the leader declined.
     pub(crate) fn declined(&mut self, declined: Declined, out: &mut Effects) {
-        if declined.life != self.forwarding.life {
+        if declined.incarnation != self.forwarding.incarnation {
             return;
         }
         for (number, failure) in declined.proposals {
@@ -297,7 +297,8 @@ impl Member {
     /// Returns the local request waiting for an applied entry, if this incarnation forwarded it.
     pub(crate) fn returned(&mut self, origin: Option<Origin>) -> Option<Token> {
         let origin = origin?;
-        let own = origin.member == self.config.id && origin.life == self.forwarding.life;
+        let own =
+            origin.member == self.config.id && origin.incarnation == self.forwarding.incarnation;
         own.then(|| self.proposals.returned(origin.number))?
     }
 
@@ -309,7 +310,7 @@ impl Member {
         }
         let requester = Requester::Peer {
             member: from,
-            life: ask.life,
+            incarnation: ask.incarnation,
             number: ask.number,
         };
         if !self.reads.admits() {
@@ -322,7 +323,7 @@ impl Member {
 
     /// Handles the leader's response to a lease query.
     pub(crate) fn answered(&mut self, answer: Answer, out: &mut Effects) {
-        if answer.life != self.forwarding.life {
+        if answer.incarnation != self.forwarding.incarnation {
             return;
         }
         let outcome = answer.outcome;

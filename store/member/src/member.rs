@@ -406,12 +406,12 @@ impl Member {
             Requester::Client(token) => self.reply(token, outcome, out),
             Requester::Peer {
                 member,
-                life,
+                incarnation,
                 number,
             } => out.sends.push(Envelope {
                 to: member,
                 message: PeerMessage::Answer(Box::new(Answer {
-                    life,
+                    incarnation,
                     number,
                     outcome,
                 })),

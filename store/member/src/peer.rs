@@ -35,7 +35,7 @@ pub enum PeerMessage {
     /// Leader to a lagging member: one part of a snapshot.
     SnapshotPart(Box<SnapshotPart>),
     /// Acknowledges snapshot parts.
-    SnapshotGot(SnapshotGot),
+    SnapshotAck(SnapshotAck),
     /// Notifies the recipient that it was removed from the cluster.
     Removed,
     /// A corruption check message.
@@ -46,7 +46,7 @@ pub enum PeerMessage {
 
 /// A random id for one run of a member's process, so that responses meant for an earlier run are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Life(pub u64);
+pub struct Incarnation(pub u64);
 
 /// Proposals forwarded by a follower. Their entries record the origin, so the follower learns each outcome when it
 /// applies the entry; see `forwarding.rs`.
@@ -55,7 +55,7 @@ pub struct Forward {
     /// The receiver may propose the commands only as leader of this term.
     pub term: u64,
     /// The sender's incarnation.
-    pub life: Life,
+    pub incarnation: Incarnation,
     /// Sequence number within the sender's incarnation, used to detect duplicates.
     pub message: u64,
     /// Number of the first proposal; the rest are numbered consecutively.
@@ -67,7 +67,7 @@ pub struct Forward {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Declined {
     /// Incarnation of the forwarding member.
-    pub life: Life,
+    pub incarnation: Incarnation,
     /// Proposal numbers with their failures.
     pub proposals: Vec<(u64, Failure)>,
 }
@@ -76,7 +76,7 @@ pub struct Declined {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ask {
     /// The sender's incarnation.
-    pub life: Life,
+    pub incarnation: Incarnation,
     /// Sequence number within that incarnation.
     pub number: u64,
     /// A keep-alive, a time-to-live query or a lease listing.
@@ -87,7 +87,7 @@ pub struct Ask {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
     /// Copied from the query.
-    pub life: Life,
+    pub incarnation: Incarnation,
     /// Copied from the query.
     pub number: u64,
     pub outcome: Result<Body, Failure>,
@@ -108,7 +108,7 @@ pub struct SnapshotPart {
 
 /// Acknowledges the snapshot bytes received so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotGot {
+pub struct SnapshotAck {
     pub transfer: u64,
     /// The next expected offset; 0 if the receiver has no data for this transfer.
     pub next: u64,
@@ -118,6 +118,6 @@ pub struct SnapshotGot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) member: u64,
-    pub(crate) life: Life,
+    pub(crate) incarnation: Incarnation,
     pub(crate) number: u64,
 }

@@ -16,7 +16,7 @@ use crate::changes::changes_raft;
 use crate::input::Token;
 use crate::limits::{APPEND_BYTES_MAX, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX, PROPOSALS_MAX};
 use crate::moment::Moment;
-use crate::peer::{Life, Origin};
+use crate::peer::{Incarnation, Origin};
 
 /// First byte of an entry body that holds only a command.
 const PLAIN_COMMAND: u8 = 0;
@@ -473,7 +473,7 @@ fn begin_body(origin: Option<Origin>, body: &mut Vec<u8>) {
         return;
     };
     body.push(FORWARDED_COMMAND);
-    for number in [origin.member, origin.life.0, origin.number] {
+    for number in [origin.member, origin.incarnation.0, origin.number] {
         body.extend_from_slice(&number.to_be_bytes());
     }
 }
@@ -499,7 +499,7 @@ fn read_head(body: &[u8]) -> Result<(Option<Origin>, usize), DecodeError> {
             let number = |at: usize| body[1..FORWARDED_HEAD].as_chunks().0[at];
             let origin = Origin {
                 member: u64::from_be_bytes(number(0)),
-                life: Life(u64::from_be_bytes(number(1))),
+                incarnation: Incarnation(u64::from_be_bytes(number(1))),
                 number: u64::from_be_bytes(number(2)),
             };
             Ok((Some(origin), FORWARDED_HEAD))

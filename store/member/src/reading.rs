@@ -159,7 +159,7 @@ impl Member {
             keys: self.machine.keys(),
             learner: self.learns(),
             alarms: self.machine.alarms(),
-            corrupt: self.machine.unsound() || self.machine.is_corrupt(self.config.id),
+            corrupt: self.machine.is_cluster_corrupt() || self.machine.is_corrupt(self.config.id),
         }
     }
 }

@@ -60,9 +60,9 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    pub(crate) const fn new(member: u64, life: u64) -> Self {
+    pub(crate) const fn new(member: u64, incarnation: u64) -> Self {
         Self {
-            origin: (member, life),
+            origin: (member, incarnation),
             rounds: 0,
             waiting: Vec::new(),
             remote_waiting: Vec::new(),

@@ -48,7 +48,7 @@ impl Member {
             PeerMessage::Answer(answer) => return self.answered(*answer, out),
             PeerMessage::SnapshotPart(part) => return self.snapshot_part(from, &part, out),
             PeerMessage::Check(check) => return self.handle_check_message(now, from, check, out),
-            PeerMessage::SnapshotGot(got) => return self.snapshot_got(now, from, got),
+            PeerMessage::SnapshotAck(got) => return self.handle_snapshot_ack(now, from, got),
         };
         if message.from != from || message.to != self.config.id {
             return;

@@ -20,7 +20,7 @@ use crate::limits::{SNAPSHOT_HOLD_BYTES_MAX, SNAPSHOT_PARTS_IN_FLIGHT, SNAPSHOTS
 use crate::log;
 use crate::member::Member;
 use crate::moment::Moment;
-use crate::peer::{PeerMessage, SnapshotGot, SnapshotPart};
+use crate::peer::{PeerMessage, SnapshotAck, SnapshotPart};
 use crate::record::Mark;
 
 /// A snapshot that is being sent.
@@ -221,7 +221,7 @@ impl Member {
     }
 
     /// Handles a receiver's acknowledgement.
-    pub(crate) fn snapshot_got(&mut self, now: Moment, from: u64, got: SnapshotGot) {
+    pub(crate) fn handle_snapshot_ack(&mut self, now: Moment, from: u64, got: SnapshotAck) {
         let again = now.plus_ms(self.config.election_ms);
         let Some(outgoing) = self.transfers.outgoing.get_mut(&from) else {
             return;
@@ -260,7 +260,7 @@ impl Member {
         };
         out.sends.push(Envelope {
             to: from,
-            message: PeerMessage::SnapshotGot(SnapshotGot {
+            message: PeerMessage::SnapshotAck(SnapshotAck {
                 transfer: part.transfer,
                 next,
             }),

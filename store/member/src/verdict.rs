@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use store_machine::checksum::Span;
+use store_machine::checksum::RevisionRange;
 use store_machine::revision::Revision;
 use store_machine::sum_bounds;
 
@@ -103,13 +103,13 @@ pub(crate) fn first_differing(
     (from, to): (Revision, Revision),
     one: &[u64],
     other: &[u64],
-) -> Option<Span> {
+) -> Option<RevisionRange> {
     let place = one
         .iter()
         .zip(other)
         .position(|(one, other)| one != other)?;
     let (first, until) = sum_bounds(from, to, place);
-    Some(Span {
+    Some(RevisionRange {
         after: Revision(first.0 - 1),
         until,
     })
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(first_differing((from, to), &[0; 64], &other), None);
         other[2] = 1;
         other[9] = 1;
-        let span = Span {
+        let span = RevisionRange {
             after: Revision(200),
             until: Revision(300),
         };

@@ -21,8 +21,8 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use store_transport::authority::Tolerant;
-use store_transport::tls::Keeper;
+use store_transport::authority::AuthorityFilter;
+use store_transport::tls::TlsReloader;
 use store_transport::{Remote, Socket, Stream, accept};
 use tonic::body::Body;
 
@@ -66,7 +66,7 @@ enum Command {
 /// Runs the proxy until a signal ends it.
 pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
     let Command::Start(start) = cli.command;
-    let keeper = start.keeper()?;
+    let reloader = start.reloader()?;
     let candidates = start.upstream.candidates().await?;
     let endpoints: Vec<String> = candidates.iter().map(|one| one.url.clone()).collect();
     let registered = start.register()?;
@@ -88,7 +88,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
     ));
     let clients = Acceptor {
         listener: ClientListener::open(&start.listen_addr).await?,
-        keeper: keeper.clone(),
+        reloader: reloader.clone(),
         limits: Limits::of(&start),
     };
     let watchers = match &start.metrics_addr {
@@ -97,10 +97,10 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
                 .iter()
                 .find_map(|scheme| url.strip_prefix(scheme))
                 .map_or(url.as_str(), |address| address.trim_end_matches('/'));
-            let keeper = keeper.clone().filter(|_| url.starts_with("https"));
+            let reloader = reloader.clone().filter(|_| url.starts_with("https"));
             Some(Acceptor {
                 listener: ClientListener::open(address).await?,
-                keeper,
+                reloader,
                 limits: Limits::of(&start),
             })
         }
@@ -113,8 +113,8 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
         "started gRPC proxy: ready to proxy client requests"
     );
     let files = async {
-        match keeper {
-            Some(keeper) => keeper.follow().await,
+        match reloader {
+            Some(reloader) => reloader.follow().await,
             None => std::future::pending().await,
         }
     };
@@ -183,7 +183,7 @@ async fn expire(proxy: &Proxy) {
 /// A listener with its TLS settings and limits.
 struct Acceptor {
     listener: ClientListener,
-    keeper: Option<Arc<Keeper>>,
+    reloader: Option<Arc<TlsReloader>>,
     limits: Limits,
 }
 
@@ -207,10 +207,10 @@ impl Acceptor {
     async fn accept(&self, proxy: &Arc<Proxy>) {
         loop {
             let (socket, from) = self.listener.next().await;
-            let (proxy, keeper) = (Arc::clone(proxy), self.keeper.clone());
+            let (proxy, reloader) = (Arc::clone(proxy), self.reloader.clone());
             let limits = self.limits;
             tokio::spawn(async move {
-                let opened = open(socket, from, keeper);
+                let opened = open(socket, from, reloader);
                 match tokio::time::timeout(OPENING_TIMEOUT, opened).await {
                     Ok(Ok(stream)) => serve(stream, proxy, limits).await,
                     Ok(Err(error)) => {
@@ -226,10 +226,10 @@ impl Acceptor {
 async fn open(
     socket: Socket,
     remote: Remote,
-    keeper: Option<Arc<Keeper>>,
+    reloader: Option<Arc<TlsReloader>>,
 ) -> Result<Stream, accept::Rejected> {
-    match keeper {
-        Some(keeper) => Ok(accept::secure(socket, remote, &keeper).await?.0),
+    match reloader {
+        Some(reloader) => Ok(accept::secure(socket, remote, &reloader).await?.0),
         None => Ok(Stream::Plain(socket)),
     }
 }
@@ -262,7 +262,7 @@ async fn serve(stream: Stream, proxy: Arc<Proxy>, limits: Limits) {
     });
     if let Err(error) = builder
         .serve_connection(
-            TokioIo::new(Tolerant::new(stream, OPENING_TIMEOUT)),
+            TokioIo::new(AuthorityFilter::new(stream, OPENING_TIMEOUT)),
             service,
         )
         .await

@@ -13,7 +13,7 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 use crate::listener::Remote;
 use crate::stream::{Socket, Stream};
 use crate::tls::certificate::Certificate;
-use crate::tls::{AddressMismatch, Keeper, check_address};
+use crate::tls::{AddressMismatch, TlsReloader, check_address};
 
 /// The first byte of every TLS connection: a handshake record (RFC 8446, 5.1).
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -70,7 +70,7 @@ pub enum Rejected {
 pub async fn secure(
     socket: Socket,
     remote: Remote,
-    keeper: &Keeper,
+    reloader: &TlsReloader,
 ) -> Result<(Stream, Option<Certificate>), Rejected> {
     let preamble = Preamble::of(&socket).await.map_err(Rejected::Handshake)?;
     match preamble {
@@ -78,7 +78,7 @@ pub async fn secure(
         Preamble::Nothing => return Err(Rejected::Gone),
         Preamble::Http2 | Preamble::Other => return Err(Rejected::Plain { preamble, socket }),
     }
-    let material = keeper.material();
+    let material = reloader.material();
     let config = material.server.as_ref().ok_or(Rejected::NoCertificate)?;
     let accepted = TlsAcceptor::from(Arc::clone(config)).accept(socket);
     let session = match accepted.into_fallible().await {
@@ -91,7 +91,7 @@ pub async fn secure(
     let presented = session.get_ref().1.peer_certificates();
     let mut certificate = None;
     if let Some(der) = presented.and_then(<[_]>::first) {
-        if let (false, Some(ip)) = (keeper.settings().any_address, remote.ip()) {
+        if let (false, Some(ip)) = (reloader.settings().any_address, remote.ip()) {
             check_address(der, ip).await?;
         }
         certificate = Certificate::parse(der).ok();

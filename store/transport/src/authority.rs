@@ -49,7 +49,7 @@ const PRIORITY: u8 = 0x20;
 const FRAME_BYTES_MAX: usize = 16_384;
 
 /// A connection wrapper that replaces invalid authorities in incoming requests.
-pub struct Tolerant<S> {
+pub struct AuthorityFilter<S> {
     inner: S,
     filter: Filter,
     /// Filtered bytes to return next. Used only after a replacement or a fragmented header frame.
@@ -60,7 +60,7 @@ pub struct Tolerant<S> {
     until: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Tolerant<S> {
+impl<S> AuthorityFilter<S> {
     /// The bytes that distinguish HTTP/2 from other protocols must arrive within `timeout`.
     #[must_use]
     pub fn new(inner: S, timeout: Duration) -> Self {
@@ -88,7 +88,7 @@ impl<S> Tolerant<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Tolerant<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFilter<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -131,7 +131,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tolerant<S> {
 // Vectored writes are deliberately not forwarded. With them, `h2` writes after every payload of 256 bytes or more.
 // Without them, it batches responses of up to 1,024 bytes. For reads of 256-byte values, that takes 11 µs of CPU
 // instead of 17 on an otherwise idle server.
-impl<S: AsyncWrite + Unpin> AsyncWrite for Tolerant<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for AuthorityFilter<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

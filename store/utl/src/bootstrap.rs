@@ -8,7 +8,7 @@ use clap::Args;
 use sha2::{Digest as _, Sha256};
 use store_machine::auth::Auth;
 use store_machine::revision::Index;
-use store_machine::snapshot::{Rebuild, State};
+use store_machine::snapshot::{Rebuild, SnapshotState};
 use store_machine::{Limits, Machine, MemberRecord};
 use store_member::record::Voters;
 use store_server::config::cluster::{self, InitialMember};
@@ -119,7 +119,7 @@ impl Plan {
     }
 
     /// Resets the members, the log position and the token key in `state` for the new cluster.
-    pub(crate) fn reset_state(&self, state: &mut State) {
+    pub(crate) fn reset_state(&self, state: &mut SnapshotState) {
         state.applied = Index(INDEX);
         state.lease_term = 0;
         state.members = self.members.clone();

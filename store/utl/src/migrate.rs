@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clap::Args;
 use store_machine::reply::KeyValue;
 use store_machine::revision::Revision;
-use store_machine::snapshot::{Rebuild, State};
+use store_machine::snapshot::{Rebuild, SnapshotState};
 use store_machine::{Limits, Machine};
 
 use crate::bootstrap::{InitialCluster, Plan};
@@ -192,10 +192,10 @@ impl Converted {
         });
         let last = self.pairs.last().map_or(1, |pair| pair.mod_revision.0);
         let index = i64::try_from(index).unwrap_or(i64::MAX).max(last);
-        let mut state = State {
+        let mut state = SnapshotState {
             revision: Revision(index),
             compacted: index,
-            ..State::default()
+            ..SnapshotState::default()
         };
         plan.reset_state(&mut state);
         let limits = Limits {

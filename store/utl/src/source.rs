@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use store_bolt::etcd::{DIGEST_BYTES, Imported, import};
 use store_bolt::{Source, Tree, TreeError};
 use store_machine::Limits;
-use store_machine::snapshot::State;
+use store_machine::snapshot::SnapshotState;
 
 use crate::failure::Failure;
 use crate::progress::Progress;
@@ -160,7 +160,10 @@ pub(crate) fn unreadable(path: &Path, error: &store_bolt::etcd::ImportError) -> 
 
 impl SnapshotFile {
     /// Loads the snapshot into a machine. `change` can modify all state except the keys.
-    pub(crate) fn import(&self, change: impl FnOnce(&mut State)) -> Result<Imported, Failure> {
+    pub(crate) fn import(
+        &self,
+        change: impl FnOnce(&mut SnapshotState),
+    ) -> Result<Imported, Failure> {
         let limits = Limits {
             quota_bytes: u64::MAX,
         };

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use store_machine::reply::{Event, EventKind, KeyValue};
 use store_machine::request::{KeyRange, RangeEnd};
 
-use crate::expiration::Term;
-use crate::node::{Answer, Clock, Lives, Node};
+use crate::expiration::Expiration;
+use crate::node::{Clock, KeysResponse, LeaseTtls, Node};
 use crate::path::Path;
 
 /// Length of the in-order key names that POST generates.
@@ -48,11 +48,11 @@ impl Scope {
 
 /// Converts the events of complete revisions to the responses for a watcher of `scope`, in order.
 #[must_use]
-pub fn told(scope: &Scope, events: &[&Event], now_ms: i64) -> Vec<Answer> {
-    let lives = Lives::new();
+pub fn watch_responses(scope: &Scope, events: &[&Event], now_ms: i64) -> Vec<KeysResponse> {
+    let lease_ttls = LeaseTtls::new();
     let clock = Clock {
         now_ms,
-        lives: &lives,
+        lease_ttls: &lease_ttls,
     };
     let revisions = events.chunk_by(|one, next| one.kv.mod_revision == next.kv.mod_revision);
     revisions
@@ -60,7 +60,7 @@ pub fn told(scope: &Scope, events: &[&Event], now_ms: i64) -> Vec<Answer> {
         .collect()
 }
 
-fn of_revision(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Vec<Answer> {
+fn of_revision(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Vec<KeysResponse> {
     let put = |event: &Event| event.kind == EventKind::Put;
     let keys = |kind: EventKind| {
         let events = events.iter().filter(move |event| event.kind == kind);
@@ -71,13 +71,13 @@ fn of_revision(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Vec<Answe
         let Some((path, marker)) = Path::of_key(&event.kv.key) else {
             continue;
         };
-        let (key, refreshed) = (&event.kv.key, Term::of_lease(event.kv.lease));
+        let (key, refreshed) = (&event.kv.key, Expiration::of_lease(event.kv.lease));
         let within = |dir: &Bytes| dir.ends_with(b"/") && key != dir && key.starts_with(dir);
         let part = if put(event) {
             // Skip a directory marker that was written only because a descendant was created or deleted.
             let leads = |other: &Bytes| other != key && other.starts_with(key);
             let on_the_way = keys(EventKind::Put).any(leads) || keys(EventKind::Delete).any(leads);
-            marker && on_the_way || refreshed.is_some_and(|term| term.refresh)
+            marker && on_the_way || refreshed.is_some_and(|expiration| expiration.refresh)
         } else {
             let remade = keys(EventKind::Put).any(|put| put.strip_suffix(b"/") == Some(&key[..]));
             remade || keys(EventKind::Delete).any(within)
@@ -90,7 +90,7 @@ fn of_revision(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Vec<Answe
     answers
 }
 
-fn answer(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> Answer {
+fn answer(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> KeysResponse {
     let kv = &event.kv;
     let prev = event.prev.as_ref();
     let mut node = Node::of(path, kv, dir, clock, &[]);
@@ -107,8 +107,8 @@ fn answer(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> Answer {
         node.value = None;
         node.created = prev.map_or(0, |prev| prev.create_revision.0);
         let over = |pair: &KeyValue| {
-            let term = Term::of_lease(pair.lease);
-            term.is_some_and(|term| term.ends_ms <= clock.now_ms)
+            let expiration = Expiration::of_lease(pair.lease);
+            expiration.is_some_and(|expiration| expiration.ends_ms <= clock.now_ms)
         };
         if prev.is_some_and(over) {
             "expire"
@@ -116,7 +116,7 @@ fn answer(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> Answer {
             "delete"
         }
     };
-    Answer {
+    KeysResponse {
         action,
         node: Some(node),
         prev: prev.map(|pair| Node::of(path, pair, dir, clock, &[])),

@@ -15,14 +15,14 @@ const BEGIN_MS: i64 = 1_577_836_800_000;
 
 /// An expiration time that can be encoded in a lease id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Term {
+pub struct Expiration {
     /// Milliseconds since 1970, whole tenths of a second.
     pub ends_ms: i64,
     /// The write only refreshed the TTL, so watchers are not notified.
     pub refresh: bool,
 }
 
-impl Term {
+impl Expiration {
     /// Returns the expiration `seconds` after `now_ms`.
     #[must_use]
     pub fn after(now_ms: i64, seconds: u64, refresh: bool) -> Self {
@@ -68,7 +68,7 @@ impl Term {
 
     /// Formats the time as Go does: `2026-11-20T11:28:16.1Z`.
     #[must_use]
-    pub fn moment(self) -> String {
+    pub fn timestamp(self) -> String {
         let (days, millis) = (
             self.ends_ms.div_euclid(86_400_000),
             self.ends_ms.rem_euclid(86_400_000),
@@ -118,14 +118,17 @@ mod tests {
     fn a_lease_says_when_it_ends() {
         let now = 1_795_174_096_085;
         for (seconds, refresh) in [(0, false), (1, true), (100, false), (86_400 * 365, true)] {
-            let term = Term::after(now, seconds, refresh);
-            assert_eq!(Term::of_lease(term.lease(u64::MAX)), Some(term));
-            assert_eq!(Term::of_lease(term.lease(0)), Some(term));
-            assert_ne!(term.lease(0), term.lease(1));
-            assert_eq!(term.seconds_left(now), seconds.cast_signed());
+            let expiration = Expiration::after(now, seconds, refresh);
+            assert_eq!(
+                Expiration::of_lease(expiration.lease(u64::MAX)),
+                Some(expiration)
+            );
+            assert_eq!(Expiration::of_lease(expiration.lease(0)), Some(expiration));
+            assert_ne!(expiration.lease(0), expiration.lease(1));
+            assert_eq!(expiration.seconds_left(now), seconds.cast_signed());
         }
-        assert_eq!(Term::of_lease(LeaseId(0x688d_a1f8_957f_f9c1)), None);
-        assert_eq!(Term::of_lease(LeaseId(-1)), None);
+        assert_eq!(Expiration::of_lease(LeaseId(0x688d_a1f8_957f_f9c1)), None);
+        assert_eq!(Expiration::of_lease(LeaseId(-1)), None);
     }
 
     #[test]
@@ -136,11 +139,11 @@ mod tests {
             (1_709_251_199_900, "2024-02-29T23:59:59.9Z"),
             (4_102_444_800_000, "2100-01-01T00:00:00Z"),
         ] {
-            let term = Term {
+            let expiration = Expiration {
                 ends_ms,
                 refresh: false,
             };
-            assert_eq!(term.moment(), wanted);
+            assert_eq!(expiration.timestamp(), wanted);
         }
     }
 }

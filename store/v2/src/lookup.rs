@@ -7,7 +7,7 @@ use store_machine::request::{KeyRange, RangeRequest, TxnOp, TxnRequest};
 use store_machine::revision::LeaseId;
 
 use crate::error::{Code, Error};
-use crate::expiration::Term;
+use crate::expiration::Expiration;
 use crate::path::Path;
 
 /// The keys stored at one path.
@@ -39,7 +39,7 @@ impl PathKeys {
 
 /// The state of a path and its ancestors at one revision.
 #[derive(Clone, Debug)]
-pub struct Look {
+pub struct Lookup {
     pub(crate) path: Path,
     /// The path's ancestors, outermost first.
     pub(crate) ancestors: Vec<(Path, PathKeys)>,
@@ -48,7 +48,7 @@ pub struct Look {
     pub(crate) revision: i64,
 }
 
-impl Look {
+impl Lookup {
     /// Builds the transaction that looks up `path`.
     #[must_use]
     pub fn request(path: &Path) -> TxnRequest {
@@ -68,7 +68,7 @@ impl Look {
         }
     }
 
-    /// Parses the reply to [`Look::request`]; `None` if it has the wrong shape.
+    /// Parses the reply to [`Lookup::request`]; `None` if it has the wrong shape.
     #[must_use]
     pub fn of(path: Path, reply: TxnReply, revision: i64) -> Option<Self> {
         let mut ranges = reply.replies.into_iter().map(|reply| match reply {
@@ -164,7 +164,7 @@ impl Look {
 pub fn foreign_leases<'a>(pairs: impl IntoIterator<Item = &'a KeyValue>) -> Vec<LeaseId> {
     let leases = pairs.into_iter().map(|pair| pair.lease);
     let foreign =
-        leases.filter(|lease| *lease != LeaseId::NONE && Term::of_lease(*lease).is_none());
+        leases.filter(|lease| *lease != LeaseId::NONE && Expiration::of_lease(*lease).is_none());
     let mut foreign: Vec<_> = foreign.collect();
     foreign.sort_unstable();
     foreign.dedup();

@@ -10,11 +10,11 @@ use serde_json::Value;
 use store_machine::reply::KeyValue;
 use store_machine::revision::LeaseId;
 
-use crate::expiration::Term;
+use crate::expiration::Expiration;
 use crate::path::Path;
 
 /// The remaining seconds of the v3 leases that were queried for a response.
-pub type Lives = BTreeMap<LeaseId, i64>;
+pub type LeaseTtls = BTreeMap<LeaseId, i64>;
 
 /// A file or directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,8 +88,8 @@ impl Node {
         if self.dir {
             fields.put("dir", &true.into());
         }
-        if let Some((moment, seconds)) = &self.end {
-            fields.put("expiration", &moment.as_str().into());
+        if let Some((timestamp, seconds)) = &self.end {
+            fields.put("expiration", &timestamp.as_str().into());
             if *seconds != 0 {
                 fields.put("ttl", &(*seconds).into());
             }
@@ -167,25 +167,25 @@ impl<'o> Fields<'o> {
 pub(crate) struct Clock<'a> {
     /// Milliseconds since 1970.
     pub(crate) now_ms: i64,
-    pub(crate) lives: &'a Lives,
+    pub(crate) lease_ttls: &'a LeaseTtls,
 }
 
 impl Clock<'_> {
     fn end(&self, lease: LeaseId) -> Option<(String, i64)> {
-        let term = match Term::of_lease(lease) {
-            Some(term) => term,
+        let expiration = match Expiration::of_lease(lease) {
+            Some(expiration) => expiration,
             None => {
-                let left = u64::try_from(*self.lives.get(&lease)?).unwrap_or(0);
-                Term::after(self.now_ms, left, false)
+                let left = u64::try_from(*self.lease_ttls.get(&lease)?).unwrap_or(0);
+                Expiration::after(self.now_ms, left, false)
             }
         };
-        Some((term.moment(), term.seconds_left(self.now_ms)))
+        Some((expiration.timestamp(), expiration.seconds_left(self.now_ms)))
     }
 }
 
 /// A successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct KeysResponse {
     /// etcd 2's action name, such as `get` or `set`.
     pub action: &'static str,
     /// The node after the request.
@@ -198,7 +198,7 @@ pub struct Answer {
     pub index: i64,
 }
 
-impl Answer {
+impl KeysResponse {
     /// Returns the response body as one line.
     #[must_use]
     pub fn json(&self) -> String {
@@ -272,7 +272,7 @@ mod tests {
             created: 3,
             ..Node::root()
         };
-        let answer = Answer {
+        let answer = KeysResponse {
             action: "get",
             node: Some(node),
             prev: Some(file("/p", b"")),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use store_machine::auth::{Auth, AuthChange, Permission, PermissionKind, ROOT};
 use store_machine::request::{KeyRange, RangeEnd};
 
-use crate::people::Denied;
+use crate::users::Denied;
 
 /// Maps each pattern to `[read, write]`.
 type Rights = BTreeMap<String, [bool; 2]>;
@@ -136,7 +136,7 @@ impl Patterns {
             return None;
         }
         for (kind, list) in KINDS.iter().zip(&mut patterns.0) {
-            *list = crate::people::names(&kv[kind])?;
+            *list = crate::users::names(&kv[kind])?;
         }
         Some(patterns)
     }

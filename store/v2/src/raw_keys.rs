@@ -10,7 +10,7 @@ use store_machine::request::{KeyRange, RangeEnd, RangeRequest};
 use store_machine::revision::Revision;
 
 use crate::error::{Code, Error};
-use crate::node::{Answer, Clock, Lives, Node};
+use crate::node::{Clock, KeysResponse, LeaseTtls, Node};
 use crate::path::Path;
 
 /// The virtual directory that lists these keys.
@@ -21,7 +21,7 @@ const PAGE_KEYS: u64 = 1000;
 
 /// A paginated read under `/_v3`.
 #[derive(Debug)]
-pub struct Nameless {
+pub struct RawKeys {
     /// The requested key; `None` lists all of them.
     wanted: Option<Bytes>,
     path: Path,
@@ -30,7 +30,7 @@ pub struct Nameless {
     found: Vec<KeyValue>,
 }
 
-impl Nameless {
+impl RawKeys {
     /// Returns `None` unless `path` is `/_v3` or below it.
     #[must_use]
     pub fn of(path: &Path) -> Option<Self> {
@@ -85,8 +85,8 @@ impl Nameless {
     }
 
     /// Builds the response. Fails if the requested key does not exist.
-    pub fn done(self, lives: &Lives, now_ms: i64) -> Result<Answer, Error> {
-        let clock = Clock { now_ms, lives };
+    pub fn done(self, lease_ttls: &LeaseTtls, now_ms: i64) -> Result<KeysResponse, Error> {
+        let clock = Clock { now_ms, lease_ttls };
         let place = Path::parse(DIRECTORY);
         let nodes = self.found.iter().map(|pair| {
             let path = place.child(&encoded(&pair.key));
@@ -106,7 +106,7 @@ impl Nameless {
                 index: self.revision,
             })?
         };
-        Ok(Answer {
+        Ok(KeysResponse {
             action: "get",
             node: Some(node),
             prev: None,

@@ -8,8 +8,8 @@ use store_machine::reply::{KeyValue, RangeReply};
 use store_machine::request::{KeyRange, RangeRequest};
 use store_machine::revision::{LeaseId, Revision};
 
-use crate::lookup::Look;
-use crate::node::{Answer, Clock, Lives, Node};
+use crate::lookup::Lookup;
+use crate::node::{Clock, KeysResponse, LeaseTtls, Node};
 use crate::path::Path;
 
 /// Keys per range request: typically a few hundred kilobytes.
@@ -27,7 +27,7 @@ struct ListingNode {
 /// A paginated read of a directory or file.
 #[derive(Debug)]
 pub struct Listing {
-    look: Look,
+    lookup: Lookup,
     recursive: bool,
     /// The start key of the next page; `None` when done.
     next: Option<Bytes>,
@@ -37,10 +37,10 @@ pub struct Listing {
 impl Listing {
     /// Starts a listing from the lookup of a path, which must exist.
     #[must_use]
-    pub fn new(look: Look, recursive: bool) -> Self {
-        let next = look.is_dir().then(|| look.path.marker());
+    pub fn new(lookup: Lookup, recursive: bool) -> Self {
+        let next = lookup.is_dir().then(|| lookup.path.marker());
         Self {
-            look,
+            lookup,
             recursive,
             next,
             root: ListingNode::default(),
@@ -51,10 +51,10 @@ impl Listing {
     #[must_use]
     pub fn request(&self) -> Option<RangeRequest> {
         let start = self.next.clone()?;
-        let end = self.look.path.below().end;
+        let end = self.lookup.path.below().end;
         Some(RangeRequest {
             limit: PAGE_KEYS,
-            revision: Revision(self.look.revision),
+            revision: Revision(self.lookup.revision),
             ..RangeRequest::latest(KeyRange { start, end })
         })
     }
@@ -62,7 +62,7 @@ impl Listing {
     /// Adds a page to the tree.
     pub fn take(&mut self, page: RangeReply) {
         self.next = None;
-        let base = self.look.path.marker();
+        let base = self.lookup.path.marker();
         let last = page.kvs.last().map(|pair| pair.key.clone());
         for pair in page.kvs {
             self.insert(&pair);
@@ -88,7 +88,7 @@ impl Listing {
         let Some((path, marker)) = Path::of_key(&pair.key) else {
             return;
         };
-        let base = self.look.path.marker().len();
+        let base = self.lookup.path.marker().len();
         let Some(rest) = path.as_str().get(base..) else {
             // This is the listed directory's own marker.
             return;
@@ -111,7 +111,7 @@ impl Listing {
     /// Returns the distinct v3 leases whose TTL must be queried for the response.
     #[must_use]
     pub fn foreign_leases(&self) -> Vec<LeaseId> {
-        let mut leases = self.look.foreign_leases();
+        let mut leases = self.lookup.foreign_leases();
         self.root.leases(&mut leases);
         leases.sort_unstable();
         leases.dedup();
@@ -120,10 +120,10 @@ impl Listing {
 
     /// Builds the response.
     #[must_use]
-    pub fn done(self, lives: &Lives, now_ms: i64) -> Answer {
-        let clock = Clock { now_ms, lives };
-        let mut inherited = self.look.inherited();
-        let (path, stored) = (&self.look.path, &self.look.stored);
+    pub fn done(self, lease_ttls: &LeaseTtls, now_ms: i64) -> KeysResponse {
+        let clock = Clock { now_ms, lease_ttls };
+        let mut inherited = self.lookup.inherited();
+        let (path, stored) = (&self.lookup.path, &self.lookup.stored);
         let mut node = match (&stored.first, &stored.file) {
             _ if path.is_root() => Node::root(),
             (Some(first), file) => {
@@ -136,12 +136,12 @@ impl Listing {
             (None, None) => Node::root(),
         };
         node.nodes = self.root.nodes(path, &clock, &inherited);
-        Answer {
+        KeysResponse {
             action: "get",
             node: Some(node),
             prev: None,
             created: false,
-            index: self.look.revision,
+            index: self.lookup.revision,
         }
     }
 }

@@ -9,9 +9,9 @@ use store_machine::request::{
 use store_machine::revision::LeaseId;
 
 use crate::error::{Code, Error};
-use crate::expiration::Term;
-use crate::lookup::{Look, PathKeys, one};
-use crate::node::{Answer, Clock, Lives, Node};
+use crate::expiration::Expiration;
+use crate::lookup::{Lookup, PathKeys, one};
+use crate::node::{Clock, KeysResponse, LeaseTtls, Node};
 use crate::params::{Params, Verb};
 use crate::path::Path;
 
@@ -19,12 +19,12 @@ use crate::path::Path;
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The lease to grant first, and for how many seconds.
-    pub lease: Option<(Term, i64)>,
+    pub lease: Option<(Expiration, i64)>,
     compare: Vec<Compare>,
     ops: Vec<TxnOp>,
     /// The lease inherited from an ancestor directory. Puts use it unless a new lease is granted.
     inherited: LeaseId,
-    answer: Answer,
+    answer: KeysResponse,
     silent: bool,
 }
 
@@ -51,7 +51,7 @@ impl Plan {
 
     /// Returns the response after the transaction has succeeded at `revision`.
     #[must_use]
-    pub fn done(mut self, revision: i64) -> Answer {
+    pub fn done(mut self, revision: i64) -> KeysResponse {
         self.answer.index = revision;
         if let Some(node) = &mut self.answer.node {
             node.modified = revision;
@@ -68,17 +68,22 @@ impl Plan {
 }
 
 /// Plans a write from the looked-up state, or returns the error that etcd 2 would.
-pub fn decide(params: &Params, look: &Look, lives: &Lives, now_ms: i64) -> Result<Plan, Error> {
+pub fn decide(
+    params: &Params,
+    lookup: &Lookup,
+    lease_ttls: &LeaseTtls,
+    now_ms: i64,
+) -> Result<Plan, Error> {
     let planner = WritePlanner {
         params,
-        look,
-        clock: Clock { now_ms, lives },
+        lookup,
+        clock: Clock { now_ms, lease_ttls },
     };
     if params.verb == Verb::Post {
         return planner.create("create");
     }
-    if look.path.is_root() {
-        return Err(look.refuse(Code::RootReadOnly, "/"));
+    if lookup.path.is_root() {
+        return Err(lookup.refuse(Code::RootReadOnly, "/"));
     }
     let conditional = params.prev_index > 0 || params.prev_value.is_some();
     match (params.verb, params.prev_exist) {
@@ -106,32 +111,32 @@ impl Params {
 
 struct WritePlanner<'a> {
     params: &'a Params,
-    look: &'a Look,
+    lookup: &'a Lookup,
     clock: Clock<'a>,
 }
 
 impl WritePlanner<'_> {
     /// Plans a `create`, for which the node must not exist, or a `set`, which may replace a file.
     fn create(&self, action: &'static str) -> Result<Plan, Error> {
-        let (params, look) = (self.params, self.look);
-        for (path, stored) in &look.ancestors {
+        let (params, lookup) = (self.params, self.lookup);
+        for (path, stored) in &lookup.ancestors {
             if stored.file.is_some() && !stored.is_dir() {
-                return Err(look.refuse(Code::NotDir, path.as_str()));
+                return Err(lookup.refuse(Code::NotDir, path.as_str()));
             }
         }
-        let there = look.stored.is_dir() || look.stored.file.is_some();
+        let there = lookup.stored.is_dir() || lookup.stored.file.is_some();
         if there && action == "create" {
-            return Err(look.refuse(Code::NodeExists, look.path.as_str()));
+            return Err(lookup.refuse(Code::NodeExists, lookup.path.as_str()));
         }
         if params.refresh && !there {
-            look.found()?;
-            return Err(look.refuse(Code::KeyNotFound, look.path.as_str()));
+            lookup.found()?;
+            return Err(lookup.refuse(Code::KeyNotFound, lookup.path.as_str()));
         }
-        if look.stored.is_dir() {
-            return Err(look.refuse(Code::NotFile, look.path.as_str()));
+        if lookup.stored.is_dir() {
+            return Err(lookup.refuse(Code::NotFile, lookup.path.as_str()));
         }
         let mut plan = self.plan(action, 0);
-        for (path, stored) in &look.ancestors {
+        for (path, stored) in &lookup.ancestors {
             plan.compare.push(unchanged(path.marker(), stored.marker()));
             if stored.is_dir() {
                 continue;
@@ -143,24 +148,24 @@ impl WritePlanner<'_> {
         plan.answer.created = !there;
         if params.dir {
             if there {
-                plan.ops.push(delete(one(look.path.key())));
+                plan.ops.push(delete(one(lookup.path.key())));
             }
-            plan.ops.push(put(look.path.marker(), Bytes::new()));
+            plan.ops.push(put(lookup.path.marker(), Bytes::new()));
         } else {
             let value = self.value();
-            plan.ops.push(put(look.path.key(), value));
+            plan.ops.push(put(lookup.path.key(), value));
         }
-        plan.compare.push(nothing(look.path.below()));
+        plan.compare.push(nothing(lookup.path.below()));
         Ok(plan)
     }
 
     /// Updates the value or TTL of an existing node.
     fn update(&self) -> Result<Plan, Error> {
-        let look = self.look;
-        look.found()?;
-        if look.stored.is_dir() {
+        let lookup = self.lookup;
+        lookup.found()?;
+        if lookup.stored.is_dir() {
             if !self.params.value.is_empty() {
-                return Err(look.refuse(Code::NotFile, look.path.as_str()));
+                return Err(lookup.refuse(Code::NotFile, lookup.path.as_str()));
             }
             return Ok(self.renew_dir());
         }
@@ -174,17 +179,17 @@ impl WritePlanner<'_> {
     }
 
     fn delete(&self, action: &'static str) -> Result<Plan, Error> {
-        let (params, look) = (self.params, self.look);
+        let (params, lookup) = (self.params, self.lookup);
         if action == "compareAndDelete" {
             self.check_preconditions()?;
         }
-        look.found()?;
-        let dir = look.stored.is_dir();
+        lookup.found()?;
+        let dir = lookup.stored.is_dir();
         if dir && !params.dir && !params.recursive {
-            return Err(look.refuse(Code::NotFile, look.path.as_str()));
+            return Err(lookup.refuse(Code::NotFile, lookup.path.as_str()));
         }
-        if dir && !params.recursive && !look.stored.is_empty() {
-            return Err(look.refuse(Code::DirNotEmpty, look.path.as_str()));
+        if dir && !params.recursive && !lookup.stored.is_empty() {
+            return Err(lookup.refuse(Code::DirNotEmpty, lookup.path.as_str()));
         }
         let created = self.pair().map_or(0, |pair| pair.create_revision.0);
         let mut plan = self.plan(action, created);
@@ -197,7 +202,7 @@ impl WritePlanner<'_> {
         }
         // An implicit directory vanishes with its last key. Add markers so that the ancestors remain, even if v3
         // created them.
-        for (path, stored) in &look.ancestors {
+        for (path, stored) in &lookup.ancestors {
             plan.compare.push(unchanged(path.marker(), stored.marker()));
             if stored.marker().is_none() {
                 plan.ops.push(put(path.marker(), Bytes::new()));
@@ -205,19 +210,19 @@ impl WritePlanner<'_> {
         }
         if dir {
             if !params.recursive {
-                let marker = look.path.marker();
+                let marker = lookup.path.marker();
                 plan.compare
-                    .push(unchanged(marker.clone(), look.stored.marker()));
+                    .push(unchanged(marker.clone(), lookup.stored.marker()));
                 let after = KeyRange {
                     start: [&marker[..], b"\0"].concat().into(),
-                    end: look.path.below().end,
+                    end: lookup.path.below().end,
                 };
                 plan.compare.push(nothing(after));
             }
-            plan.ops.push(delete(look.path.below()));
+            plan.ops.push(delete(lookup.path.below()));
         }
-        if look.stored.file.is_some() {
-            plan.ops.push(delete(one(look.path.key())));
+        if lookup.stored.file.is_some() {
+            plan.ops.push(delete(one(lookup.path.key())));
         }
         Ok(plan)
     }
@@ -230,9 +235,9 @@ impl WritePlanner<'_> {
             node.value = None;
             node.dir = true;
         }
-        let marker = self.look.path.marker();
+        let marker = self.lookup.path.marker();
         plan.compare
-            .push(unchanged(marker.clone(), self.look.stored.marker()));
+            .push(unchanged(marker.clone(), self.lookup.stored.marker()));
         plan.ops.push(put(marker, Bytes::new()));
         plan
     }
@@ -245,12 +250,12 @@ impl WritePlanner<'_> {
             node.dir = false;
             node.value = Some(self.value());
         }
-        plan.ops.push(put(self.look.path.key(), self.value()));
+        plan.ops.push(put(self.lookup.path.key(), self.value()));
         plan
     }
 
     fn value(&self) -> Bytes {
-        match &self.look.stored.file {
+        match &self.lookup.stored.file {
             Some(file) if self.params.refresh => file.value.clone(),
             _ => Bytes::from(self.params.value.clone()),
         }
@@ -258,10 +263,15 @@ impl WritePlanner<'_> {
 
     /// Checks `prevValue` and `prevIndex` against the current file.
     fn check_preconditions(&self) -> Result<(), Error> {
-        let (params, look) = (self.params, self.look);
-        look.found()?;
-        let Some(file) = look.stored.file.as_ref().filter(|_| !look.stored.is_dir()) else {
-            return Err(look.refuse(Code::NotFile, look.path.as_str()));
+        let (params, lookup) = (self.params, self.lookup);
+        lookup.found()?;
+        let Some(file) = lookup
+            .stored
+            .file
+            .as_ref()
+            .filter(|_| !lookup.stored.is_dir())
+        else {
+            return Err(lookup.refuse(Code::NotFile, lookup.path.as_str()));
         };
         let mut causes = Vec::new();
         if let Some(wanted) = &params.prev_value
@@ -277,46 +287,55 @@ impl WritePlanner<'_> {
         if causes.is_empty() {
             Ok(())
         } else {
-            Err(look.refuse(Code::TestFailed, causes.join(" ")))
+            Err(lookup.refuse(Code::TestFailed, causes.join(" ")))
         }
     }
 
     /// Returns the pair that supplies the node's created and modified indexes.
     fn pair(&self) -> Option<&KeyValue> {
-        let PathKeys { file, first, .. } = &self.look.stored;
+        let PathKeys { file, first, .. } = &self.lookup.stored;
         first.as_ref().or(file.as_ref())
     }
 
     /// Builds the parts common to all writes. `created` is 0 if this write creates the node.
     fn plan(&self, action: &'static str, created: i64) -> Plan {
-        let (params, look) = (self.params, self.look);
-        let inherited = look.inherited();
-        let term = params.ttl.map(|ttl| {
-            let term = Term::after(self.clock.now_ms, ttl, params.refresh);
+        let (params, lookup) = (self.params, self.lookup);
+        let inherited = lookup.inherited();
+        let expiration = params.ttl.map(|ttl| {
+            let expiration = Expiration::after(self.clock.now_ms, ttl, params.refresh);
             (
-                term,
+                expiration,
                 i64::try_from(ttl)
                     .unwrap_or(i64::MAX)
                     .clamp(1, TTL_SECONDS_MAX),
             )
         });
-        let there = look.stored.is_dir() || look.stored.file.is_some();
-        let end = term.map(|(term, _)| (term.moment(), term.seconds_left(self.clock.now_ms)));
+        let there = lookup.stored.is_dir() || lookup.stored.file.is_some();
+        let end = expiration.map(|(expiration, _)| {
+            (
+                expiration.timestamp(),
+                expiration.seconds_left(self.clock.now_ms),
+            )
+        });
         let prev = self.pair().filter(|_| there);
         // A node expires with its directory, so it gets no lease that would outlive an ancestor's.
-        let outlived = |term: &Term| {
-            let terms = inherited.iter().filter_map(|lease| Term::of_lease(*lease));
-            terms.into_iter().any(|above| above.ends_ms < term.ends_ms)
+        let outlived = |expiration: &Expiration| {
+            let expirations = inherited
+                .iter()
+                .filter_map(|lease| Expiration::of_lease(*lease));
+            expirations
+                .into_iter()
+                .any(|above| above.ends_ms < expiration.ends_ms)
         };
         Plan {
-            lease: term.filter(|(term, _)| !outlived(term)),
-            compare: vec![unchanged(look.path.key(), look.stored.file.as_ref())],
+            lease: expiration.filter(|(expiration, _)| !outlived(expiration)),
+            compare: vec![unchanged(lookup.path.key(), lookup.stored.file.as_ref())],
             ops: Vec::new(),
             inherited: inherited.last().copied().unwrap_or(LeaseId::NONE),
-            answer: Answer {
+            answer: KeysResponse {
                 action,
                 node: Some(Node {
-                    key: look.path.as_str().to_owned(),
+                    key: lookup.path.as_str().to_owned(),
                     value: (!params.dir).then(|| self.value()),
                     dir: params.dir,
                     end,
@@ -326,15 +345,15 @@ impl WritePlanner<'_> {
                 }),
                 prev: prev.map(|pair| {
                     Node::of(
-                        &look.path,
+                        &lookup.path,
                         pair,
-                        look.stored.is_dir(),
+                        lookup.stored.is_dir(),
                         &self.clock,
                         &inherited,
                     )
                 }),
                 created: false,
-                index: look.revision,
+                index: lookup.revision,
             },
             silent: params.no_value_on_success,
         }

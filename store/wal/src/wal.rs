@@ -107,7 +107,7 @@ pub struct Recovered<D: Disk> {
 }
 
 /// The result of [`Wal::look`].
-pub struct Seen<D: Disk> {
+pub struct Inspection<D: Disk> {
     pub identity: Identity,
     pub recovered: Recovered<D>,
     /// No store can start on the folder while these are held.

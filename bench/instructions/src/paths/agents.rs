@@ -5,7 +5,7 @@ use confd::decide::defaults::Defaults;
 use confd::decide::output::render;
 use confd::decide::resource::parse;
 use confd::render::engine::{CompileOptions, Globals, for_file};
-use store_client::mirror::{Entry, Snapshot};
+use store_client::mirror::{KeyState, Snapshot};
 
 use super::Path;
 
@@ -30,7 +30,7 @@ pub(crate) const RENDER: Path = Path {
         let template = template.expect("it is sound");
         let entries = (0..SERVERS).map(|server| {
             let value = format!("10.0.{}.{}:8080", server / 256, server % 256);
-            let entry = Entry {
+            let entry = KeyState {
                 value: value.into(),
                 create_revision: 1,
                 mod_revision: 1,

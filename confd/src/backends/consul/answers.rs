@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::backends::diff::Keys;
-use crate::backends::trouble::{Reason, SourceError};
+use crate::backends::error::{Reason, SourceError};
 
 /// The keys under a prefix at one index.
 #[derive(Debug, Clone)]

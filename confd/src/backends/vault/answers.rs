@@ -5,7 +5,7 @@
 use http_client::Response;
 use serde_json::Value;
 
-use crate::backends::trouble::{Reason, SourceError};
+use crate::backends::error::{Reason, SourceError};
 
 /// Returns the JSON body, or `None` if nothing is stored at the path.
 pub(super) fn parse_response(

@@ -16,8 +16,8 @@ use super::login::IssuedToken;
 use super::secrets::{Mount, insert_field, insert_secret};
 use crate::backends::complete::ReadResult;
 use crate::backends::diff::Keys;
+use crate::backends::error::{Reason, SourceError};
 use crate::backends::prefix;
-use crate::backends::trouble::{Reason, SourceError};
 
 /// An unsealed server responds within milliseconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,14 +17,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Deserialize;
-use store_client::mirror::{Entry, Snapshot};
+use store_client::mirror::{KeyState, Snapshot};
 
 use super::FAILED;
 use super::excerpt::excerpt;
 use crate::decide::agent::Fault;
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 use crate::render::engine::Globals;
-use crate::settings::confdir::Units;
+use crate::settings::confdir::CompiledResources;
 use crate::settings::config::Config;
 
 /// A fixture.
@@ -53,7 +53,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         only: None,
         ..config.clone()
     };
-    let units = super::single(super::units(&all)?);
+    let compiled_resources = super::single(super::compiled_resources(&all)?);
     let (mut passed, mut failed) = (0, 0);
     let mut out = String::new();
     for (file, text) in files(config)? {
@@ -73,7 +73,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             if other {
                 continue;
             }
-            match case.outcome(&units) {
+            match case.outcome(&compiled_resources) {
                 Ok(()) => passed += 1,
                 Err(difference) => {
                     failed += 1;
@@ -121,9 +121,9 @@ fn files(config: &Config) -> Result<BTreeMap<String, String>, Fault> {
 
 impl Case {
     /// Runs the fixture; the error describes the mismatch.
-    fn outcome(&self, units: &Units) -> Result<(), String> {
+    fn outcome(&self, compiled_resources: &CompiledResources) -> Result<(), String> {
         let entries = self.keys.iter().map(|(key, value)| {
-            let entry = Entry {
+            let entry = KeyState {
                 value: Bytes::from(value.clone()),
                 create_revision: 1,
                 mod_revision: 1,
@@ -131,21 +131,21 @@ impl Case {
             (Bytes::from(key.clone()), entry)
         });
         let snapshot = Snapshot::from_entries(1, entries.collect());
-        let made = super::expanded(units.clone(), &snapshot, &Book::default());
-        let unit = match made.get(&self.resource) {
-            None if units.contains_key(&self.resource) => {
+        let made = super::expanded(compiled_resources.clone(), &snapshot, &Manifest::default());
+        let compiled = match made.get(&self.resource) {
+            None if compiled_resources.contains_key(&self.resource) => {
                 return Err("this resource uses for_each: add the name, like sites/a".to_owned());
             }
             None => return Err("there is no such resource".to_owned()),
             Some(Err(fault)) => return Err(fault.message.clone()),
-            Some(Ok(unit)) => unit,
+            Some(Ok(compiled)) => compiled,
         };
         let globals = Globals {
             env: Arc::new(self.env.clone()),
             hostname: "test".to_owned(),
             ..Globals::default()
         };
-        let result = super::rendered(unit, &snapshot, &globals).result;
+        let result = super::rendered(compiled, &snapshot, &globals).result;
         let result = result.map(|text| String::from_utf8_lossy(&text).into_owned());
         let text = match (result, &self.fails) {
             (Err(fault), Some(part)) if fault.message.contains(part.as_str()) => return Ok(()),

@@ -14,7 +14,7 @@ use crate::deliver::disk::OsDisk;
 use crate::deliver::files;
 use crate::deliver::state::StateFile;
 use crate::render::engine::Globals;
-use crate::settings::confdir::Unit;
+use crate::settings::confdir::CompiledResource;
 use crate::settings::config::Config;
 
 /// The effect that a pass would have on a file.
@@ -75,32 +75,39 @@ pub(super) fn status(found: &[FileOutcome]) -> u8 {
 }
 
 pub(super) async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault> {
-    let units = super::single(super::units(config)?);
-    let snapshot = super::snapshot(config, &units).await?;
-    // The book records the files of deleted `for_each` names.
-    let book = StateFile::read(config.state_dir.as_deref()).unwrap_or_else(|error| {
+    let compiled_resources = super::single(super::compiled_resources(config)?);
+    let snapshot = super::snapshot(config, &compiled_resources).await?;
+    // The manifest records the files of deleted `for_each` names.
+    let manifest = StateFile::read(config.state_dir.as_deref()).unwrap_or_else(|error| {
         super::print_note(&format!(
             "skipping the files of deleted for_each names: cannot read the state directory: {error}"
         ));
         Default::default()
     });
-    let units = super::expanded(units, &snapshot, &book);
+    let compiled_resources = super::expanded(compiled_resources, &snapshot, &manifest);
     let globals = run::globals(config);
-    let found = units.into_iter().map(|(name, unit)| {
-        let dest = unit.as_ref().ok().map(|unit| unit.resource.dest.clone());
-        let outcome = unit.and_then(|unit| of(&unit, &snapshot, &globals));
+    let found = compiled_resources.into_iter().map(|(name, compiled)| {
+        let dest = compiled
+            .as_ref()
+            .ok()
+            .map(|compiled| compiled.resource.dest.clone());
+        let outcome = compiled.and_then(|compiled| of(&compiled, &snapshot, &globals));
         let fault = |Fault { message, hint }| Outcome::Fault { message, hint };
         (name, dest, outcome.unwrap_or_else(fault))
     });
     Ok(found.collect())
 }
 
-fn of(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Result<Outcome, Fault> {
-    let resource = &unit.resource;
+fn of(
+    compiled: &CompiledResource,
+    snapshot: &Snapshot,
+    globals: &Globals,
+) -> Result<Outcome, Fault> {
+    let resource = &compiled.resource;
     let text = match resource.gone {
         true => Default::default(),
         false => {
-            let output = super::rendered(unit, snapshot, globals);
+            let output = super::rendered(compiled, snapshot, globals);
             if let Some(key) = output.waits_for {
                 return Ok(Outcome::Waits { key });
             }
@@ -117,7 +124,7 @@ fn of(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Result<Outcome, Fa
             }
         };
     }
-    let hidden = secrets(unit, snapshot);
+    let hidden = secrets(compiled, snapshot);
     Ok(difference.map_or(Outcome::Same, |text| Outcome::Changes {
         difference: hidden.hide_in_difference(&text),
     }))
@@ -169,13 +176,13 @@ mod tests {
         let mut config = Config::new(Vec::new(), home.path().to_owned());
         config.backend = BackendKind::Environment;
         config.state_dir = Some(home.path().join("state"));
-        let (state, mut book) = StateFile::open(config.state_dir.clone()).unwrap();
+        let (state, mut manifest) = StateFile::open(config.state_dir.clone()).unwrap();
         let owner = Owner {
             resource: "sites".to_owned(),
             name: "old".to_owned(),
         };
-        book.set_owner(&dest, &owner);
-        state.save(&book).unwrap();
+        manifest.set_owner(&dest, &owner);
+        state.save(&manifest).unwrap();
         let found = outcomes(&config).await.unwrap();
         let [(_, _, bad), (_, _, late), (name, _, old)] = &found[..] else {
             panic!("{found:?}");

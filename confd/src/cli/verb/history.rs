@@ -9,12 +9,12 @@ use crate::daemon::run::requests::{self, RollbackRequest};
 use crate::daemon::run::{copies, services};
 use crate::decide::agent::Fault;
 use crate::decide::each;
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 use crate::deliver::disk::OsDisk;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::render::hash::ContentHash;
-use crate::settings::confdir::{Unit, Units};
+use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
 
 /// Displayed length of a hash; enough to distinguish ten generations.
@@ -22,15 +22,15 @@ const HASH_CHARS: usize = 12;
 
 /// Shows the generations of each file.
 pub(super) fn run(config: &Config) -> Result<u8, Fault> {
-    let (_, book, generations) = open(config)?;
-    let units = files(config, &book)?;
+    let (_, manifest, generations) = open(config)?;
+    let compiled_resources = files(config, &manifest)?;
     let mut out = String::new();
-    for (name, unit) in &units {
-        let Ok(unit) = unit else { continue };
-        let dest = &unit.resource.dest;
+    for (name, compiled) in &compiled_resources {
+        let Ok(compiled) = compiled else { continue };
+        let dest = &compiled.resource.dest;
         // Writing to a string does not fail.
         let _ = writeln!(out, "{name}: {}", dest.display());
-        let Some(record) = book.record(dest) else {
+        let Some(record) = manifest.record(dest) else {
             let _ = writeln!(out, "  no generation has been applied yet");
             continue;
         };
@@ -62,7 +62,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             let _ = writeln!(out, "{}", line.trim_end());
         }
         if found == 0 {
-            let why = match unit.resource.has_service() {
+            let why = match compiled.resource.has_service() {
                 true => "no generation to roll back to yet",
                 false => "no copies are kept: the resource does not reload or verify a service",
             };
@@ -76,45 +76,47 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     Ok(0)
 }
 
-/// Loads the selected resources, with each `for_each` resource expanded to the files in the book.
-fn files(config: &Config, book: &Book) -> Result<Units, Fault> {
+/// Loads the selected resources, with each `for_each` resource expanded to the files in the manifest.
+fn files(config: &Config, manifest: &Manifest) -> Result<CompiledResources, Fault> {
     let Some(only) = &config.only else {
-        return Ok(made(super::units(config)?, book));
+        return Ok(made(super::compiled_resources(config)?, manifest));
     };
     let all = Config {
         only: None,
         ..config.clone()
     };
-    let loaded = super::units(&all)?;
+    let loaded = super::compiled_resources(&all)?;
     let is_whole = loaded.contains_key(only);
-    let mut units = made(loaded, book);
+    let mut compiled_resources = made(loaded, manifest);
     let inner = format!("{only}/");
-    match units.remove(only) {
-        Some(unit) => units = [(only.clone(), unit)].into(),
-        None => units.retain(|name, _| is_whole && name.starts_with(&inner)),
+    match compiled_resources.remove(only) {
+        Some(compiled) => compiled_resources = [(only.clone(), compiled)].into(),
+        None => compiled_resources.retain(|name, _| is_whole && name.starts_with(&inner)),
     }
-    match units.is_empty() && !is_whole {
+    match compiled_resources.is_empty() && !is_whole {
         // Use the normal lookup, which reports an unknown name.
-        true => super::units(config),
-        false => Ok(units),
+        true => super::compiled_resources(config),
+        false => Ok(compiled_resources),
     }
 }
 
-fn made(units: Units, book: &Book) -> Units {
-    let each = units.into_iter().flat_map(|(name, unit)| match unit {
-        Ok(base) if base.resource.for_each.is_some() => {
-            let made = each::made(&base.resource, book).into_iter();
-            let made = made.map(|(part, one)| {
-                let unit = Unit {
-                    resource: each::resource(&base.resource, &part, &one).into(),
-                    ..base.clone()
-                };
-                (part, Ok(unit))
-            });
-            made.collect()
-        }
-        unit => vec![(name, unit)],
-    });
+fn made(compiled_resources: CompiledResources, manifest: &Manifest) -> CompiledResources {
+    let each = compiled_resources
+        .into_iter()
+        .flat_map(|(name, compiled)| match compiled {
+            Ok(base) if base.resource.for_each.is_some() => {
+                let made = each::made(&base.resource, manifest).into_iter();
+                let made = made.map(|(part, one)| {
+                    let compiled = CompiledResource {
+                        resource: each::resource(&base.resource, &part, &one).into(),
+                        ..base.clone()
+                    };
+                    (part, Ok(compiled))
+                });
+                made.collect()
+            }
+            compiled => vec![(name, compiled)],
+        });
     each.collect()
 }
 
@@ -122,26 +124,29 @@ fn short(hash: ContentHash) -> String {
     hash.to_string().chars().take(HASH_CHARS).collect()
 }
 
-fn open(config: &Config) -> Result<(StateFile, Book, Generations), Fault> {
+fn open(config: &Config) -> Result<(StateFile, Manifest, Generations), Fault> {
     let failed = |error: std::io::Error| Fault {
         message: format!("open the state directory: {}", chain(&error)),
         hint: Some("set the directory with --state-dir".to_owned()),
     };
-    let (state, book) = StateFile::open(config.state_dir.clone()).map_err(failed)?;
+    let (state, manifest) = StateFile::open(config.state_dir.clone()).map_err(failed)?;
     let generations = Generations::open(config.state_dir.clone()).map_err(failed)?;
-    Ok((state, book, generations))
+    Ok((state, manifest, generations))
 }
 
 /// Restores an older generation and reloads the service, through the agent if one is running.
 pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fault> {
-    let mut units = files(
+    let mut compiled_resources = files(
         config,
         &StateFile::read(config.state_dir.as_deref()).unwrap_or_default(),
     )?;
     let whole = config.only.as_ref();
-    let exact = whole.filter(|name| units.contains_key(*name));
+    let exact = whole.filter(|name| compiled_resources.contains_key(*name));
     // An inexact name is accepted if it selects exactly one resource.
-    let only = units.keys().next().filter(|_| units.len() == 1);
+    let only = compiled_resources
+        .keys()
+        .next()
+        .filter(|_| compiled_resources.len() == 1);
     let Some(name) = exact.or(whole.and(only)).cloned() else {
         return Err(Fault {
             message: "rollback needs exactly one resource".to_owned(),
@@ -165,41 +170,45 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
             hint: Some("`confd history` lists the available generations".to_owned()),
         })?,
         None => {
-            let unit = units.remove(&name).unwrap_or_else(|| {
+            let compiled = compiled_resources.remove(&name).unwrap_or_else(|| {
                 Err(Fault {
                     message: "rollback needs exactly one resource".to_owned(),
                     hint: None,
                 })
             })?;
-            roll_back_offline(config, &unit, to).await?
+            roll_back_offline(config, &compiled, to).await?
         }
     };
     super::print(&format!("{name}: {answer}\n"));
     Ok(0)
 }
 
-/// Rolls back without an agent, and records the result in the book for the next start.
-async fn roll_back_offline(config: &Config, unit: &Unit, to: Option<u64>) -> Result<String, Fault> {
-    let (state, mut book, generations) = open(config)?;
-    let dest = &unit.resource.dest;
-    let (bad, good) = book.plan_rollback(dest, to).map_err(|message| Fault {
+/// Rolls back without an agent, and records the result in the manifest for the next start.
+async fn roll_back_offline(
+    config: &Config,
+    compiled: &CompiledResource,
+    to: Option<u64>,
+) -> Result<String, Fault> {
+    let (state, mut manifest, generations) = open(config)?;
+    let dest = &compiled.resource.dest;
+    let (bad, good) = manifest.plan_rollback(dest, to).map_err(|message| Fault {
         message,
         hint: Some("`confd history` lists the available generations".to_owned()),
     })?;
-    let save = |book: &Book| {
-        state.save(book).map_err(|error| Fault {
+    let save = |manifest: &Manifest| {
+        state.save(manifest).map_err(|error| Fault {
             message: format!("save the state: {error}"),
             hint: None,
         })
     };
-    book.mark_unconfirmed(dest);
-    save(&book)?;
-    copies::restore(&OsDisk, &generations, &unit.resource, good.hash, || {})?;
-    services::reload(&unit.resource, None).await.0?;
-    services::verify(&unit.resource).await.0?;
-    book.roll_back(dest, bad, good, true);
-    book.set_bad_version(dest, unit.version);
-    save(&book)?;
+    manifest.mark_unconfirmed(dest);
+    save(&manifest)?;
+    copies::restore(&OsDisk, &generations, &compiled.resource, good.hash, || {})?;
+    services::reload(&compiled.resource, None).await.0?;
+    services::verify(&compiled.resource).await.0?;
+    manifest.roll_back(dest, bad, good, true);
+    manifest.set_bad_version(dest, compiled.version);
+    save(&manifest)?;
     Ok(format!("rolled back to generation {}", good.number))
 }
 
@@ -221,13 +230,13 @@ mod tests {
         write("conf.d/web.yaml", "src: a.tera\ndest: /web\nkeys: [/]\n");
         let sites = "src: a.tera\ndest: /sites/{{name}}\nfor_each: /sites\nkeys: [/]\n";
         write("conf.d/sites.yaml", sites);
-        let mut book = Book::default();
+        let mut manifest = Manifest::default();
         for name in ["a", "b"] {
             let owner = Owner {
                 resource: "sites".to_owned(),
                 name: name.to_owned(),
             };
-            book.set_owner(&Path::new("/sites").join(name), &owner);
+            manifest.set_owner(&Path::new("/sites").join(name), &owner);
         }
         for (only, expected) in [
             (None, Some(&["sites/a", "sites/b", "web"][..])),
@@ -239,10 +248,10 @@ mod tests {
         ] {
             let mut config = Config::new(Vec::new(), home.path().to_owned());
             config.only = only.map(str::to_owned);
-            let found = files(&config, &book);
+            let found = files(&config, &manifest);
             let found = found
                 .ok()
-                .map(|units| units.into_keys().collect::<Vec<_>>());
+                .map(|compiled_resources| compiled_resources.into_keys().collect::<Vec<_>>());
             let expected = expected.map(|names| names.iter().map(ToString::to_string).collect());
             assert_eq!(found, expected, "{only:?}");
         }

@@ -17,7 +17,7 @@ use crate::settings::config::Config;
 
 /// Prints one line per finding.
 pub(super) fn run(config: &Config) -> Result<u8, Fault> {
-    let units = super::single(super::units(config)?);
+    let compiled_resources = super::single(super::compiled_resources(config)?);
     let (mut faults, mut doubts) = (0, 0);
     let mut out = String::new();
     let mut line = |name: &str, fault: bool, text: &str| {
@@ -27,9 +27,9 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         // Writing to a string does not fail.
         let _ = write!(out, "{name}: {word}: {text}\n{}", place.unwrap_or_default());
     };
-    for (name, unit) in &units {
-        let unit = match unit {
-            Ok(unit) => unit,
+    for (name, compiled) in &compiled_resources {
+        let compiled = match compiled {
+            Ok(compiled) => compiled,
             Err(fault) => {
                 line(name, true, &fault.message);
                 if let Some(hint) = &fault.hint {
@@ -38,24 +38,24 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
                 continue;
             }
         };
-        for warning in &unit.resource.warnings {
+        for warning in &compiled.resource.warnings {
             line(name, false, warning);
         }
         // All items of a `for_each` resource are alike, so check one sample.
-        let sample = unit
+        let sample = compiled
             .resource
             .for_each
             .as_ref()
-            .map(|_| each::sample(&unit.resource));
-        let keys = &sample.as_ref().unwrap_or(&unit.resource).keys;
-        let calls = calls_of(&config.confdir, unit);
+            .map(|_| each::sample(&compiled.resource));
+        let keys = &sample.as_ref().unwrap_or(&compiled.resource).keys;
+        let calls = calls_of(&config.confdir, compiled);
         for (fault, text) in remarks(&calls, keys) {
             line(name, fault, &text);
         }
-        if let Some(doubt) = secret_doubt(&calls, &unit.resource) {
+        if let Some(doubt) = secret_doubt(&calls, &compiled.resource) {
             line(name, false, &doubt);
         }
-        if unit.resource.has_reload() && unit.resource.check_cmd.is_none() {
+        if compiled.resource.has_reload() && compiled.resource.check_cmd.is_none() {
             let text = "is reloaded but not checked: add a check_cmd to catch an invalid file before the reload";
             line(name, false, text);
         }
@@ -63,7 +63,7 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     let _ = writeln!(
         out,
         "{} resources: {faults} faults, {doubts} doubts",
-        units.len()
+        compiled_resources.len()
     );
     super::print(&out);
     Ok(if faults == 0 { 0 } else { FAILED })

@@ -15,9 +15,9 @@ type Row = [String; 4];
 
 /// Prints the table. The exit code is the same as for `diff`.
 pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
-    let warnings: BTreeMap<String, Vec<String>> = super::single(super::units(config)?)
+    let warnings: BTreeMap<String, Vec<String>> = super::single(super::compiled_resources(config)?)
         .into_iter()
-        .filter_map(|(name, unit)| Some((name, unit.ok()?.resource.warnings.clone())))
+        .filter_map(|(name, compiled)| Some((name, compiled.ok()?.resource.warnings.clone())))
         .collect();
     let found = difference::outcomes(config).await?;
     let settings = config.notes.iter();

@@ -10,20 +10,20 @@ use super::FAILED;
 use crate::daemon::run;
 use crate::daemon::run::preview::secrets;
 use crate::decide::agent::{Fault, Output};
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 use crate::deliver::drivers;
 use crate::render::calls::{Call, calls};
 use crate::render::engine::EngineName;
 use crate::render::explain;
-use crate::settings::confdir::{Unit, Units};
+use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
 
 pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
-    let units = super::units(config)?;
-    let sets = sets(&units);
-    let units = super::single(units);
-    let snapshot = super::snapshot(config, &units).await?;
-    let units = super::expanded(units, &snapshot, &Book::default());
+    let compiled_resources = super::compiled_resources(config)?;
+    let sets = sets(&compiled_resources);
+    let compiled_resources = super::single(compiled_resources);
+    let snapshot = super::snapshot(config, &compiled_resources).await?;
+    let compiled_resources = super::expanded(compiled_resources, &snapshot, &Manifest::default());
     let globals = run::globals(config);
     let status = match config.listen.filter(|_| explained) {
         Some(address) => drivers::fetch(&format!("http://{address}/status")).await,
@@ -33,19 +33,19 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
         }),
     };
     let mut faults = 0;
-    for (name, unit) in &units {
-        let unit = match unit {
-            Ok(unit) => unit,
+    for (name, compiled) in &compiled_resources {
+        let compiled = match compiled {
+            Ok(compiled) => compiled,
             Err(fault) => {
                 faults += 1;
                 super::print_error(config, fault);
                 continue;
             }
         };
-        let output = super::rendered(unit, &snapshot, &globals);
+        let output = super::rendered(compiled, &snapshot, &globals);
         faults += usize::from(output.result.is_err());
         if explained {
-            let text = explanation(config, unit, &output, &snapshot);
+            let text = explanation(config, compiled, &output, &snapshot);
             super::print(&format!(
                 "{text}{}\n",
                 agent_status(sets.get(name).unwrap_or(name), &status)
@@ -55,7 +55,7 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
             // Redact only with `--explain`: plain output may be redirected into a real file.
             Ok(text) if explained => {
                 let text = String::from_utf8_lossy(text);
-                super::print(&secrets(unit, &snapshot).hide(&text));
+                super::print(&secrets(compiled, &snapshot).hide(&text));
             }
             Ok(text) => super::print_bytes(text),
             Err(fault) => super::print_error(config, fault),
@@ -65,25 +65,26 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
 }
 
 /// Maps each file of a set to the set's name, which the agent's status uses.
-fn sets(units: &Units) -> BTreeMap<String, String> {
-    let good = units
+fn sets(compiled_resources: &CompiledResources) -> BTreeMap<String, String> {
+    let good = compiled_resources
         .iter()
-        .filter_map(|(name, unit)| Some((name, unit.as_ref().ok()?)));
-    let files = good.flat_map(|(set, unit)| {
-        let files = unit.files.iter();
+        .filter_map(|(name, compiled)| Some((name, compiled.as_ref().ok()?)));
+    let files = good.flat_map(|(set, compiled)| {
+        let files = compiled.files.iter();
         files.map(|file| (file.resource.name.clone(), set.clone()))
     });
     files.collect()
 }
 
 /// The calls in the template of a resource and what it includes.
-pub(super) fn calls_of(confdir: &Path, unit: &Unit) -> Vec<Call> {
+pub(super) fn calls_of(confdir: &Path, compiled: &CompiledResource) -> Vec<Call> {
     let read = |name: &String| {
         let text = std::fs::read_to_string(confdir.join("templates").join(name)).ok()?;
         Some((name.clone(), text))
     };
-    let sources: BTreeMap<String, String> = unit.template.files().iter().filter_map(read).collect();
-    let engine = EngineName::of(&unit.resource.src, unit.resource.engine);
+    let sources: BTreeMap<String, String> =
+        compiled.template.files().iter().filter_map(read).collect();
+    let engine = EngineName::of(&compiled.resource.src, compiled.resource.engine);
     calls(
         engine,
         sources
@@ -92,14 +93,19 @@ pub(super) fn calls_of(confdir: &Path, unit: &Unit) -> Vec<Call> {
     )
 }
 
-fn explanation(config: &Config, unit: &Unit, output: &Output, snapshot: &Snapshot) -> String {
-    let calls = calls_of(&config.confdir, unit);
-    let hidden = secrets(unit, snapshot);
+fn explanation(
+    config: &Config,
+    compiled: &CompiledResource,
+    output: &Output,
+    snapshot: &Snapshot,
+) -> String {
+    let calls = calls_of(&config.confdir, compiled);
+    let hidden = secrets(compiled, snapshot);
     let rows = explain::rows(
         &output.reads,
         &calls,
         snapshot,
-        &super::scope(unit),
+        &super::scope(compiled),
         &hidden,
     );
     let mut cells = vec![["key", "value", "revision", "asked for", "read by"].map(str::to_owned)];
@@ -117,9 +123,9 @@ fn explanation(config: &Config, unit: &Unit, output: &Output, snapshot: &Snapsho
     }
     let mut text = format!(
         "{}: {} from {} at revision {}\n",
-        unit.resource.name,
-        unit.resource.dest.display(),
-        unit.resource.src,
+        compiled.resource.name,
+        compiled.resource.dest.display(),
+        compiled.resource.src,
         snapshot.revision()
     );
     let width = |column: usize| {
@@ -190,11 +196,12 @@ mod tests {
         let set = "keys: [/]\nengine: gotmpl\nfiles: [{src: a.conf, dest: /a}, {src: a.conf, dest: /b}]\n";
         std::fs::write(home.path().join("conf.d/web.yaml"), set).unwrap();
         std::fs::write(home.path().join("templates/a.conf"), "{{getv \"/a\"}}").unwrap();
-        let units = crate::settings::confdir::load(home.path(), &Default::default()).unwrap();
-        let sets = sets(&units);
-        for (name, unit) in crate::cli::verb::single(units) {
+        let compiled_resources =
+            crate::settings::confdir::load(home.path(), &Default::default()).unwrap();
+        let sets = sets(&compiled_resources);
+        for (name, compiled) in crate::cli::verb::single(compiled_resources) {
             assert_eq!(sets[&name], "web", "{name}");
-            let calls = calls_of(home.path(), &unit.unwrap());
+            let calls = calls_of(home.path(), &compiled.unwrap());
             assert_eq!(calls[0].path.as_deref(), Some("/a"), "{name}");
         }
         assert_eq!(sets.len(), 2);

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use crate::decide::agent::Fault;
 use crate::decide::child::Settings;
 use crate::deliver::supervisor::{Change, Order, supervise};
-use crate::settings::confdir::{Units, built_in};
+use crate::settings::confdir::{CompiledResources, built_in};
 use crate::settings::config::Config;
 use crate::settings::front::certificates::{Certificates, gather};
 use crate::settings::front::place::clear;
@@ -61,7 +61,7 @@ fn certificates(front: &Front) -> std::io::Result<Option<Certificates>> {
 }
 
 /// Adds the resource of the built-in proxy, if it is enabled.
-pub(super) fn add_front(units: &mut Units, config: &Config) {
+pub(super) fn add_front(compiled_resources: &mut CompiledResources, config: &Config) {
     let Some(front) = &config.front else {
         return;
     };
@@ -73,13 +73,16 @@ pub(super) fn add_front(units: &mut Units, config: &Config) {
                 message,
                 hint: None,
             };
-            units.insert(NAME.to_owned(), Err(fault));
+            compiled_resources.insert(NAME.to_owned(), Err(fault));
             return;
         }
     };
     let (text, sources) = front.resource(certificates.as_ref());
-    let unit = built_in(NAME, &text, &sources, &config.defaults);
-    if units.insert(NAME.to_owned(), unit).is_some() {
+    let compiled = built_in(NAME, &text, &sources, &config.defaults);
+    if compiled_resources
+        .insert(NAME.to_owned(), compiled)
+        .is_some()
+    {
         let folder = config.confdir.display();
         tracing::warn!(
             "ignoring resource {NAME} in {folder}: --proxy uses this name; rename the resource"

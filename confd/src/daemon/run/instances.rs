@@ -6,29 +6,30 @@ use std::collections::BTreeMap;
 use store_client::mirror::{KeyRange, Snapshot};
 
 use crate::decide::each::{self, Item};
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
-use crate::settings::confdir::{self, Unit, Units};
+use crate::settings::confdir::{self, CompiledResource, CompiledResources};
 
 /// The loaded resources and their latest expansion.
 #[derive(Debug, Default)]
 pub(crate) struct Instances {
-    loaded: Units,
+    loaded: CompiledResources,
     /// The last valid version of each `for_each` resource, so that a bad edit deletes no files.
-    bases: BTreeMap<String, Unit>,
+    bases: BTreeMap<String, CompiledResource>,
     wanted: BTreeMap<String, BTreeMap<String, Item>>,
     /// The invalid names that were already logged, by resource.
     invalid: BTreeMap<String, Vec<String>>,
 }
 
 impl Instances {
-    pub(crate) fn load(&mut self, units: Units) {
-        self.bases.retain(|name, _| units.contains_key(name));
-        for (name, unit) in &units {
-            match unit {
-                Ok(unit) if unit.resource.for_each.is_some() => {
-                    self.bases.insert(name.clone(), unit.clone());
+    pub(crate) fn load(&mut self, compiled_resources: CompiledResources) {
+        self.bases
+            .retain(|name, _| compiled_resources.contains_key(name));
+        for (name, compiled) in &compiled_resources {
+            match compiled {
+                Ok(compiled) if compiled.resource.for_each.is_some() => {
+                    self.bases.insert(name.clone(), compiled.clone());
                 }
                 Ok(_) => {
                     self.bases.remove(name);
@@ -36,23 +37,23 @@ impl Instances {
                 Err(_) => {}
             }
         }
-        self.loaded = units;
+        self.loaded = compiled_resources;
     }
 
     /// Logs only new errors and warnings. Otherwise a log file in the watched directory would trigger reloads
     /// endlessly.
-    pub(crate) fn log_new_problems(&self, units: &Units) {
-        for (resource, unit) in units {
-            match (unit, self.loaded.get(resource)) {
+    pub(crate) fn log_new_problems(&self, compiled_resources: &CompiledResources) {
+        for (resource, compiled) in compiled_resources {
+            match (compiled, self.loaded.get(resource)) {
                 (Err(fault), Some(Err(known))) if fault == known => {}
                 (Err(fault), _) => {
                     let hint = fault.hint.as_deref();
                     tracing::error!(resource, hint, "{}", fault.message);
                 }
-                (Ok(unit), known) => {
+                (Ok(compiled), known) => {
                     let known = known.and_then(|known| known.as_ref().ok());
                     let known = known.map_or(&[][..], |known| &known.resource.warnings);
-                    let warnings = unit.resource.warnings.iter();
+                    let warnings = compiled.resource.warnings.iter();
                     for warning in warnings.filter(|warning| !known.contains(warning)) {
                         tracing::warn!(resource, "{warning}");
                     }
@@ -64,7 +65,7 @@ impl Instances {
     fn now(
         &self,
         snapshot: Option<&Snapshot>,
-        book: &Book,
+        manifest: &Manifest,
     ) -> BTreeMap<String, BTreeMap<String, Item>> {
         let Some(snapshot) = snapshot else {
             return BTreeMap::new();
@@ -74,7 +75,7 @@ impl Instances {
             .map(|(name, base)| {
                 // Keep the previous names until the backend has been read.
                 let wanted = match base.resource.scope().is_read(snapshot) {
-                    true => each::wanted(&base.resource, snapshot, book),
+                    true => each::wanted(&base.resource, snapshot, manifest),
                     false => self.wanted.get(name).cloned().unwrap_or_default(),
                 };
                 (name.clone(), wanted)
@@ -83,18 +84,22 @@ impl Instances {
     }
 
     /// Whether the expansion is out of date.
-    pub(crate) fn is_outdated(&self, snapshot: Option<&Snapshot>, book: &Book) -> bool {
-        !self.bases.is_empty() && self.now(snapshot, book) != self.wanted
+    pub(crate) fn is_outdated(&self, snapshot: Option<&Snapshot>, manifest: &Manifest) -> bool {
+        !self.bases.is_empty() && self.now(snapshot, manifest) != self.wanted
     }
 
     /// Expands the resources for the current names.
-    pub(crate) fn make(&mut self, snapshot: Option<&Snapshot>, book: &Book) -> Units {
-        self.wanted = self.now(snapshot, book);
-        let mut units: Units = self
+    pub(crate) fn make(
+        &mut self,
+        snapshot: Option<&Snapshot>,
+        manifest: &Manifest,
+    ) -> CompiledResources {
+        self.wanted = self.now(snapshot, manifest);
+        let mut compiled_resources: CompiledResources = self
             .loaded
             .iter()
-            .filter(|(name, unit)| unit.is_err() || !self.bases.contains_key(*name))
-            .map(|(name, unit)| (name.clone(), unit.clone()))
+            .filter(|(name, compiled)| compiled.is_err() || !self.bases.contains_key(*name))
+            .map(|(name, compiled)| (name.clone(), compiled.clone()))
             .collect();
         for (name, base) in &self.bases {
             if let Some(snapshot) = snapshot {
@@ -120,22 +125,22 @@ impl Instances {
                     "{:?} One {{ name: {name:?}, dest: {dest:?}, gone: {gone}, guarded: {guarded} }}",
                     String::from(base.version)
                 );
-                let unit = Unit {
+                let compiled = CompiledResource {
                     resource: each::resource(&base.resource, part, one).into(),
                     template: base.template.clone(),
                     version: ContentHash::of(version.as_bytes()),
                     files: Vec::new(),
                 };
-                units.insert(part.clone(), Ok(unit));
+                compiled_resources.insert(part.clone(), Ok(compiled));
             }
         }
-        confdir::refuse_duplicates(&mut units);
-        units
+        confdir::refuse_duplicates(&mut compiled_resources);
+        compiled_resources
     }
 
     /// The unexpanded `for_each` resources.
     pub(crate) fn bases(&self) -> impl Iterator<Item = &Resource> {
-        self.bases.values().map(|unit| &*unit.resource)
+        self.bases.values().map(|compiled| &*compiled.resource)
     }
 
     /// The key ranges needed to list the names.

@@ -19,7 +19,7 @@ use super::staging;
 use super::template_time::TemplateTimes;
 use super::versions::Versions;
 use crate::decide::agent::{Done, Effect, Fault, Output, Replaced};
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::Staged;
@@ -27,7 +27,7 @@ use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::deliver::supervisor::Change;
 use crate::render::engine::Globals;
-use crate::settings::confdir::{Unit, Units};
+use crate::settings::confdir::{CompiledResource, CompiledResources};
 
 /// Capacity of the result channel. 16 is twice the number of concurrent passes, each of which runs one step.
 const RESULTS_MAX: usize = 16;
@@ -48,7 +48,7 @@ pub(super) struct StepResult {
 
 /// The data of a running pass.
 struct Job {
-    unit: Unit,
+    compiled: CompiledResource,
     /// Kept only when diffs are printed, to redact secrets in them.
     snapshot: Option<Snapshot>,
     staged: Vec<Staged>,
@@ -59,7 +59,7 @@ struct Storage {
     disk: Arc<dyn Disk>,
     state: Arc<StateFile>,
     generations: Generations,
-    /// The error of the last attempt to save the book.
+    /// The error of the last attempt to save the manifest.
     save_error: Mutex<Option<String>>,
 }
 
@@ -126,16 +126,16 @@ impl Jobs {
     }
 
     /// Adopts newly loaded resources, and recovers interrupted switches of the sets that are new.
-    pub(super) fn load(&mut self, units: &Units) {
-        for unit in self.versions.load(units) {
-            if unit.resource.is_set() && !self.prints_diffs {
-                staging::heal(&*self.storage.disk, &unit.resource);
+    pub(super) fn load(&mut self, compiled_resources: &CompiledResources) {
+        for compiled in self.versions.load(compiled_resources) {
+            if compiled.resource.is_set() && !self.prints_diffs {
+                staging::recover(&*self.storage.disk, &compiled.resource);
             }
         }
     }
 
     /// The active and pending versions of all resources.
-    pub(super) fn units(&self) -> impl Iterator<Item = &Unit> {
+    pub(super) fn compiled_resources(&self) -> impl Iterator<Item = &CompiledResource> {
         self.versions.all()
     }
 
@@ -169,7 +169,7 @@ impl Jobs {
         }
         if let Some(job) = self.jobs.get_mut(&finished.name) {
             self.versions
-                .rendered(&finished.name, &finished.done, &mut job.unit);
+                .rendered(&finished.name, &finished.done, &mut job.compiled);
         }
         if !finished.staged.is_empty()
             && let Some(job) = self.jobs.get_mut(&finished.name)
@@ -193,9 +193,9 @@ impl Jobs {
             Effect::Replace {
                 name,
                 pass,
-                book,
+                manifest,
                 first,
-            } => self.replace(name, pass, book, first),
+            } => self.replace(name, pass, manifest, first),
             Effect::Reload {
                 name,
                 pass,
@@ -206,8 +206,8 @@ impl Jobs {
                 name,
                 pass,
                 content,
-                book,
-            } => self.restore(name, pass, content, book),
+                manifest,
+            } => self.restore(name, pass, content, manifest),
             Effect::Keep {
                 name,
                 content,
@@ -216,14 +216,14 @@ impl Jobs {
             Effect::Discard { name } => self.discard(&name),
             Effect::Start => self.start_service(),
             // The file is small and not synced: writing it inline is as fast as a thread handoff, and keeps the order.
-            Effect::Save { book } => self.storage.save(&book),
+            Effect::Save { manifest } => self.storage.save(&manifest),
         }
     }
 
     /// Redacts secrets in a step's result.
     pub(super) fn hide(&self, finished: &mut StepResult, keys: Option<&Snapshot>) {
-        if let Some(unit) = self.versions.newest(&finished.name) {
-            hide(&mut finished.done, &mut finished.output, unit, keys);
+        if let Some(compiled) = self.versions.newest(&finished.name) {
+            hide(&mut finished.done, &mut finished.output, compiled, keys);
         }
     }
 
@@ -286,10 +286,10 @@ impl Jobs {
 
     /// The version that the running pass uses.
     fn resource(&self, name: &str) -> Option<Arc<Resource>> {
-        let unit = self.jobs.get(name).map(|job| &job.unit);
+        let compiled = self.jobs.get(name).map(|job| &job.compiled);
         // A manual rollback may come before the first pass.
-        let unit = unit.or_else(|| self.versions.newest(name))?;
-        Some(unit.resource.clone())
+        let compiled = compiled.or_else(|| self.versions.newest(name))?;
+        Some(compiled.resource.clone())
     }
 
     fn spawn_blocking(
@@ -352,9 +352,9 @@ fn run_timed(name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)
 }
 
 impl Storage {
-    /// Saves the book. A failure is logged once and shown in the status, but does not stop the pass.
-    fn save(&self, book: &Book) {
-        let problem = self.state.save(book).err().map(|error| {
+    /// Saves the manifest. A failure is logged once and shown in the status, but does not stop the pass.
+    fn save(&self, manifest: &Manifest) {
+        let problem = self.state.save(manifest).err().map(|error| {
             format!(
                 "the state of applied files cannot be saved: {}; after a crash a reload may be missed",
                 chain(&error)

@@ -10,22 +10,22 @@ use crate::decide::bundle::split;
 use crate::deliver::disk::Disk;
 use crate::deliver::files;
 use crate::render::redact::Secrets;
-use crate::settings::confdir::Unit;
+use crate::settings::confdir::CompiledResource;
 use crate::system::keyring;
 
 /// Prints the redacted diff against the file on disk. Returns whether they differ.
 pub(super) fn show_difference(
     disk: &dyn Disk,
-    unit: &Unit,
+    compiled: &CompiledResource,
     snapshot: Option<&Snapshot>,
     text: &[u8],
 ) -> Result<bool, Fault> {
-    let parts = split(&unit.resource, text).unwrap_or_default();
+    let parts = split(&compiled.resource, text).unwrap_or_default();
     let mut changes = false;
     for (part, text) in parts {
         let difference = files::difference(disk, part, &text.unwrap_or_default())?;
         if let Some(difference) = &difference {
-            let secrets = snapshot.map(|snapshot| secrets(unit, snapshot));
+            let secrets = snapshot.map(|snapshot| secrets(compiled, snapshot));
             let shown = secrets.unwrap_or_default().hide_in_difference(difference);
             print_whole(&part.dest, &coloured(&shown, has_colours()));
             changes = true;
@@ -35,8 +35,8 @@ pub(super) fn show_difference(
 }
 
 /// The secrets among the keys a resource may see.
-pub(crate) fn secrets(unit: &Unit, snapshot: &Snapshot) -> Secrets {
-    let scope = unit.resource.scope();
+pub(crate) fn secrets(compiled: &CompiledResource, snapshot: &Snapshot) -> Secrets {
+    let scope = compiled.resource.scope();
     let pairs = snapshot.iter().filter_map(|(key, entry)| {
         let value = std::str::from_utf8(&entry.value).ok()?;
         Some((scope.path(key)?, value))

@@ -5,7 +5,7 @@ use store_client::mirror::Snapshot;
 
 use super::preview::secrets;
 use crate::decide::agent::{Done, Fault, Output};
-use crate::settings::confdir::Unit;
+use crate::settings::confdir::CompiledResource;
 
 /// The fault of a step, if it has one.
 fn fault(done: &mut Done) -> Option<&mut Fault> {
@@ -24,16 +24,21 @@ fn fault(done: &mut Done) -> Option<&mut Fault> {
 }
 
 /// Redacts the resource's current secrets in a failed step's error and command output.
-pub(super) fn hide(done: &mut Done, output: &mut String, unit: &Unit, keys: Option<&Snapshot>) {
+pub(super) fn hide(
+    done: &mut Done,
+    output: &mut String,
+    compiled: &CompiledResource,
+    keys: Option<&Snapshot>,
+) {
     let Some(fault) = fault(done) else { return };
     let Some(keys) = keys else { return };
-    hide_in(fault, unit, keys);
-    *output = secrets(unit, keys).hide_values(output);
+    hide_in(fault, compiled, keys);
+    *output = secrets(compiled, keys).hide_values(output);
 }
 
 /// Redacts the resource's current secrets in an error.
-pub(crate) fn hide_in(fault: &mut Fault, unit: &Unit, keys: &Snapshot) {
-    let secrets = secrets(unit, keys);
+pub(crate) fn hide_in(fault: &mut Fault, compiled: &CompiledResource, keys: &Snapshot) {
+    let secrets = secrets(compiled, keys);
     fault.message = secrets.hide_values(&fault.message);
     fault.hint = fault.hint.as_deref().map(|hint| secrets.hide_values(hint));
 }

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::decide::agent::Fault;
 use crate::decide::output::is_hash;
 use crate::decide::resource::Resource;
-use crate::deliver::command::{self, CommandError, Places};
+use crate::deliver::command::{self, CommandError, Placeholders};
 use crate::deliver::drivers;
 use crate::deliver::files::Staged;
 use crate::deliver::supervisor::Change;
@@ -56,7 +56,7 @@ async fn check_one(resource: &Resource, staged: &Path, set: Option<&Path>) -> Ou
     let Some(command) = &resource.check_cmd else {
         return DONE;
     };
-    let mut places = Places {
+    let mut places = Placeholders {
         src: staged,
         dest: &resource.dest,
         set,

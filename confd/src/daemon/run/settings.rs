@@ -6,50 +6,52 @@ use std::time::Duration;
 use diagnostics::chain;
 
 use super::load;
-use crate::settings::confdir::{ConfdirError, Units};
+use crate::settings::confdir::{CompiledResources, ConfdirError};
 use crate::settings::config::{Config, ConfigError};
 
 pub(super) struct Reloaded {
     /// The new settings, if they changed and are valid.
     pub(super) config: Option<Config>,
     /// The resources, loaded with the active settings.
-    pub(super) units: Units,
+    pub(super) compiled_resources: CompiledResources,
     /// The reason why changed settings were rejected or need a restart.
     pub(super) problem: Option<String>,
 }
 
 /// Reloads settings and resources.
 pub(super) fn reload(old: &Config) -> Result<Reloaded, ConfdirError> {
-    let units = load(old)?;
-    let kept = |units, problem| {
+    let compiled_resources = load(old)?;
+    let kept = |compiled_resources, problem| {
         Ok(Reloaded {
             config: None,
-            units,
+            compiled_resources,
             problem,
         })
     };
-    let new = match old.again() {
-        None => return kept(units, None),
-        Some(Err(error)) => return kept(units, Some(refused(&error))),
-        Some(Ok(new)) if new.said == old.said => return kept(units, needs_restart(old, &new)),
+    let new = match old.reread() {
+        None => return kept(compiled_resources, None),
+        Some(Err(error)) => return kept(compiled_resources, Some(refused(&error))),
+        Some(Ok(new)) if new.fingerprint == old.fingerprint => {
+            return kept(compiled_resources, needs_restart(old, &new));
+        }
         Some(Ok(new)) => new,
     };
     // An unknown key is ignored at startup, as in the original confd. A newly added one is probably a typo.
     if let Some(note) = new.notes.iter().find(|note| !old.notes.contains(note)) {
-        return kept(units, Some(rejection(note)));
+        return kept(compiled_resources, Some(rejection(note)));
     }
     let under_new = load(&new)?;
-    let broken = under_new.iter().find_map(|(name, unit)| {
-        let was_good = units.get(name).is_some_and(Result::is_ok);
-        unit.as_ref().err().filter(|_| was_good)
+    let broken = under_new.iter().find_map(|(name, compiled)| {
+        let was_good = compiled_resources.get(name).is_some_and(Result::is_ok);
+        compiled.as_ref().err().filter(|_| was_good)
     });
     if let Some(fault) = broken {
-        return kept(units, Some(rejection(&fault.message)));
+        return kept(compiled_resources, Some(rejection(&fault.message)));
     }
     let problem = needs_restart(old, &new);
     Ok(Reloaded {
         config: Some(old.with_settings_of(new)),
-        units: under_new,
+        compiled_resources: under_new,
         problem,
     })
 }

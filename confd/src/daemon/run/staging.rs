@@ -13,14 +13,23 @@ use crate::decide::output::render;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::{self, FileError, Staged, Staging};
-use crate::deliver::switch::{self, Found};
+use crate::deliver::switch::{self, Recovery};
 use crate::render::engine::Globals;
-use crate::settings::confdir::Unit;
+use crate::settings::confdir::CompiledResource;
 
 /// Renders all files from one snapshot. Fails if any file fails.
-pub(crate) fn render_all(unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
-    if unit.files.is_empty() {
-        return render(&unit.resource, &*unit.template, snapshot.clone(), globals);
+pub(crate) fn render_all(
+    compiled: &CompiledResource,
+    snapshot: &Snapshot,
+    globals: &Globals,
+) -> Output {
+    if compiled.files.is_empty() {
+        return render(
+            &compiled.resource,
+            &*compiled.template,
+            snapshot.clone(),
+            globals,
+        );
     }
     let mut whole = Output {
         result: Ok(Arc::default()),
@@ -29,7 +38,7 @@ pub(crate) fn render_all(unit: &Unit, snapshot: &Snapshot, globals: &Globals) ->
         waits_for: None,
     };
     let mut texts: Vec<Arc<[u8]>> = Vec::new();
-    for part in &unit.files {
+    for part in &compiled.files {
         let output = render(&part.resource, &*part.template, snapshot.clone(), globals);
         // Merge the reads even on failure: a change to any of them must render the set again.
         whole.reads.join(output.reads);
@@ -42,7 +51,10 @@ pub(crate) fn render_all(unit: &Unit, snapshot: &Snapshot, globals: &Globals) ->
         }
     }
     if whole.result.is_ok() {
-        let dests = unit.files.iter().map(|part| part.resource.dest.as_path());
+        let dests = compiled
+            .files
+            .iter()
+            .map(|part| part.resource.dest.as_path());
         let texts = texts.iter().map(|text| Some(&**text));
         whole.result = Ok(bundle::bundle(dests.zip(texts)).into_bytes().into());
     }
@@ -65,15 +77,15 @@ pub(super) fn require_existing_file(
 }
 
 /// Recovers from a crash in the middle of switching a set. Blocks, but runs once and touches only a few small files.
-pub(super) fn heal(disk: &dyn Disk, resource: &Resource) {
+pub(super) fn recover(disk: &dyn Disk, resource: &Resource) {
     let resource_name = &resource.name;
-    match switch::heal(disk, resource) {
-        Ok(Found::Nothing) => {}
-        Ok(Found::New) => tracing::warn!(
+    match switch::recover(disk, resource) {
+        Ok(Recovery::Nothing) => {}
+        Ok(Recovery::New) => tracing::warn!(
             resource = resource_name,
             "completed an interrupted switch of the set: all new files are in place"
         ),
-        Ok(Found::Old) => tracing::warn!(
+        Ok(Recovery::Old) => tracing::warn!(
             resource = resource_name,
             "reverted an interrupted switch of the set: all old files are in place"
         ),
@@ -101,7 +113,7 @@ pub(crate) fn stage(
 ) -> Result<Vec<Staged>, Fault> {
     let parts = bundle::split(resource, text).ok_or_else(no_content)?;
     if resource.is_set() {
-        switch::heal(disk, resource)?;
+        switch::recover(disk, resource)?;
     }
     let mut staged = Vec::new();
     for (part, text) in parts {
@@ -153,7 +165,7 @@ pub(crate) fn restore(
             }
         };
     }
-    switch::heal(disk, resource)?;
+    switch::recover(disk, resource)?;
     let (mut staged, mut unwanted) = (Vec::new(), Vec::new());
     for (part, text) in bundle::split(resource, content).ok_or_else(no_content)? {
         match text {

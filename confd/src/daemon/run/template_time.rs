@@ -10,7 +10,7 @@ use store_client::mirror::Snapshot;
 use super::staging::render_all;
 use crate::decide::agent::Output;
 use crate::render::engine::Globals;
-use crate::settings::confdir::Unit;
+use crate::settings::confdir::CompiledResource;
 
 /// Timestamp and output of the last render, by resource.
 type Texts = BTreeMap<String, (ZonedDateTime, Arc<[u8]>)>;
@@ -21,14 +21,19 @@ pub(super) struct TemplateTimes(Mutex<Texts>);
 
 impl TemplateTimes {
     /// Renders all files of a resource.
-    pub(super) fn render(&self, unit: &Unit, snapshot: &Snapshot, globals: &Globals) -> Output {
-        let name = &unit.resource.name;
+    pub(super) fn render(
+        &self,
+        compiled: &CompiledResource,
+        snapshot: &Snapshot,
+        globals: &Globals,
+    ) -> Output {
+        let name = &compiled.resource.name;
         let render = |now: ZonedDateTime| {
             let globals = Globals {
                 now,
                 ..globals.clone()
             };
-            render_all(unit, snapshot, &globals)
+            render_all(compiled, snapshot, &globals)
         };
         let last = self.texts().get(name).cloned();
         if let Some((then, text)) = last {

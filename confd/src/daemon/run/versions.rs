@@ -10,52 +10,57 @@ use super::template_time::TemplateTimes;
 use crate::decide::agent::Done;
 use crate::deliver::disk::Disk;
 use crate::render::engine::Globals;
-use crate::settings::confdir::{Unit, Units};
+use crate::settings::confdir::{CompiledResource, CompiledResources};
 
 /// The versions of all resources that parse.
 #[derive(Default)]
 pub(super) struct Versions {
-    newest: BTreeMap<String, Unit>,
+    newest: BTreeMap<String, CompiledResource>,
     /// The versions that last rendered successfully.
-    active: BTreeMap<String, Unit>,
+    active: BTreeMap<String, CompiledResource>,
 }
 
 impl Versions {
     /// Updates the versions and returns the resources that are new. An invalid resource keeps its last valid version,
     /// and a deleted one is dropped.
-    pub(super) fn load<'a>(&mut self, units: &'a Units) -> Vec<&'a Unit> {
-        self.newest.retain(|name, _| units.contains_key(name));
-        self.active.retain(|name, _| units.contains_key(name));
-        let good = units
+    pub(super) fn load<'a>(
+        &mut self,
+        compiled_resources: &'a CompiledResources,
+    ) -> Vec<&'a CompiledResource> {
+        self.newest
+            .retain(|name, _| compiled_resources.contains_key(name));
+        self.active
+            .retain(|name, _| compiled_resources.contains_key(name));
+        let good = compiled_resources
             .iter()
-            .filter_map(|(name, unit)| Some((name, unit.as_ref().ok()?)));
-        good.filter(|(name, unit)| {
-            let before = self.newest.insert((*name).clone(), (*unit).clone());
+            .filter_map(|(name, compiled)| Some((name, compiled.as_ref().ok()?)));
+        good.filter(|(name, compiled)| {
+            let before = self.newest.insert((*name).clone(), (*compiled).clone());
             before.is_none()
         })
-        .map(|(_, unit)| unit)
+        .map(|(_, compiled)| compiled)
         .collect()
     }
 
-    pub(super) fn newest(&self, name: &str) -> Option<&Unit> {
+    pub(super) fn newest(&self, name: &str) -> Option<&CompiledResource> {
         self.newest.get(name)
     }
 
     /// The active version, if it is not the newest.
-    pub(super) fn older(&self, name: &str) -> Option<&Unit> {
-        let newest = self.newest.get(name).map(|unit| unit.version);
+    pub(super) fn older(&self, name: &str) -> Option<&CompiledResource> {
+        let newest = self.newest.get(name).map(|compiled| compiled.version);
         let active = self.active.get(name);
-        active.filter(|unit| newest != Some(unit.version))
+        active.filter(|compiled| newest != Some(compiled.version))
     }
 
     /// All versions whose keys must be watched.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Unit> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &CompiledResource> {
         let older = self.newest.keys().filter_map(|name| self.older(name));
         self.newest.values().chain(older)
     }
 
     /// Records the result of rendering `tried`, and sets `tried` to the version that produced the output.
-    pub(super) fn rendered(&mut self, name: &str, done: &Done, tried: &mut Unit) {
+    pub(super) fn rendered(&mut self, name: &str, done: &Done, tried: &mut CompiledResource) {
         match (done, self.active.get(name)) {
             (Done::Rendered(output), _) if output.result.is_ok() => {
                 self.active.insert(name.to_owned(), tried.clone());
@@ -70,13 +75,13 @@ impl Versions {
 pub(super) fn render(
     disk: &dyn Disk,
     times: &TemplateTimes,
-    (newest, older): (&Unit, Option<&Unit>),
+    (newest, older): (&CompiledResource, Option<&CompiledResource>),
     snapshot: &Snapshot,
     globals: &Globals,
 ) -> Done {
-    let render = |unit: &Unit| {
-        let output = times.render(unit, snapshot, globals);
-        staging::require_existing_file(disk, &unit.resource, output)
+    let render = |compiled: &CompiledResource| {
+        let output = times.render(compiled, snapshot, globals);
+        staging::require_existing_file(disk, &compiled.resource, output)
     };
     let output = render(newest);
     let (Err(fault), Some(older)) = (&output.result, older) else {

@@ -18,7 +18,7 @@ async fn enable_exec(home: &Home) -> (Agent, mpsc::Sender<Order>) {
         ),
         change: Some("USR2"),
         end: "TERM",
-        patience: LONG,
+        kill_timeout: LONG,
         env_file: None,
         only: None,
     };

@@ -80,7 +80,7 @@ impl Machine {
     pub(super) fn service_started(&mut self, now: Duration) {
         self.set_exec_state(ExecState::Started);
         for reconciler in self.reconcilers.values_mut() {
-            reconciler.service_started(now, &self.book);
+            reconciler.service_started(now, &self.manifest);
         }
     }
 

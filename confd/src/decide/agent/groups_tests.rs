@@ -28,7 +28,7 @@ impl Shop {
     /// All three run on `<name>0`.
     fn open() -> Self {
         let mut shop = Self {
-            agent: Machine::new(options(), Book::default()),
+            agent: Machine::new(options(), Manifest::default()),
             now: Duration::ZERO,
             keys: BTreeMap::new(),
             revision: 0,

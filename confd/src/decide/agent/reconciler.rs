@@ -25,7 +25,7 @@ use self::status::Status;
 use self::version::Versions;
 use super::report::Step;
 use super::{Done, Effect, Fault, Loaded, Options, Output};
-use crate::decide::plan::{Book, Failures, Plan};
+use crate::decide::plan::{Failures, Manifest, Plan};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
@@ -38,9 +38,9 @@ pub(super) enum Next {
     Nothing,
     /// Perform the next step of the pass, or clean up after a failed one.
     Perform(Effect),
-    /// The pass succeeded: keep a copy of this content and save the book.
+    /// The pass succeeded: keep a copy of this content and save the manifest.
     KeepAndSave(ContentHash),
-    /// The pass ended and changed the book.
+    /// The pass ended and changed the manifest.
     Save,
 }
 
@@ -201,7 +201,7 @@ impl Reconciler {
         now: Duration,
         done: Done,
         peers: Peers,
-        book: &mut Book,
+        manifest: &mut Manifest,
     ) -> Next {
         use PassState::*;
         match (mem::replace(&mut self.state, Idle), done) {
@@ -213,50 +213,50 @@ impl Reconciler {
                 Done::Rendered(output),
             ) => {
                 if let Some(candidate) = candidate {
-                    self.activate(now, candidate, book);
+                    self.activate(now, candidate, manifest);
                 }
-                self.rendered(now, output, &buffered, book)
+                self.rendered(now, output, &buffered, manifest)
             }
             (Rendering { buffered, .. }, Done::RenderedOlder(output, fault)) => {
                 self.load_failed(*fault);
                 if output.reads.has_machine() {
                     self.schedule.retry_slowly(now);
                 }
-                self.rendered(now, output, &buffered, book)
+                self.rendered(now, output, &buffered, manifest)
             }
             (Comparing, Done::Compared(Ok(differs))) => {
                 self.status.would_change = differs;
                 self.succeed(now);
                 Next::Nothing
             }
-            (Staging(hash), Done::Staged(Ok(same))) => self.staged(now, hash, same, book),
+            (Staging(hash), Done::Staged(Ok(same))) => self.staged(now, hash, same, manifest),
             (Staging(_), Done::Staged(Err(fault))) | (Comparing, Done::Compared(Err(fault))) => {
                 self.fail(now, Step::Stage, fault)
             }
-            (Checking(hash), Done::Checked(Ok(()))) => self.replace(hash, book),
+            (Checking(hash), Done::Checked(Ok(()))) => self.replace(hash, manifest),
             (Checking(_), Done::Checked(Err(fault))) => self.fail(now, Step::Check, fault),
             (Replacing { hash, running }, Done::Replaced(Ok(replaced))) => {
                 self.status.notes.extend(replaced.notes);
                 self.status.counts.replaced += 1;
                 if let Some(found) = replaced.found {
-                    book.record_original(&self.resource().dest, found);
+                    manifest.record_original(&self.resource().dest, found);
                 }
-                self.reload(now, hash, running, book)
+                self.reload(now, hash, running, manifest)
             }
             (Replacing { .. }, Done::Replaced(Err(fault))) => self.fail(now, Step::Replace, fault),
             (Reloading(hash), Done::Reloaded(Ok(()))) => {
                 self.status.counts.reloaded += 1;
-                self.verify(now, hash, book)
+                self.verify(now, hash, manifest)
             }
             (Reloading(hash), Done::Reloaded(Err(fault))) => {
-                self.rejected(now, hash, Step::Reload, fault, peers, book)
+                self.rejected(now, hash, Step::Reload, fault, peers, manifest)
             }
-            (Verifying(hash), Done::Verified(Ok(()))) => self.settle(now, hash, book),
+            (Verifying(hash), Done::Verified(Ok(()))) => self.settle(now, hash, manifest),
             (Verifying(hash), Done::Verified(Err(fault))) => {
-                self.rejected(now, hash, Step::Verify, fault, peers, book)
+                self.rejected(now, hash, Step::Verify, fault, peers, manifest)
             }
             (Restoring(rollback), Done::Restored(Ok(same))) => {
-                self.restored(now, rollback, same, book)
+                self.restored(now, rollback, same, manifest)
             }
             (Restoring(_), Done::Restored(Err(fault))) => {
                 // The old content is unavailable, so keep trying the new content.
@@ -264,14 +264,14 @@ impl Reconciler {
                 self.fail(now, Step::Restore, fault)
             }
             (ReloadingRestored(rollback), Done::Reloaded(Ok(()))) => {
-                self.verify_restored(now, rollback, book)
+                self.verify_restored(now, rollback, manifest)
             }
             (VerifyingRestored(rollback), Done::Verified(Ok(()))) => {
-                self.rollback_succeeded(now, rollback, book)
+                self.rollback_succeeded(now, rollback, manifest)
             }
             (ReloadingRestored(rollback), Done::Reloaded(Err(fault)))
             | (VerifyingRestored(rollback), Done::Verified(Err(fault))) => {
-                self.rollback_failed(now, rollback, fault, peers, book)
+                self.rollback_failed(now, rollback, fault, peers, manifest)
             }
             // Ignore the result of a step that is not in progress.
             (state, _) => {
@@ -292,7 +292,7 @@ impl Reconciler {
         now: Duration,
         output: Output,
         buffered: &[(String, ChangeKind)],
-        book: &Book,
+        manifest: &Manifest,
     ) -> Next {
         let reads = self.reads.insert(output.reads);
         if buffered
@@ -321,8 +321,8 @@ impl Reconciler {
             let (name, pass) = self.enter(PassState::Comparing);
             return Next::Perform(Effect::Compare { name, pass, text });
         }
-        if book.is_bad(&self.resource().dest, hash) {
-            return self.keep_rolled_back(now, hash, book);
+        if manifest.is_bad(&self.resource().dest, hash) {
+            return self.keep_rolled_back(now, hash, manifest);
         }
         if self.settled == Some(hash) && !self.force_compare {
             self.succeed(now);
@@ -332,33 +332,39 @@ impl Reconciler {
         Next::Perform(Effect::Stage { name, pass, text })
     }
 
-    fn staged(&mut self, now: Duration, hash: ContentHash, same: bool, book: &mut Book) -> Next {
-        match book.plan(&self.resource().dest, hash, same, self.has_service()) {
-            Plan::Nothing => self.settle(now, hash, book),
-            Plan::Reload => self.reload(now, hash, None, book),
+    fn staged(
+        &mut self,
+        now: Duration,
+        hash: ContentHash,
+        same: bool,
+        manifest: &mut Manifest,
+    ) -> Next {
+        match manifest.plan(&self.resource().dest, hash, same, self.has_service()) {
+            Plan::Nothing => self.settle(now, hash, manifest),
+            Plan::Reload => self.reload(now, hash, None, manifest),
             Plan::Replace if self.resource().is_checked() && !self.options.sync_only => {
                 let (name, pass) = self.enter(PassState::Checking(hash));
                 Next::Perform(Effect::Check { name, pass })
             }
-            Plan::Replace => self.replace(hash, book),
+            Plan::Replace => self.replace(hash, manifest),
         }
     }
 
-    fn replace(&mut self, hash: ContentHash, book: &mut Book) -> Next {
+    fn replace(&mut self, hash: ContentHash, manifest: &mut Manifest) -> Next {
         self.settled = None;
         self.exec.read_at_start = false;
-        let running = self.running(book);
+        let running = self.running(manifest);
         let dest = &self.resource().dest;
-        book.begin(dest, hash, self.revision);
-        let first = !book.has_good(dest);
-        let owner_changed = self.record_owner(book);
+        manifest.begin(dest, hash, self.revision);
+        let first = !manifest.has_good(dest);
+        let owner_changed = self.record_owner(manifest);
         // Save first only if a crash could lose a reload or leave a file without an owner.
-        let book = (self.has_service() || owner_changed).then(|| Arc::new(book.clone()));
+        let manifest = (self.has_service() || owner_changed).then(|| Arc::new(manifest.clone()));
         let (name, pass) = self.enter(PassState::Replacing { hash, running });
         Next::Perform(Effect::Replace {
             name,
             pass,
-            book,
+            manifest,
             first,
         })
     }
@@ -368,16 +374,16 @@ impl Reconciler {
         now: Duration,
         hash: ContentHash,
         running: Option<ContentHash>,
-        book: &mut Book,
+        manifest: &mut Manifest,
     ) -> Next {
         if !self.has_service() {
-            return self.settle(now, hash, book);
+            return self.settle(now, hash, manifest);
         }
         if self.exec.state.is_pending() {
             return self.wait_for_service(now);
         }
         if !self.has_reload() || self.exec.read_at_start {
-            return self.verify(now, hash, book);
+            return self.verify(now, hash, manifest);
         }
         let (name, pass) = self.enter(PassState::Reloading(hash));
         Next::Perform(Effect::Reload {
@@ -387,16 +393,16 @@ impl Reconciler {
         })
     }
 
-    fn verify(&mut self, now: Duration, hash: ContentHash, book: &mut Book) -> Next {
+    fn verify(&mut self, now: Duration, hash: ContentHash, manifest: &mut Manifest) -> Next {
         if !self.resource().is_verified() || self.options.sync_only {
-            return self.settle(now, hash, book);
+            return self.settle(now, hash, manifest);
         }
         let (name, pass) = self.enter(PassState::Verifying(hash));
         Next::Perform(Effect::Verify { name, pass })
     }
 
     /// Ends the pass: the content is on disk and the service, if any, runs on it.
-    fn settle(&mut self, now: Duration, hash: ContentHash, book: &mut Book) -> Next {
+    fn settle(&mut self, now: Duration, hash: ContentHash, manifest: &mut Manifest) -> Next {
         self.settled = Some(hash);
         self.force_compare = false;
         self.rollback_policy = RollbackPolicy::Allowed;
@@ -404,14 +410,14 @@ impl Reconciler {
         self.succeed(now);
         let dest = &self.resource().dest;
         if self.resource().is_removed() {
-            book.forget(dest);
+            manifest.forget(dest);
             return Next::Save;
         }
-        let is_new = book.settle(dest, hash, self.revision);
+        let is_new = manifest.settle(dest, hash, self.revision);
         if !self.has_service() {
-            book.remove_target(dest, hash);
+            manifest.remove_target(dest, hash);
         }
-        let owner_changed = self.record_owner(book);
+        let owner_changed = self.record_owner(manifest);
         match () {
             () if is_new && self.has_service() => Next::KeepAndSave(hash),
             () if owner_changed => Next::Save,
@@ -419,12 +425,12 @@ impl Reconciler {
         }
     }
 
-    /// Records which `for_each` resource owns the file. Returns whether the book changed.
-    fn record_owner(&self, book: &mut Book) -> bool {
+    /// Records which `for_each` resource owns the file. Returns whether the manifest changed.
+    fn record_owner(&self, manifest: &mut Manifest) -> bool {
         let Resource { dest, owner_of, .. } = self.resource();
         owner_of
             .as_ref()
-            .is_some_and(|owner| book.set_owner(dest, owner))
+            .is_some_and(|owner| manifest.set_owner(dest, owner))
     }
 
     fn succeed(&mut self, now: Duration) {

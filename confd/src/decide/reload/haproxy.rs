@@ -35,7 +35,7 @@ const SECTIONS: &[&str] = &[
 
 /// A change to one server. `server` is always `backend/server`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Move {
+pub enum ServerChange {
     Address {
         server: String,
         /// An IP address.
@@ -64,7 +64,7 @@ pub enum Move {
     Remove { server: String },
 }
 
-impl Move {
+impl ServerChange {
     /// The runtime API commands, in order; each must succeed.
     pub fn commands(&self) -> Vec<String> {
         match self {
@@ -166,7 +166,7 @@ pub fn moves(
     old: &str,
     new: &str,
     running: &BTreeMap<String, Running>,
-) -> Result<Vec<Move>, String> {
+) -> Result<Vec<ServerChange>, String> {
     let (old, new) = (Config::read(old)?, Config::read(new)?);
     if old.rest != new.rest {
         return Err("more than server lines has changed".to_owned());
@@ -174,7 +174,7 @@ pub fn moves(
     let mut moves = Vec::new();
     for server in old.servers.keys() {
         if !new.servers.contains_key(server) {
-            moves.push(Move::Remove {
+            moves.push(ServerChange::Remove {
                 server: server.clone(),
             });
         }
@@ -194,27 +194,32 @@ pub fn moves(
     Ok(moves)
 }
 
-fn changed(server: &str, before: &Line, line: &Line, moves: &mut Vec<Move>) -> Result<(), String> {
+fn changed(
+    server: &str,
+    before: &Line,
+    line: &Line,
+    moves: &mut Vec<ServerChange>,
+) -> Result<(), String> {
     if (&before.words, &before.defaults) != (&line.words, &line.defaults) {
         return Err(format!("the options of {server} have changed"));
     }
     if before.address != line.address {
         let (address, port) = socket(&line.address)
             .ok_or_else(|| format!("{} of {server} is not an IP address and port", line.address))?;
-        moves.push(Move::Address {
+        moves.push(ServerChange::Address {
             server: server.to_owned(),
             address,
             port,
         });
     }
     if before.weight != line.weight {
-        moves.push(Move::Weight {
+        moves.push(ServerChange::Weight {
             server: server.to_owned(),
             weight: line.share(),
         });
     }
     if before.disabled != line.disabled {
-        moves.push(Move::State {
+        moves.push(ServerChange::State {
             server: server.to_owned(),
             disabled: line.disabled,
         });
@@ -222,7 +227,7 @@ fn changed(server: &str, before: &Line, line: &Line, moves: &mut Vec<Move>) -> R
     Ok(())
 }
 
-fn added(server: &str, line: &Line) -> Result<Move, String> {
+fn added(server: &str, line: &Line) -> Result<ServerChange, String> {
     if socket(&line.address).is_none() {
         return Err(format!(
             "{} of {server} is not an IP address and port",
@@ -247,7 +252,7 @@ fn added(server: &str, line: &Line) -> Result<Move, String> {
             "an option of {server} cannot be sent over the socket"
         ));
     }
-    Ok(Move::Add {
+    Ok(ServerChange::Add {
         server: server.to_owned(),
         checked: words.iter().any(|word| word == "check"),
         agent_checked: words.iter().any(|word| word == "agent-check"),
@@ -258,25 +263,25 @@ fn added(server: &str, line: &Line) -> Result<Move, String> {
 
 /// Lists the differences between the running servers and the file, one line each. A removed server may stay in
 /// maintenance until its last connection closes. Fails if the file does not parse.
-pub fn amiss(new: &str, running: &BTreeMap<String, Running>) -> Result<Vec<String>, String> {
+pub fn mismatches(new: &str, running: &BTreeMap<String, Running>) -> Result<Vec<String>, String> {
     let new = Config::read(new)?;
-    let mut amiss = Vec::new();
+    let mut mismatches = Vec::new();
     for (server, line) in &new.servers {
         match running.get(server) {
-            None => amiss.push(format!("{server} is missing")),
+            None => mismatches.push(format!("{server} is missing")),
             Some(now) if now.maintenance && !line.is_disabled() => {
-                amiss.push(format!("{server} takes no requests"));
+                mismatches.push(format!("{server} takes no requests"));
             }
             Some(now) if line.disabled && !now.maintenance => {
-                amiss.push(format!("{server} takes requests"));
+                mismatches.push(format!("{server} takes requests"));
             }
             Some(now) => {
                 let there = (now.address.clone(), now.port);
                 if socket(&line.address).is_some_and(|wanted| wanted != there) {
-                    amiss.push(format!("{server} serves at {}:{}", now.address, now.port));
+                    mismatches.push(format!("{server} serves at {}:{}", now.address, now.port));
                 }
                 if line.share() != now.weight {
-                    amiss.push(format!("{server} has weight {}", now.weight));
+                    mismatches.push(format!("{server} has weight {}", now.weight));
                 }
             }
         }
@@ -285,10 +290,10 @@ pub fn amiss(new: &str, running: &BTreeMap<String, Running>) -> Result<Vec<Strin
         let backend = server.split('/').next().unwrap_or_default();
         let ours = |known: &String| known.split('/').next() == Some(backend);
         if !now.maintenance && !new.servers.contains_key(server) && new.servers.keys().any(ours) {
-            amiss.push(format!("{server} still takes requests"));
+            mismatches.push(format!("{server} still takes requests"));
         }
     }
-    Ok(amiss)
+    Ok(mismatches)
 }
 
 /// Parses the response to `show servers state`, version 1.

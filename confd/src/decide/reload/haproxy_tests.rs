@@ -21,7 +21,7 @@ type Expected = Result<&'static [&'static str], &'static str>;
 
 fn between(old: &str, new: &str) -> Result<Vec<String>, String> {
     let moves = moves(old, new, &BTreeMap::new())?;
-    Ok(moves.iter().flat_map(Move::commands).collect())
+    Ok(moves.iter().flat_map(ServerChange::commands).collect())
 }
 
 #[test]
@@ -143,29 +143,32 @@ const STATE: &str = "1
 fn what_runs_is_held_against_the_file() {
     let now = running(STATE);
     assert_eq!(now.len(), 3);
-    assert!(amiss(FILE, &now).unwrap().is_empty());
+    assert!(mismatches(FILE, &now).unwrap().is_empty());
     for (from, to, expected) in [
         ("10.0.0.1 2 0", "10.0.0.1 2 1", "shop/a takes no requests"),
         ("10.0.0.1", "10.0.0.7", "shop/a serves at 10.0.0.7:80"),
         ("2 0 10 10", "2 0 3 10", "shop/b has weight 3"),
         ("3 shop 2 b", "3 shop 2 c", "shop/b is missing"),
     ] {
-        let amiss = amiss(FILE, &running(&STATE.replace(from, to))).unwrap();
-        assert_eq!(amiss[0], expected);
+        let mismatches = mismatches(FILE, &running(&STATE.replace(from, to))).unwrap();
+        assert_eq!(mismatches[0], expected);
     }
     let disabled = FILE.replace("10.0.0.1:80 check", "10.0.0.1:80 check disabled");
-    assert_eq!(amiss(&disabled, &now).unwrap(), ["shop/a takes requests"]);
+    assert_eq!(
+        mismatches(&disabled, &now).unwrap(),
+        ["shop/a takes requests"]
+    );
     let resting = running(&STATE.replace("10.0.0.1 2 0", "10.0.0.1 0 5"));
-    assert!(amiss(&disabled, &resting).unwrap().is_empty());
+    assert!(mismatches(&disabled, &resting).unwrap().is_empty());
     let back = moves(&disabled, FILE, &resting).unwrap();
     assert_eq!(back[0].commands(), ["set server shop/a state ready"]);
     let without = FILE.replace("  server a 10.0.0.1:80 check\n", "");
     assert_eq!(
-        amiss(&without, &now).unwrap(),
+        mismatches(&without, &now).unwrap(),
         ["shop/a still takes requests"]
     );
     let leaving = running(&STATE.replace("10.0.0.1 2 0", "10.0.0.1 0 1"));
-    assert!(amiss(&without, &leaving).unwrap().is_empty());
+    assert!(mismatches(&without, &leaving).unwrap().is_empty());
 }
 
 #[test]

@@ -6,24 +6,24 @@
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// New workers run on the new configuration.
-    Taken,
+    Accepted,
     /// The old workers keep running. Holds haproxy's error line, which may be empty.
     Refused(String),
     /// The result is not known yet; check the process list.
-    Unsaid,
+    Unknown,
 }
 
 /// Parses the response to `reload`.
 pub fn verdict(answer: &str) -> Verdict {
     let mut lines = answer.lines().map(str::trim);
     match lines.find(|line| line.starts_with("Success=")) {
-        Some("Success=1") => Verdict::Taken,
+        Some("Success=1") => Verdict::Accepted,
         Some(_) => {
             let is_error = |line: &&str| line.contains("[ALERT]") || line.contains("error");
             let first = lines.clone().find(is_error);
             Verdict::Refused(first.or_else(|| lines.next()).unwrap_or("").to_owned())
         }
-        None => Verdict::Unsaid,
+        None => Verdict::Unknown,
     }
 }
 
@@ -67,14 +67,14 @@ pub fn processes(answer: &str) -> Processes {
 }
 
 /// Infers the result of a reload from the process lists before and after it.
-pub fn judged(before: &Processes, now: &Processes) -> Verdict {
+pub fn infer_verdict(before: &Processes, now: &Processes) -> Verdict {
     let fresh = |pid: &u32| !before.workers.contains(pid);
     if now.failed > before.failed {
         return Verdict::Refused(String::new());
     }
     match !now.workers.is_empty() && now.workers.iter().all(fresh) {
-        true => Verdict::Taken,
-        false => Verdict::Unsaid,
+        true => Verdict::Accepted,
+        false => Verdict::Unknown,
     }
 }
 
@@ -84,13 +84,13 @@ mod tests {
 
     #[test]
     fn answers_are_read() {
-        assert_eq!(verdict("Success=1\n--\n[NOTICE] fine\n"), Verdict::Taken);
+        assert_eq!(verdict("Success=1\n--\n[NOTICE] fine\n"), Verdict::Accepted);
         assert_eq!(
             verdict("Success=0\n--\n[NOTICE] (1) : x\n[ALERT] (1) : config : unknown keyword\n"),
             Verdict::Refused("[ALERT] (1) : config : unknown keyword".to_owned())
         );
         assert_eq!(verdict("Success=0\n"), Verdict::Refused(String::new()));
-        assert_eq!(verdict(""), Verdict::Unsaid);
+        assert_eq!(verdict(""), Verdict::Unknown);
     }
 
     const BEFORE: &str = "\
@@ -112,11 +112,17 @@ mod tests {
             failed: 0,
         };
         assert_eq!(before, expected);
-        assert_eq!(judged(&before, &before), Verdict::Unsaid);
+        assert_eq!(infer_verdict(&before, &before), Verdict::Unknown);
         let refused = processes(&BEFORE.replace("failed: 0", "failed: 1"));
-        assert_eq!(judged(&before, &refused), Verdict::Refused(String::new()));
+        assert_eq!(
+            infer_verdict(&before, &refused),
+            Verdict::Refused(String::new())
+        );
         let taken = processes(&BEFORE.replace("1271", "1300"));
-        assert_eq!(judged(&refused, &taken), Verdict::Taken);
-        assert_eq!(judged(&before, &Processes::default()), Verdict::Unsaid);
+        assert_eq!(infer_verdict(&refused, &taken), Verdict::Accepted);
+        assert_eq!(
+            infer_verdict(&before, &Processes::default()),
+            Verdict::Unknown
+        );
     }
 }

@@ -81,7 +81,7 @@ impl Fields<'_> {
             part.name = format!("{}/{file}", part.name);
             parts.push(part);
         }
-        // The set reads the keys of all its files, and the book identifies it by its first file.
+        // The set reads the keys of all its files, and the manifest identifies it by its first file.
         let mut keys: Vec<Value> = Vec::new();
         for key in parts.iter().flat_map(|part| &part.keys) {
             if !keys.iter().any(|known| known == key) {

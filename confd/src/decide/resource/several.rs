@@ -17,7 +17,7 @@ pub struct Part {
     /// The file name without its extension. In a list, followed by the destination's file name or the position.
     pub name: String,
     /// The text that the resource was parsed from.
-    pub said: String,
+    pub source: String,
     pub resource: Result<Resource, ResourceError>,
 }
 
@@ -30,7 +30,7 @@ pub fn parse_all(file: &str, text: &str, defaults: &Defaults) -> Result<Vec<Part
     let Some(Value::Array(tables)) = list.map(Value::take) else {
         return Ok(vec![Part {
             name: stem(file).to_owned(),
-            said: text.to_owned(),
+            source: text.to_owned(),
             resource: of_document(file, text, document, defaults),
         }]);
     };
@@ -48,12 +48,12 @@ pub fn parse_all(file: &str, text: &str, defaults: &Defaults) -> Result<Vec<Part
         let name = name(file, &table, at, &parts);
         let mut own = document.clone();
         own["template"] = table;
-        let said = own.to_string();
+        let source = own.to_string();
         let resource = of_document(file, &text, own, defaults);
         parts.push(Part {
             resource: resource.map(|resource| named(resource, &name)),
             name,
-            said,
+            source,
         });
     }
     Ok(parts)
@@ -128,7 +128,7 @@ mod tests {
             shown[2].starts_with("sub/web/c.conf: resource sub/web.toml:15"),
             "{shown:?}"
         );
-        assert_ne!(parts[0].said, parts[1].said);
+        assert_ne!(parts[0].source, parts[1].source);
         let yaml = "template:\n- {src: a.tera, dest: /a, keys: [/]}\n- files: [{src: b.tera, dest: /b}]\n  keys: [/]\n";
         let parts = parse_all("web.yaml", yaml, &Defaults::default()).unwrap();
         let set = parts[1].resource.as_ref().unwrap();

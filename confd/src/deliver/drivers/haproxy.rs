@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use super::{POLL_INTERVAL, fault, hinted};
 use crate::decide::agent::Fault;
 use crate::decide::bundle;
-use crate::decide::reload::haproxy::{Move, Running, amiss, joined, moves, running};
-use crate::decide::reload::master::{Verdict, judged, processes, verdict};
+use crate::decide::reload::haproxy::{Running, ServerChange, joined, mismatches, moves, running};
+use crate::decide::reload::master::{Verdict, infer_verdict, processes, verdict};
 use crate::decide::resource::Resource;
 
 /// Maximum response size. 16 MiB holds the states of 100,000 servers.
@@ -61,7 +61,7 @@ pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
     let mut found = verdict(&send_command(socket, "reload").await?);
     loop {
         match found {
-            Verdict::Taken => return Ok(()),
+            Verdict::Accepted => return Ok(()),
             Verdict::Refused(line) => {
                 let line = match line.as_str() {
                     "" => String::new(),
@@ -72,12 +72,12 @@ pub(super) async fn master(socket: &Path) -> Result<(), Fault> {
                     "run `haproxy -c -f FILE` to see the error",
                 ));
             }
-            Verdict::Unsaid => {
+            Verdict::Unknown => {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 // The socket is unavailable while the master re-executes.
                 found = match send_command(socket, "show proc").await {
-                    Ok(response) => judged(&before, &processes(&response)),
-                    Err(_) => Verdict::Unsaid,
+                    Ok(response) => infer_verdict(&before, &processes(&response)),
+                    Err(_) => Verdict::Unknown,
                 };
             }
         }
@@ -105,13 +105,13 @@ pub(super) async fn runtime(
                 return Err(format!("{command}: {}", response.trim()));
             }
         }
-        if let Move::Remove { server } = one {
+        if let ServerChange::Remove { server } = one {
             leaving.push(server);
         }
     }
     remove(socket, &leaving).await?;
     let now = states(socket).await.map_err(|fault| fault.message)?;
-    match amiss(&new, &now)?.first() {
+    match mismatches(&new, &now)?.first() {
         Some(first) => Err(first.clone()),
         None => {
             tracing::info!(resource = resource.name, steps, "changed without a reload");

@@ -359,7 +359,7 @@ fn interface_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 
 fn config_hash(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("config_hash", &kwargs, &[])?;
-    Ok(Value::from(crate::render::hash::HASH_PLACE))
+    Ok(Value::from(crate::render::hash::HASH_PLACEHOLDER))
 }
 
 fn revision(kwargs: Kwargs, _: &State) -> TeraResult<Value> {

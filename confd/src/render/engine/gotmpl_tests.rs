@@ -1,7 +1,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use store_client::mirror::{ChangeKind, Entry, Snapshot};
+use store_client::mirror::{ChangeKind, KeyState, Snapshot};
 
 use super::super::{EngineName, Outside, SrvRecord, for_file};
 use super::*;
@@ -65,7 +65,7 @@ const PAIRS: &[(&str, &str)] = &[
 
 fn reader(pairs: &[(&str, &str)]) -> Reader {
     let entries = pairs.iter().map(|(key, value)| {
-        let entry = Entry {
+        let entry = KeyState {
             value: Bytes::copy_from_slice(value.as_bytes()),
             create_revision: 1,
             mod_revision: 1,
@@ -596,7 +596,7 @@ fn bytes_that_are_no_text_are_copied() {
             &CompileOptions { trim_blocks: true },
         )
         .unwrap();
-    let entry = Entry {
+    let entry = KeyState {
         value: Bytes::from_static(b"a,\xfe"),
         create_revision: 1,
         mod_revision: 1,

@@ -1,11 +1,11 @@
 use bytes::Bytes;
-use store_client::mirror::{ChangeKind, Entry, Snapshot};
+use store_client::mirror::{ChangeKind, KeyState, Snapshot};
 
 use super::*;
 use crate::render::tree::Scope;
 
 fn snapshot(pairs: &[(&str, &str)]) -> Snapshot {
-    let entry = |value: &str| Entry {
+    let entry = |value: &str| KeyState {
         value: Bytes::copy_from_slice(value.as_bytes()),
         create_revision: 1,
         mod_revision: 1,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store_discovery::srv::Found;
+use store_discovery::srv::SrvEndpoint;
 
 use super::access::WITH_SERVERS;
 use super::{Args, ConfigError, File, or};
@@ -45,8 +45,8 @@ impl Args {
         // Validate the other settings now instead of after the first lookup.
         self.with_servers(file, backend)?;
         let (args, file, backend) = (self.clone(), file.clone(), backend.to_owned());
-        let make = move |found: &[Found]| {
-            let node = |found: &Found| match is_store {
+        let make = move |found: &[SrvEndpoint]| {
+            let node = |found: &SrvEndpoint| match is_store {
                 true => found.url(),
                 false => found.address(),
             };

@@ -39,14 +39,14 @@ impl Exec {
         };
         let command = or(&self.exec, file.text("exec")?).filter(|text| !text.trim().is_empty());
         let signal = or(&self.exec_signal, file.text("exec_signal")?);
-        let patience = or(&self.exec_kill_timeout, file.time("exec_kill_timeout")?);
+        let kill_timeout = or(&self.exec_kill_timeout, file.time("exec_kill_timeout")?);
         let env_file = self.exec_env.clone();
         let env_file = env_file.or(file.text("exec_env")?.map(PathBuf::from));
         let Some(command) = command else {
             let env_file = env_file.map(|path| path.display().to_string());
             let given = [
                 ("--exec-signal", signal),
-                ("--exec-kill-timeout", patience),
+                ("--exec-kill-timeout", kill_timeout),
                 ("--exec-env", env_file),
             ];
             let first = given
@@ -69,7 +69,7 @@ impl Exec {
                 }
             },
         };
-        let patience = match patience {
+        let kill_timeout = match kill_timeout {
             None => KILL_TIMEOUT_DEFAULT,
             Some(text) => {
                 let time = store_duration::setting(&text);
@@ -80,7 +80,7 @@ impl Exec {
             command,
             change,
             end: "TERM",
-            patience,
+            kill_timeout,
             env_file,
             only: None,
         }))
@@ -113,13 +113,16 @@ mod tests {
         assert_eq!(settings(&[]).unwrap(), None);
         let some = settings(&["nginx"]).unwrap().unwrap();
         assert_eq!(
-            (some.change, some.patience),
+            (some.change, some.kill_timeout),
             (Some("HUP"), KILL_TIMEOUT_DEFAULT)
         );
         let some = settings(&["x", "SIGUSR1", "3s"]).unwrap().unwrap();
-        assert_eq!((some.change, some.patience.as_secs()), (Some("USR1"), 3));
+        assert_eq!(
+            (some.change, some.kill_timeout.as_secs()),
+            (Some("USR1"), 3)
+        );
         let some = settings(&["x", "restart", "5"]).unwrap().unwrap();
-        assert_eq!((some.change, some.patience.as_secs()), (None, 5));
+        assert_eq!((some.change, some.kill_timeout.as_secs()), (None, 5));
         let some = settings(&["x", "", "", "/env"]).unwrap().unwrap();
         assert_eq!(
             (some.change, some.env_file),

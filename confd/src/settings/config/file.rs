@@ -180,7 +180,7 @@ impl File {
     }
 
     /// The settings as text, for hashing.
-    pub(super) fn said(&self) -> String {
+    pub(super) fn fingerprint(&self) -> String {
         self.table.to_string()
     }
 

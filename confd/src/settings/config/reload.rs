@@ -20,7 +20,7 @@ impl std::fmt::Debug for Origin {
 
 impl Config {
     /// Resolves the configuration again with the current file; `None` if it did not come from a command line.
-    pub fn again(&self) -> Option<Result<Self, ConfigError>> {
+    pub fn reread(&self) -> Option<Result<Self, ConfigError>> {
         let new = self.origin.as_ref()?.0.resolve();
         // Keep the proxy as it was resolved at startup, since it now occupies its ports.
         Some(new.map(|new| match &self.front {
@@ -67,7 +67,7 @@ impl Config {
             backend: new.backend,
             layers: new.layers,
             defaults: new.defaults,
-            said: new.said,
+            fingerprint: new.fingerprint,
             ..self.clone()
         }
     }
@@ -80,10 +80,10 @@ impl Args {
         given.unwrap_or_else(|| CONFDIR_DEFAULT.into())
     }
 
-    /// See [`Config::said`].
-    pub(super) fn said(&self, file: &File) -> ContentHash {
+    /// See [`Config::fingerprint`].
+    pub(super) fn fingerprint(&self, file: &File) -> ContentHash {
         let given = [&self.cacert, &self.cert, &self.key].into_iter().flatten();
-        let mut all = file.said().into_bytes();
+        let mut all = file.fingerprint().into_bytes();
         for path in given.cloned().chain(file.certificates()) {
             // An unreadable file has been reported already, or the value is a Redis password.
             all.extend(std::fs::read(path).unwrap_or_default());

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, LayoutError, ParsedInstance, check_address};
+use super::{LayoutEntry, LayoutError, ParsedInstance, check_address};
 use crate::record::{Record, WEIGHT_DEFAULT};
 
 /// Consul's limits on metadata. Keys may contain only letters, digits, dashes and underscores. The registrator reserves
@@ -86,7 +86,7 @@ struct Check {
     deregister_after: Option<String>,
 }
 
-pub(super) fn entries(record: &Record) -> Result<Vec<Entry>, LayoutError> {
+pub(super) fn entries(record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
     super::check_segment("id", &record.id, false)?;
     check_address(record.address)?;
     let meta = record
@@ -110,7 +110,7 @@ pub(super) fn entries(record: &Record) -> Result<Vec<Entry>, LayoutError> {
         }),
         checks: check(record).into_iter().collect(),
     };
-    Ok(vec![Entry {
+    Ok(vec![LayoutEntry {
         key: record.id.clone(),
         // Serialising strings, numbers and string-keyed maps cannot fail.
         value: serde_json::to_string(&service).unwrap_or_default(),

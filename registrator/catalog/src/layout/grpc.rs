@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{Entry, LayoutError, ParsedInstance, check_address, check_segment};
+use super::{LayoutEntry, LayoutError, ParsedInstance, check_address, check_segment};
 use crate::record::{Proto, Record};
 
 /// A separate prefix, because the resolver reads every key under its target.
@@ -24,7 +24,7 @@ struct Value {
 }
 
 /// Returns one entry for a TCP port and no entry for other protocols.
-pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
+pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
     if record.proto != Proto::Tcp {
         return Ok(Vec::new());
     }
@@ -35,7 +35,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
         address: SocketAddr::new(record.address, record.port).to_string(),
         metadata: Json::Null,
     };
-    Ok(vec![Entry {
+    Ok(vec![LayoutEntry {
         key: format!("{prefix}/{}/{}", record.name, record.instance),
         // Serialising a number and a string cannot fail.
         value: serde_json::to_string(&value).unwrap_or_default(),

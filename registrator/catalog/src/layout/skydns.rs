@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Entry, Kind, Layout, LayoutError, ParsedInstance, check_address, check_segment, service_label,
+    Kind, Layout, LayoutEntry, LayoutError, ParsedInstance, check_address, check_segment,
+    service_label,
 };
 use crate::instance::is_label;
 use crate::record::Record;
@@ -50,7 +51,7 @@ pub(super) fn layout(given: &str) -> Result<Layout, LayoutError> {
 
 /// One entry per address. With several addresses, all become children of the instance's key, because CoreDNS ignores a
 /// key that has children.
-pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
+pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
     // Keep a custom id that is a valid label. The default id contains colons, so it never is.
     let instance = if is_label(&record.id) {
         &record.id
@@ -96,7 +97,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
                 weight,
                 ttl: TTL_SECONDS,
             };
-            Entry {
+            LayoutEntry {
                 key: if several {
                     format!("{key}/{}", index + 1)
                 } else {

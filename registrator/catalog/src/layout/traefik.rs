@@ -6,7 +6,7 @@ mod router;
 
 use std::net::SocketAddr;
 
-use super::{Entry, LayoutError, ParsedInstance, check_address, service_label};
+use super::{LayoutEntry, LayoutError, ParsedInstance, check_address, service_label};
 use crate::record::{Proto, Record};
 
 /// Traefik's default root key.
@@ -17,7 +17,7 @@ const ATTRIBUTE: &str = "traefik";
 const INDEX_BITS: u32 = 53;
 
 /// The server and one router per route. Empty for SCTP and for `SERVICE_TRAEFIK=none`.
-pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
+pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
     let protocol = record.meta.get(ATTRIBUTE).map(String::as_str);
     let (tree, scheme) = match (record.proto, protocol) {
         (Proto::Sctp, _) | (_, Some("none")) => return Ok(Vec::new()),
@@ -50,7 +50,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
         None => ("address", at.to_string()),
     };
     let index = index(record);
-    let mut entries = vec![Entry {
+    let mut entries = vec![LayoutEntry {
         key: format!("{prefix}/{tree}/services/{name}/loadbalancer/servers/{index}/{field}"),
         value,
     }];
@@ -61,7 +61,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
             .filter(|route| route.owned_by.is_none())
         {
             let keys = router::keys(route, &name, (index, scheme, at)).into_iter();
-            entries.extend(keys.map(|(key, value)| Entry {
+            entries.extend(keys.map(|(key, value)| LayoutEntry {
                 key: format!("{prefix}/http/{key}"),
                 value,
             }));

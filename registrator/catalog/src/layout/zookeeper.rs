@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, LayoutError, ParsedInstance, check_address, check_segment};
+use super::{LayoutEntry, LayoutError, ParsedInstance, check_address, check_segment};
 use crate::record::Record;
 
 /// A node's value, with upstream's field names and order.
@@ -25,7 +25,7 @@ struct Body {
     attrs: BTreeMap<String, String>,
 }
 
-pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, LayoutError> {
+pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
     check_segment("service name", &record.name, false)?;
     if record.name == "." || record.name == ".." {
         return Err(LayoutError::Segment {
@@ -48,7 +48,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<Entry>, Layou
         attrs: record.meta.clone(),
     };
     let at = SocketAddr::new(record.address, record.port);
-    Ok(vec![Entry {
+    Ok(vec![LayoutEntry {
         key: format!("{prefix}/{}/{at}", record.name),
         // Serialising strings, numbers and string-keyed maps cannot fail.
         value: serde_json::to_string(&body).unwrap_or_default(),

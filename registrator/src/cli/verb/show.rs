@@ -277,7 +277,7 @@ async fn doctor_of_engine(config: &Config, lines: &mut Vec<Line>) -> Option<Stri
     let all: Vec<String> = all.iter().map(ToString::to_string).collect();
     lines.push((
         "addresses",
-        match (all.is_empty(), config.internal) {
+        match (all.is_empty(), config.rules.internal) {
             (true, false) => Err("no address of this host is known: set one with --ip".to_owned()),
             (true, true) => Ok("containers' own".to_owned()),
             (false, _) => Ok(format!("{} ({how})", all.join(", "))),

@@ -8,7 +8,7 @@ use etcd_client::{Client, Error, GetOptions, PutOptions};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use registrator_catalog::overrides::{self, Override};
-use store_client::retry::Meaning;
+use store_client::retry::FailureKind;
 
 use crate::registry::RegistryError;
 use crate::registry::override_store::OverrideStore;
@@ -16,7 +16,7 @@ use crate::registry::override_store::OverrideStore;
 /// Whether the store denied permission. An expired login does not count: the next session logs in again.
 pub(super) fn lacks_right(error: &Error) -> bool {
     match error {
-        Error::GRpcStatus(status) => Meaning::of_status(status) == Meaning::Forbidden,
+        Error::GRpcStatus(status) => FailureKind::of_status(status) == FailureKind::Forbidden,
         _ => false,
     }
 }

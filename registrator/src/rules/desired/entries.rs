@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::layout::{Entry, Layout};
+use registrator_catalog::layout::{Layout, LayoutEntry};
 use registrator_catalog::record::{Record, State};
 
 use super::{Rules, SkipReason};
@@ -105,7 +105,7 @@ pub(super) const VALUE_BYTES_MAX: usize = 128 << 10;
 /// Rejects values above [`VALUE_BYTES_MAX`].
 fn bounded<E>(entries: E) -> Result<E, String>
 where
-    for<'a> &'a E: IntoIterator<Item = &'a Entry>,
+    for<'a> &'a E: IntoIterator<Item = &'a LayoutEntry>,
 {
     let longest = (&entries).into_iter().map(|entry| entry.value.len()).max();
     match longest {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use prost::Message as _;
 use store_machine::reply::KeyValue;
 use store_machine::revision::Revision;
-use store_machine::snapshot::{SnapshotCursor, State};
+use store_machine::snapshot::{SnapshotCursor, SnapshotState};
 
 use super::message::{AlarmMember, Lease, Pair};
 use super::metadata::{Member, Voters, json, member_key};
@@ -29,7 +29,7 @@ pub struct Export {
 #[derive(Debug)]
 struct Pairs {
     content: SnapshotCursor,
-    state: State,
+    state: SnapshotState,
     numbering: Numbering,
     /// The highest revision written so far.
     revision: i64,

@@ -8,7 +8,7 @@ use prost::Message as _;
 use store_machine::alarm::Alarm;
 use store_machine::reply::KeyValue;
 use store_machine::revision::{LeaseId, Revision};
-use store_machine::snapshot::{Rebuild, State};
+use store_machine::snapshot::{Rebuild, SnapshotState};
 use store_machine::{LeaseRecord, Limits, Machine};
 
 use super::message::{AlarmMember, Lease, Pair};
@@ -88,18 +88,18 @@ pub struct Imported {
 pub fn import<S: Source>(
     tree: &Tree<S>,
     limits: Limits,
-    change: impl FnOnce(&mut State),
+    change: impl FnOnce(&mut SnapshotState),
 ) -> Result<Imported, ImportError> {
     let buckets = tree.buckets()?;
     let named = |name: &'static [u8]| buckets.iter().find(|bucket| bucket.name == name);
     let needed = |name| named(name).ok_or(ImportError::Foreign { name });
     let (keys, numbers) = (needed(bucket::KEY)?, needed(bucket::META)?);
-    let mut state = State {
+    let mut state = SnapshotState {
         auth: auth::read(tree, &buckets)?,
         leases: leases(tree, named(bucket::LEASE))?,
         alarms: alarms(tree, named(bucket::ALARM))?,
         compacted: compacted(tree, numbers)?,
-        ..State::default()
+        ..SnapshotState::default()
     };
     let orphans = find_orphans(tree, keys, &mut state)?;
     change(&mut state);
@@ -159,7 +159,7 @@ fn versions<S: Source>(
 fn find_orphans<S: Source>(
     tree: &Tree<S>,
     keys: &Bucket,
-    state: &mut State,
+    state: &mut SnapshotState,
 ) -> Result<BTreeSet<RevisionKey>, ImportError> {
     let leases: BTreeSet<LeaseId> = state.leases.iter().map(|lease| lease.id).collect();
     let mut orphans: BTreeMap<Bytes, RevisionKey> = BTreeMap::new();

@@ -11,7 +11,7 @@ use store_machine::command::Command;
 use store_machine::reply::KeyValue;
 use store_machine::request::{DeleteRequest, KeyRange, PutRequest, RangeEnd};
 use store_machine::revision::{Index, LeaseId, Revision};
-use store_machine::snapshot::State;
+use store_machine::snapshot::SnapshotState;
 use store_machine::{Limits, Machine, MemberRecord};
 
 use super::message::Pair;
@@ -25,7 +25,7 @@ const UNBOUNDED: Limits = Limits {
 };
 
 /// All there is to a machine, however its history is cut into segments.
-fn content(machine: &Machine) -> (State, Vec<KeyValue>) {
+fn content(machine: &Machine) -> (SnapshotState, Vec<KeyValue>) {
     let mut snapshot = machine.snapshot_begin();
     let mut versions = Vec::new();
     while let Some(records) = snapshot.records() {

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::ranges::KeyRange;
-use super::snapshot::{Entry, Snapshot};
+use super::snapshot::{KeyState, Snapshot};
 
 /// An action that the feed must perform.
 #[derive(Debug, Clone)]
@@ -89,9 +89,9 @@ pub enum Event {
 pub struct Change {
     pub key: Bytes,
     /// Before, `None` if the key did not exist.
-    pub before: Option<Entry>,
+    pub before: Option<KeyState>,
     /// After, `None` if the key no longer exists. Invariant: not both are `None`.
-    pub after: Option<Entry>,
+    pub after: Option<KeyState>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use super::effect::{Effect, Event};
 use super::input::{Header, Input, KeyEvent};
 use super::machine::{Mirror, Stats};
 use super::ranges::KeyRange;
-use super::snapshot::Entry;
+use super::snapshot::KeyState;
 use crate::backoff::Backoff;
 use crate::connect::{self, Connector};
 use crate::failure::{self, Class};
@@ -425,12 +425,12 @@ fn header_of(header: &ResponseHeader) -> Header {
     }
 }
 
-fn entry_of(kv: etcd_client::KeyValue) -> (Bytes, Entry) {
+fn entry_of(kv: etcd_client::KeyValue) -> (Bytes, KeyState) {
     let (create_revision, mod_revision) = (kv.create_revision(), kv.mod_revision());
     let (key, value) = kv.into_key_value();
     (
         key.into(),
-        Entry {
+        KeyState {
             value: value.into(),
             create_revision,
             mod_revision,
@@ -522,7 +522,7 @@ fn translate(message: &WatchResponse) -> Result<Option<Input>, Lost> {
         bytes += kv.key().len() + kv.value().len();
         // A delete carries key and revision only, so its version is 0; a put's is at least 1. (Asking the client crate
         // for the event type would panic on a type it does not know.)
-        let entry = (kv.version() > 0).then(|| Entry {
+        let entry = (kv.version() > 0).then(|| KeyState {
             value: Bytes::copy_from_slice(kv.value()),
             create_revision: kv.create_revision(),
             mod_revision: kv.mod_revision(),

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::snapshot::Entry;
+use super::snapshot::KeyState;
 
 /// The cluster and revision of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct KeyEvent {
     /// Revision of the write.
     pub revision: i64,
     /// The new state; `None` for a delete.
-    pub entry: Option<Entry>,
+    pub entry: Option<KeyState>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum Input {
     Page {
         header: Header,
         /// Keys in order.
-        entries: Vec<(Bytes, Entry)>,
+        entries: Vec<(Bytes, KeyState)>,
         /// Whether the range has more keys after these.
         more: bool,
     },

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use super::effect::{Cause, Change, Effect, Event};
 use super::input::{Header, Input, KeyEvent};
 use super::ranges::KeyRange;
-use super::snapshot::{Entry, Snapshot};
+use super::snapshot::{KeyState, Snapshot};
 
 /// Keys per page of a listing. 1,000: a page of small values stays far below gRPC's default limit of 4 MiB.
 const PAGE_KEYS: i64 = 1_000;
@@ -81,7 +81,7 @@ struct Listing {
     pinned: Option<Header>,
     /// Index of the range being read.
     range: usize,
-    staged: Vec<(Bytes, Entry)>,
+    staged: Vec<(Bytes, KeyState)>,
 }
 
 #[derive(Debug)]
@@ -226,7 +226,7 @@ impl Mirror {
     fn page(
         &mut self,
         header: Header,
-        entries: Vec<(Bytes, Entry)>,
+        entries: Vec<(Bytes, KeyState)>,
         more: bool,
         effects: &mut Vec<Effect>,
     ) {
@@ -460,7 +460,7 @@ impl Mirror {
 
 /// Applies events in order and returns the net differences.
 fn apply(snapshot: &mut Snapshot, events: impl Iterator<Item = KeyEvent>) -> Vec<Change> {
-    let mut touched: BTreeMap<Bytes, Option<Entry>> = BTreeMap::new();
+    let mut touched: BTreeMap<Bytes, Option<KeyState>> = BTreeMap::new();
     for event in events {
         // An event may be repeated after a resume. It must not overwrite a newer value.
         if snapshot

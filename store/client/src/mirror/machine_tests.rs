@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::mirror::ChangeKind;
 
-type Map = BTreeMap<Bytes, Entry>;
+type Map = BTreeMap<Bytes, KeyState>;
 
 /// A store that remembers the full state at each revision.
 struct Store {
@@ -47,7 +47,7 @@ impl Store {
                     let create_revision = state
                         .get(&key)
                         .map_or(revision, |entry| entry.create_revision);
-                    let entry = Entry {
+                    let entry = KeyState {
                         value: Bytes::from(vec![*value]),
                         create_revision,
                         mod_revision: revision,
@@ -516,7 +516,7 @@ fn no_ranges_is_complete_at_once() {
 #[test]
 fn kinds_of_changes() {
     let entry = |value: &'static str, revision| {
-        Some(Entry {
+        Some(KeyState {
             value: Bytes::from(value),
             create_revision: 1,
             mod_revision: revision,

@@ -14,7 +14,7 @@ const PAGE_ENTRIES_MAX: usize = 64;
 
 /// The value and revisions of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct KeyState {
     pub value: Bytes,
     /// Revision that created the key (the fencing token of a lock).
     pub create_revision: i64,
@@ -22,7 +22,7 @@ pub struct Entry {
     pub mod_revision: i64,
 }
 
-type Page = Vec<(Bytes, Entry)>;
+type Page = Vec<(Bytes, KeyState)>;
 
 /// All mirrored keys as they were at one revision.
 #[derive(Debug, Clone, Default)]
@@ -35,7 +35,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// Builds a snapshot from entries in any order. For duplicate keys the last entry wins.
-    pub fn from_entries(revision: i64, mut entries: Vec<(Bytes, Entry)>) -> Self {
+    pub fn from_entries(revision: i64, mut entries: Vec<(Bytes, KeyState)>) -> Self {
         if !entries.is_sorted_by(|a, b| a.0 < b.0) {
             entries.reverse();
             entries.sort_by(|a, b| a.0.cmp(&b.0));
@@ -72,7 +72,7 @@ impl Snapshot {
         self.len == 0
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<&Entry> {
+    pub fn get(&self, key: &[u8]) -> Option<&KeyState> {
         let page = self.pages.get(self.page_of(key))?;
         let at = page
             .binary_search_by(|(have, _)| have.as_ref().cmp(key))
@@ -81,7 +81,7 @@ impl Snapshot {
     }
 
     /// All entries in key order.
-    pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &Entry)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
         self.pages
             .iter()
             .flat_map(|page| page.iter().map(|(key, entry)| (key, entry)))
@@ -91,7 +91,7 @@ impl Snapshot {
     pub fn iter_from<'a>(
         &'a self,
         start: &[u8],
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Entry)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Bytes, &'a KeyState)> + use<'a> {
         let first = self.page_of(start);
         let skip = self.pages.get(first).map_or(0, |page| {
             page.partition_point(|(key, _)| key.as_ref() < start)
@@ -105,7 +105,10 @@ impl Snapshot {
     }
 
     /// Entries whose key begins with `prefix`, in key order.
-    pub fn prefix<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = (&'a Bytes, &'a Entry)> {
+    pub fn prefix<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> impl Iterator<Item = (&'a Bytes, &'a KeyState)> {
         self.iter_from(prefix)
             .take_while(move |(key, _)| key.starts_with(prefix))
     }
@@ -115,7 +118,7 @@ impl Snapshot {
     }
 
     /// Sets a key and returns its previous entry.
-    pub(super) fn insert(&mut self, key: Bytes, entry: Entry) -> Option<Entry> {
+    pub(super) fn insert(&mut self, key: Bytes, entry: KeyState) -> Option<KeyState> {
         let at = self.page_of(&key);
         let pages = Arc::make_mut(&mut self.pages);
         // A key after all others goes into the last page.
@@ -145,7 +148,7 @@ impl Snapshot {
     }
 
     /// Removes a key and returns its entry.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<KeyState> {
         let at = self.page_of(key);
         // Search first: deleting an absent key must not copy a shared page.
         let found = self

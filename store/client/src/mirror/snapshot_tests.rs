@@ -4,8 +4,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn entry(tag: u32) -> Entry {
-    Entry {
+fn entry(tag: u32) -> KeyState {
+    KeyState {
         value: Bytes::from(tag.to_string()),
         create_revision: 1,
         mod_revision: i64::from(tag),
@@ -17,7 +17,7 @@ fn key(number: u16) -> Bytes {
 }
 
 /// All structural invariants plus equality with the twin.
-fn check(snapshot: &Snapshot, twin: &BTreeMap<Bytes, Entry>) {
+fn check(snapshot: &Snapshot, twin: &BTreeMap<Bytes, KeyState>) {
     assert!(
         snapshot
             .pages
@@ -35,7 +35,7 @@ proptest! {
         steps in proptest::collection::vec((0u16..400, proptest::bool::weighted(0.55)), 0..600),
         probes in proptest::collection::vec(0u16..410, 1..8),
     ) {
-        let mut twin: BTreeMap<Bytes, Entry> = begin.iter().map(|n| (key(*n), entry(u32::from(*n)))).collect();
+        let mut twin: BTreeMap<Bytes, KeyState> = begin.iter().map(|n| (key(*n), entry(u32::from(*n)))).collect();
         let mut snapshot = Snapshot::from_entries(1, begin.iter().map(|n| (key(*n), entry(u32::from(*n)))).collect());
         check(&snapshot, &twin);
         let mut kept = Vec::new();

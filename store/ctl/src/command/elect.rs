@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use store_client::mirror::KeyRange;
-use store_client::retry::Meaning;
+use store_client::retry::FailureKind;
 use store_flags::integer;
 use store_proto::etcdserverpb::RangeResponse;
 use store_proto::v3electionpb::LeaderRequest;
@@ -205,7 +205,7 @@ async fn listen(name: &[u8], connection: Connection, printer: &Printer) -> Resul
             };
             match ended.await {
                 Err(Stopped::Failed(failure)) => return Err(failure),
-                Err(Stopped::Broken(status)) if !Meaning::of_status(&status).may_resume() => {
+                Err(Stopped::Broken(status)) if !FailureKind::of_status(&status).may_resume() => {
                     return Err(status.into());
                 }
                 Ok(()) | Err(Stopped::Broken(_)) => {}

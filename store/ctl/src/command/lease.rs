@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use store_client::retry::Meaning;
+use store_client::retry::FailureKind;
 use store_proto::etcdserverpb::lease_client::LeaseClient;
 use store_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
@@ -118,7 +118,7 @@ async fn keep_alive(
             Ok(answer) => answer,
             Err(status) => {
                 let pause = backoff.delay();
-                let is_transient = Meaning::of_status(&status).may_resume();
+                let is_transient = FailureKind::of_status(&status).may_resume();
                 if !is_transient || Instant::now() + pause >= end {
                     return Err(Failure::from(status).with_exit(Exit::BadConnection));
                 }

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::sync::Arc;
 
 use clap::{ArgAction, Args};
-use store_client::retry::Meaning;
+use store_client::retry::FailureKind;
 use store_flags::integer;
 use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
@@ -167,8 +167,8 @@ impl Watch {
             let revision = answer.header.unwrap_or_default().revision;
             if answer.canceled {
                 let reason = reason(&answer);
-                let meaning = Meaning::of_answer(Code::Ok, reason);
-                if matches!(meaning, Meaning::OldLogin | Meaning::Undone) {
+                let meaning = FailureKind::of_answer(Code::Ok, reason);
+                if matches!(meaning, FailureKind::OldLogin | FailureKind::NotExecuted) {
                     return Ended::Broken(meaning, Failure::error(reason));
                 }
                 eprintln!("watch was canceled ({reason})");
@@ -250,12 +250,12 @@ enum Ended {
     Cancelled,
     /// Printing a response or running the command failed.
     Failed(Failure),
-    Broken(Meaning, Failure),
+    Broken(FailureKind, Failure),
 }
 
 impl From<Status> for Ended {
     fn from(status: Status) -> Self {
-        Self::Broken(Meaning::of_status(&status), status.into())
+        Self::Broken(FailureKind::of_status(&status), status.into())
     }
 }
 

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use store_client::mirror::{Effect, Entry, Event, Header, Input, KeyEvent, KeyRange, Mirror};
-use store_client::retry::Meaning;
+use store_client::mirror::{Effect, Event, Header, Input, KeyEvent, KeyRange, KeyState, Mirror};
+use store_client::retry::FailureKind;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
@@ -104,7 +104,7 @@ enum StreamEnd {
 
 impl From<Status> for StreamEnd {
     fn from(status: Status) -> Self {
-        if Meaning::of_status(&status).may_resume() {
+        if FailureKind::of_status(&status).may_resume() {
             Self::Transient
         } else {
             Self::Refused(status.into())
@@ -314,8 +314,8 @@ fn header(header: Option<ResponseHeader>) -> Header {
     }
 }
 
-fn entry(kv: KeyValue) -> (Bytes, Entry) {
-    let entry = Entry {
+fn entry(kv: KeyValue) -> (Bytes, KeyState) {
+    let entry = KeyState {
         value: kv.value,
         create_revision: kv.create_revision,
         mod_revision: kv.mod_revision,

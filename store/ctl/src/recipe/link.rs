@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use store_client::retry::Meaning;
+use store_client::retry::FailureKind;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use tokio::time::{Instant, sleep};
@@ -74,7 +74,7 @@ impl Link {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
-            let is_transient = Meaning::of_status(&status).may_resume();
+            let is_transient = FailureKind::of_status(&status).may_resume();
             match retry {
                 Retry::Once => return Err(status.into()),
                 _ if !is_transient => return Err(status.into()),

@@ -22,7 +22,7 @@ pub enum Actor {
     },
     /// The receiving member has already authorized the request, because it touches more keys than the client needs
     /// permission for. Valid until users or roles change.
-    Judged {
+    Preauthorized {
         /// The [`Auth::revision`] at the time of authorization.
         revision: u64,
     },
@@ -67,10 +67,10 @@ impl Auth {
         }
         let (name, revision) = match actor {
             Some(Actor::Store) => return Ok(()),
-            Some(Actor::Judged { revision }) if *revision < self.revision => {
+            Some(Actor::Preauthorized { revision }) if *revision < self.revision => {
                 return Err(Refusal::AuthOldRevision);
             }
-            Some(Actor::Judged { .. }) => return Ok(()),
+            Some(Actor::Preauthorized { .. }) => return Ok(()),
             Some(Actor::User { name, revision }) => (name, *revision),
             None => return Err(Refusal::UserEmpty),
         };

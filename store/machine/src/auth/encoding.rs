@@ -24,7 +24,7 @@ mod kind {
     pub(super) const ROLE_REVOKE: u8 = 11;
     pub(super) const ACTOR_STORE: u8 = 0;
     pub(super) const ACTOR_USER: u8 = 1;
-    pub(super) const ACTOR_JUDGED: u8 = 2;
+    pub(super) const ACTOR_PREAUTHORIZED: u8 = 2;
 }
 
 impl Actor {
@@ -36,8 +36,8 @@ impl Actor {
                 put_bytes(out, name.as_bytes());
                 put_u64(out, *revision);
             }
-            Self::Judged { revision } => {
-                out.push(kind::ACTOR_JUDGED);
+            Self::Preauthorized { revision } => {
+                out.push(kind::ACTOR_PREAUTHORIZED);
                 put_u64(out, *revision);
             }
         }
@@ -50,7 +50,7 @@ impl Actor {
                 name: Arc::from(text(reader)?),
                 revision: reader.u64()?,
             },
-            kind::ACTOR_JUDGED => Self::Judged {
+            kind::ACTOR_PREAUTHORIZED => Self::Preauthorized {
                 revision: reader.u64()?,
             },
             _ => return None,

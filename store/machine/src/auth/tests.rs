@@ -563,7 +563,7 @@ fn commands_are_judged_when_they_are_applied() {
     assert_eq!(refused.reply, Err(Refusal::PermissionDenied));
     // Judged elsewhere: by what is no more, or by what is.
     let judged = |auth: &Auth| {
-        Some(Actor::Judged {
+        Some(Actor::Preauthorized {
             revision: auth.revision(),
         })
     };
@@ -653,7 +653,7 @@ fn golden_bytes_of_changes_and_actors() {
             Command::Compact {
                 revision: Revision(5),
             }
-            .by(Some(Actor::Judged { revision: 300 })),
+            .by(Some(Actor::Preauthorized { revision: 300 })),
             vec![1, 20, 2, 0xac, 2, 4, 5],
         ),
     ];

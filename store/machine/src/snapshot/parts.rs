@@ -2,7 +2,7 @@
 //! A cursor yields the metadata and the records; [`Rebuild`] builds a state machine from them.
 
 use super::restore::PartialMachine;
-use super::state::{self, State};
+use super::state::{self, SnapshotState};
 use super::{Bytes, SnapshotCursor};
 use crate::mvcc::Record;
 use crate::reply::KeyValue;
@@ -11,7 +11,7 @@ use crate::{Limits, Machine};
 impl SnapshotCursor {
     /// Returns all state except the keys.
     #[must_use]
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> SnapshotState {
         state::decode(Bytes::clone(&self.state)).expect("the cursor holds a valid encoded state")
     }
 
@@ -44,7 +44,7 @@ pub struct Rebuild {
 impl Rebuild {
     /// Starts a rebuild from the state without keys. If its revisions are inconsistent, the error describes what was
     /// expected.
-    pub fn new(limits: Limits, state: State) -> Result<Self, &'static str> {
+    pub fn new(limits: Limits, state: SnapshotState) -> Result<Self, &'static str> {
         if !state.is_consistent() {
             return Err("a revision from 1 to 2^62, not below the last compaction");
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::state::{self, State};
+use super::state::{self, SnapshotState};
 use super::{END_BYTES, FRAME_HEAD_BYTES, MAGIC, OPENING_BYTES, VERSION, VERSION_MIN, kind};
 use crate::alarm::AlarmKind;
 use crate::checksum::Trail;
@@ -265,7 +265,7 @@ impl Restore {
 }
 
 impl PartialMachine {
-    pub(super) fn new(limits: Limits, state: State) -> Self {
+    pub(super) fn new(limits: Limits, state: SnapshotState) -> Self {
         let mut machine = Machine::new(limits);
         if let Some(quota_bytes) = state.quota_bytes {
             machine.quota_bytes = quota_bytes;

@@ -13,7 +13,7 @@ use crate::{LeaseRecord, Machine, MemberRecord};
 
 /// The contents of the state frame: all state except the keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct State {
+pub struct SnapshotState {
     /// Index of the last included log entry.
     pub applied: Index,
     pub revision: Revision,
@@ -38,7 +38,7 @@ pub struct State {
     pub full: Vec<u64>,
 }
 
-impl Default for State {
+impl Default for SnapshotState {
     /// Returns the state of an empty store.
     fn default() -> Self {
         Self {
@@ -60,7 +60,7 @@ impl Default for State {
 /// The highest revision accepted from a snapshot: far below overflow and far above any real store.
 const REVISION_MAX: i64 = 1 << 62;
 
-impl State {
+impl SnapshotState {
     /// Whether the current and compacted revisions are in range and consistent.
     pub(super) fn is_consistent(&self) -> bool {
         (Revision::FIRST.0..=REVISION_MAX).contains(&self.revision.0)
@@ -145,9 +145,9 @@ fn put_texts(out: &mut Vec<u8>, texts: &[String]) {
 }
 
 /// Decodes a state frame; `None` if it is invalid.
-pub(super) fn decode(bytes: Bytes) -> Option<State> {
+pub(super) fn decode(bytes: Bytes) -> Option<SnapshotState> {
     let reader = &mut Reader::new(bytes);
-    let mut state = State {
+    let mut state = SnapshotState {
         applied: Index(reader.u64()?),
         revision: Revision(reader.i64()?),
         compacted: reader.i64()?.checked_sub(1)?,

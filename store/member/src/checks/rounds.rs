@@ -13,7 +13,7 @@ use crate::effects::{Effects, Notice};
 use crate::limits::{CHECK_CONTENTS_TIMEOUT_MS, CHECK_RESPONSE_TIMEOUT_MS, CHECK_ROUND_MS};
 use crate::member::Member;
 use crate::moment::Moment;
-use crate::peer::check::{CheckMessage, CheckOrder, CheckPoint, Difference};
+use crate::peer::check::{CheckMessage, CheckPoint, CheckRequest, Difference};
 use crate::verdict::{Aspect, find_diverged};
 
 impl Member {
@@ -100,9 +100,9 @@ impl Member {
         };
         // Round numbers differ between incarnations, so a late report cannot match the wrong round.
         self.checks.rounds += 1;
-        let life = self.forwarding.life();
-        let order = CheckOrder {
-            round: life.0.wrapping_add(self.checks.rounds),
+        let incarnation = self.forwarding.incarnation();
+        let order = CheckRequest {
+            round: incarnation.0.wrapping_add(self.checks.rounds),
             index: self.node.raft.raft_log.last_index(),
             contents,
         };

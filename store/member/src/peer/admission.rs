@@ -7,20 +7,20 @@ use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 
-use super::Life;
+use super::Incarnation;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdmissionMessage {
     /// Requests the peer's admission state and the latest promise it holds from the sender.
     Ask {
         /// The sender's incarnation.
-        life: Life,
+        incarnation: Incarnation,
     },
     Tell {
         /// Copied from the request.
-        life: Life,
+        incarnation: Incarnation,
         /// The responder's admission state.
-        standing: Standing,
+        standing: AdmissionState,
         /// The latest promise that the responder holds from the requester.
         promise: Promise,
         /// The responder's applied index.
@@ -32,13 +32,13 @@ pub enum AdmissionMessage {
 
 /// A member's admission state, as reported to peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum AdmissionState {
     /// The member's disk is empty.
     Empty,
     /// An initial member that has persisted its readiness and waits for the others.
     Ready,
     /// The member votes and acknowledges entries.
-    TakesPart,
+    Participating,
 }
 
 /// A vote in a term, or an acknowledgement of that term's log up to an index. Later promises compare greater.
@@ -55,23 +55,27 @@ const VERSION: u8 = 1;
 
 /// The kind byte of a request. A response uses 1 plus the position of its state in the array below.
 const ASK: u8 = 0;
-const STANDINGS: [Standing; 3] = [Standing::Empty, Standing::Ready, Standing::TakesPart];
+const ADMISSION_STATES: [AdmissionState; 3] = [
+    AdmissionState::Empty,
+    AdmissionState::Ready,
+    AdmissionState::Participating,
+];
 
 impl AdmissionMessage {
     /// Wraps the message in a raft `MsgPropose`.
     pub(super) fn wrap(&self) -> Message {
         let (kind, numbers) = match self {
-            Self::Ask { life } => (ASK, vec![life.0]),
+            Self::Ask { incarnation } => (ASK, vec![incarnation.0]),
             Self::Tell {
-                life,
+                incarnation,
                 standing,
                 promise,
                 applied,
                 started,
             } => {
-                let place = STANDINGS.iter().position(|it| it == standing);
+                let place = ADMISSION_STATES.iter().position(|it| it == standing);
                 let place = u8::try_from(place.unwrap_or_default()).unwrap_or_default();
-                let mut numbers = vec![life.0, promise.term, promise.index, *applied];
+                let mut numbers = vec![incarnation.0, promise.term, promise.index, *applied];
                 numbers.extend(started);
                 (ASK + 1 + place, numbers)
             }
@@ -94,10 +98,12 @@ impl AdmissionMessage {
         let numbers = numbers.as_chunks().0.iter();
         let numbers: Vec<u64> = numbers.map(|bytes| u64::from_be_bytes(*bytes)).collect();
         let found = match (kind.checked_sub(ASK + 1), &numbers[..]) {
-            (None, [life]) => Self::Ask { life: Life(*life) },
-            (Some(place), [life, term, index, applied, started @ ..]) => Self::Tell {
-                life: Life(*life),
-                standing: *STANDINGS.get(usize::from(place))?,
+            (None, [incarnation]) => Self::Ask {
+                incarnation: Incarnation(*incarnation),
+            },
+            (Some(place), [incarnation, term, index, applied, started @ ..]) => Self::Tell {
+                incarnation: Incarnation(*incarnation),
+                standing: *ADMISSION_STATES.get(usize::from(place))?,
                 promise: Promise {
                     term: *term,
                     index: *index,

@@ -1,7 +1,7 @@
 //! Corruption check messages and their encoding.
 //! The protocol is described in `checks.rs`.
 
-use store_machine::checksum::{Span, TrailMark, TrailPoint};
+use store_machine::checksum::{RevisionRange, TrailMark, TrailPoint};
 use store_machine::revision::Revision;
 
 use super::decode::{Decoded, Reader};
@@ -16,7 +16,7 @@ pub enum CheckMessage {
         contents: bool,
     },
     /// From the leader: requests a report of the state at a log index.
-    Order(CheckOrder),
+    Order(CheckRequest),
     /// To the leader: the requested report.
     Report {
         round: u64,
@@ -39,7 +39,7 @@ pub enum CheckMessage {
 
 /// The request sent to every member in a check round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CheckOrder {
+pub struct CheckRequest {
     /// Unique across rounds and incarnations.
     pub round: u64,
     /// The entry after which the states are compared.
@@ -66,7 +66,7 @@ pub struct Difference {
     pub member: u64,
     pub aspect: Aspect,
     /// The revision range that contains the first difference, if known.
-    pub since: Option<Span>,
+    pub since: Option<RevisionRange>,
 }
 
 /// Message tags. Never reuse a number.
@@ -145,7 +145,7 @@ impl CheckMessage {
             tag::WANTED => Self::Wanted {
                 contents: reader.flag()?,
             },
-            tag::ORDER => Self::Order(CheckOrder {
+            tag::ORDER => Self::Order(CheckRequest {
                 round: reader.u64()?,
                 index: reader.u64()?,
                 contents: take_range(reader)?,
@@ -178,7 +178,7 @@ impl CheckMessage {
                     let aspect = ASPECTS.get(place).copied();
                     aspect.ok_or_else(|| reader.error_before("an aspect"))?
                 },
-                since: take_range(reader)?.map(|(after, until)| Span { after, until }),
+                since: take_range(reader)?.map(|(after, until)| RevisionRange { after, until }),
             }),
             _ => return Err(reader.error_before("a kind of check")),
         })

@@ -10,7 +10,7 @@ use store_machine::revision::LeaseId;
 use super::admission::AdmissionMessage;
 use super::check::CheckMessage;
 use super::encode::VERSION;
-use super::{Answer, Ask, Declined, Forward, Life, PeerMessage, SnapshotGot, SnapshotPart};
+use super::{Answer, Ask, Declined, Forward, Incarnation, PeerMessage, SnapshotAck, SnapshotPart};
 use crate::answer::{Body, Failure, Forbidden, LeaseLife};
 use crate::input::Read;
 use crate::record::{Mark, Voters};
@@ -23,7 +23,7 @@ pub(super) mod kind {
     pub(in super::super) const ASK: u8 = 4;
     pub(in super::super) const ANSWER: u8 = 5;
     pub(in super::super) const SNAPSHOT_PART: u8 = 6;
-    pub(in super::super) const SNAPSHOT_GOT: u8 = 7;
+    pub(in super::super) const SNAPSHOT_ACK: u8 = 7;
     pub(in super::super) const REMOVED: u8 = 8;
     pub(in super::super) const CHECK: u8 = 9;
 }
@@ -120,7 +120,7 @@ impl PeerMessage {
             kind::SNAPSHOT_PART => Self::SnapshotPart(Box::new(reader.part()?)),
             kind::REMOVED => Self::Removed,
             kind::CHECK => Self::Check(CheckMessage::decode(&mut reader)?),
-            kind::SNAPSHOT_GOT => Self::SnapshotGot(SnapshotGot {
+            kind::SNAPSHOT_ACK => Self::SnapshotAck(SnapshotAck {
                 transfer: reader.u64()?,
                 next: reader.u64()?,
             }),
@@ -155,7 +155,7 @@ impl Reader {
     fn forward(&mut self) -> Decoded<Forward> {
         Ok(Forward {
             term: self.u64()?,
-            life: Life(self.u64()?),
+            incarnation: Incarnation(self.u64()?),
             message: self.u64()?,
             first: self.u64()?,
             commands: self.list(|reader| {
@@ -167,14 +167,14 @@ impl Reader {
 
     fn declined(&mut self) -> Decoded<Declined> {
         Ok(Declined {
-            life: Life(self.u64()?),
+            incarnation: Incarnation(self.u64()?),
             proposals: self.list(|reader| Ok((reader.u64()?, reader.failure()?)))?,
         })
     }
 
     fn ask(&mut self) -> Decoded<Ask> {
         Ok(Ask {
-            life: Life(self.u64()?),
+            incarnation: Incarnation(self.u64()?),
             number: self.u64()?,
             read: match self.u8("a query type")? {
                 read::AS => {
@@ -206,7 +206,7 @@ impl Reader {
 
     fn answer(&mut self) -> Decoded<Answer> {
         Ok(Answer {
-            life: Life(self.u64()?),
+            incarnation: Incarnation(self.u64()?),
             number: self.u64()?,
             outcome: match self.u8("an outcome")? {
                 outcome::FAILURE => Err(self.failure()?),

@@ -52,8 +52,8 @@ impl PeerMessage {
                 out.push(kind::RAFT);
                 message.encode(&mut out);
             }
-            Self::SnapshotGot(got) => {
-                out.push(kind::SNAPSHOT_GOT);
+            Self::SnapshotAck(got) => {
+                out.push(kind::SNAPSHOT_ACK);
                 put_u64(got.transfer, &mut out);
                 put_u64(got.next, &mut out);
             }
@@ -63,7 +63,12 @@ impl PeerMessage {
 }
 
 fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
-    for number in [forward.term, forward.life.0, forward.message, forward.first] {
+    for number in [
+        forward.term,
+        forward.incarnation.0,
+        forward.message,
+        forward.first,
+    ] {
         put_u64(number, out);
     }
     put_len(forward.commands.len(), out);
@@ -78,7 +83,7 @@ fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
 }
 
 fn put_declined(declined: &Declined, out: &mut Vec<u8>) {
-    put_u64(declined.life.0, out);
+    put_u64(declined.incarnation.0, out);
     put_len(declined.proposals.len(), out);
     for &(number, failure) in &declined.proposals {
         put_u64(number, out);
@@ -87,7 +92,7 @@ fn put_declined(declined: &Declined, out: &mut Vec<u8>) {
 }
 
 fn put_ask(ask: &Ask, out: &mut Vec<u8>) {
-    put_u64(ask.life.0, out);
+    put_u64(ask.incarnation.0, out);
     put_u64(ask.number, out);
     let read = match &ask.read {
         Read::As { actor, read } => {
@@ -119,7 +124,7 @@ fn put_ask(ask: &Ask, out: &mut Vec<u8>) {
 }
 
 fn put_answer(answer: &Answer, out: &mut Vec<u8>) {
-    put_u64(answer.life.0, out);
+    put_u64(answer.incarnation.0, out);
     put_u64(answer.number, out);
     match &answer.outcome {
         Ok(Body::KeepAlive(seconds)) => {
@@ -127,12 +132,12 @@ fn put_answer(answer: &Answer, out: &mut Vec<u8>) {
             put_i64(*seconds, out);
         }
         Ok(Body::LeaseLife(None)) => out.push(outcome::NO_LEASE),
-        Ok(Body::LeaseLife(Some(life))) => {
+        Ok(Body::LeaseLife(Some(ttl))) => {
             out.push(outcome::LEASE_LIFE);
-            put_i64(life.granted_seconds, out);
-            put_i64(life.remaining_seconds, out);
-            put_len(life.keys.len(), out);
-            for key in &life.keys {
+            put_i64(ttl.granted_seconds, out);
+            put_i64(ttl.remaining_seconds, out);
+            put_len(ttl.keys.len(), out);
+            for key in &ttl.keys {
                 put_bytes(key, out);
             }
         }

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use raft::eraftpb::{Entry, Message, MessageType};
 use store_machine::auth::Actor;
-use store_machine::checksum::{Span, TrailMark, TrailPoint};
+use store_machine::checksum::{RevisionRange, TrailMark, TrailPoint};
 use store_machine::command::Command;
 use store_machine::error::Refusal;
 use store_machine::revision::{LeaseId, Revision};
 
-use super::admission::{Promise, Standing};
-use super::check::{CheckOrder, CheckPoint, Difference};
+use super::admission::{AdmissionState, Promise};
+use super::check::{CheckPoint, CheckRequest, Difference};
 use super::*;
 use crate::answer::{Forbidden, LeaseLife};
 use crate::record::Voters;
@@ -40,7 +40,7 @@ fn u64s(numbers: &[u64]) -> Vec<u8> {
 
 fn ask(read: Read) -> PeerMessage {
     PeerMessage::Ask(Box::new(Ask {
-        life: Life(7),
+        incarnation: Incarnation(7),
         number: 8,
         read,
     }))
@@ -48,7 +48,7 @@ fn ask(read: Read) -> PeerMessage {
 
 fn answer(outcome: Result<Body, Failure>) -> PeerMessage {
     PeerMessage::Answer(Box::new(Answer {
-        life: Life(7),
+        incarnation: Incarnation(7),
         number: 8,
         outcome,
     }))
@@ -72,7 +72,7 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
         (
             PeerMessage::Forward(Box::new(Forward {
                 term: 1,
-                life: Life(2),
+                incarnation: Incarnation(2),
                 message: 3,
                 first: 4,
                 commands: vec![
@@ -96,7 +96,7 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
         ),
         (
             PeerMessage::Declined(Box::new(Declined {
-                life: Life(2),
+                incarnation: Incarnation(2),
                 proposals: vec![
                     (4, Failure::TooManyRequests),
                     (5, Failure::Refused(Refusal::NoSpace)),
@@ -186,7 +186,7 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
             .concat(),
         ),
         (
-            PeerMessage::SnapshotGot(SnapshotGot {
+            PeerMessage::SnapshotAck(SnapshotAck {
                 transfer: 1,
                 next: 2,
             }),
@@ -194,14 +194,16 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
         ),
         (PeerMessage::Removed, vec![1, 8]),
         (
-            PeerMessage::Admission(AdmissionMessage::Ask { life: Life(2) }),
+            PeerMessage::Admission(AdmissionMessage::Ask {
+                incarnation: Incarnation(2),
+            }),
             // A proposal of raft's with a context.
             [&[1, 1, 8, 2, 98, 10, 1, 0][..], &u64s(&[2])].concat(),
         ),
         (
             PeerMessage::Admission(AdmissionMessage::Tell {
-                life: Life(2),
-                standing: Standing::TakesPart,
+                incarnation: Incarnation(2),
+                standing: AdmissionState::Participating,
                 promise: Promise { term: 3, index: 4 },
                 applied: 5,
                 started: vec![6],
@@ -229,7 +231,7 @@ fn golden_checks() -> Vec<(PeerMessage, Vec<u8>)> {
     let rows = [
         (CheckMessage::Wanted { contents: true }, bytes(&[&[1, 1]])),
         (
-            CheckMessage::Order(CheckOrder {
+            CheckMessage::Order(CheckRequest {
                 round: 1,
                 index: 2,
                 contents: Some((Revision(3), Revision(4))),
@@ -276,7 +278,7 @@ fn golden_checks() -> Vec<(PeerMessage, Vec<u8>)> {
             CheckMessage::Differs(Difference {
                 member: 1,
                 aspect: Aspect::Contents,
-                since: Some(Span {
+                since: Some(RevisionRange {
                     after: Revision(2),
                     until: Revision(3),
                 }),

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use store_machine::alarm::{Alarm, AlarmKind};
-use store_machine::checksum::Span;
+use store_machine::checksum::RevisionRange;
 use store_machine::command::{Command, MemberChange};
 use store_machine::error::Refusal;
 use store_machine::revision::{LeaseId, Revision};
@@ -181,7 +181,7 @@ fn a_value_that_rots_on_one_member_is_found_and_its_revision_named() {
             .count()
             == 2
     });
-    let exact = Span {
+    let exact = RevisionRange {
         after: Revision(revision.0 - 1),
         until: revision,
     };
@@ -258,7 +258,7 @@ fn another_change_is_found_by_the_running_checksum_and_named_exactly() {
     assert!(altered);
     world.start(faulty);
     world.pass_until(5_000, |world| differences(world).len() == 2);
-    let span = Span {
+    let span = RevisionRange {
         after: Revision(81),
         until: Revision(82),
     };

@@ -8,7 +8,9 @@ use std::time::Duration;
 use clap::ArgAction;
 use diagnostics::chain;
 use store_transport::tls::certificate::Certificate;
-use store_transport::tls::{CertificateFiles, Keeper, OwnCertificate, Policy, Settings, TlsError};
+use store_transport::tls::{
+    CertificateFiles, OwnCertificate, Policy, Settings, TlsError, TlsReloader,
+};
 
 use crate::outcome::{StartError, go_duration};
 use crate::upstream::{UpstreamArgs, UpstreamTls};
@@ -181,7 +183,7 @@ impl Start {
     }
 
     /// Loads the server certificates, if client connections use TLS.
-    pub(super) fn keeper(&self) -> Result<Option<Arc<Keeper>>, StartError> {
+    pub(super) fn reloader(&self) -> Result<Option<Arc<TlsReloader>>, StartError> {
         let given = pair(self.cert_file.as_ref(), self.key_file.as_ref());
         let own = (self.auto_tls && given.is_none()).then(|| OwnCertificate {
             folder: self.data_dir.join("fixtures").join("proxy"),
@@ -206,7 +208,7 @@ impl Start {
         let failed = |error: TlsError| {
             StartError::failed(format!("failed to {}", chain(&error))).hint(error.hint())
         };
-        Keeper::new("client", settings, own)
+        TlsReloader::new("client", settings, own)
             .map(Some)
             .map_err(failed)
     }

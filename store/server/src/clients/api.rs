@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use store_transport::tls::Keeper;
+use store_transport::tls::TlsReloader;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -49,7 +49,7 @@ pub(crate) struct Api {
     /// `None` unless distributed tracing is enabled.
     pub(crate) spans: Option<Spans>,
     /// TLS state of the client and peer listeners, if configured.
-    pub(crate) keepers: Vec<Arc<Keeper>>,
+    pub(crate) reloaders: Vec<Arc<TlsReloader>>,
     pub(crate) connection_stats: Arc<ConnectionStats>,
     /// Request counters of the v2 API.
     pub(crate) v2: V2Stats,

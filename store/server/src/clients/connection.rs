@@ -21,8 +21,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use store_transport::accept::{self, Preamble, Rejected};
-use store_transport::authority::Tolerant;
-use store_transport::tls::Keeper;
+use store_transport::authority::AuthorityFilter;
+use store_transport::tls::TlsReloader;
 use store_transport::{Listener, Remote, Socket, Stream};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -75,7 +75,7 @@ pub(crate) struct ClientListener {
     /// The configured URL, for log lines.
     pub(crate) url: String,
     /// Certificates, if the listener accepts TLS.
-    pub(crate) tls: Option<Arc<Keeper>>,
+    pub(crate) tls: Option<Arc<TlsReloader>>,
     /// Whether the listener accepts plaintext, possibly in addition to TLS.
     pub(crate) plain: bool,
     pub(crate) serves: Serves,
@@ -194,7 +194,7 @@ struct Connection {
     socket: Socket,
     remote: Remote,
     permit: ConnectionPermit,
-    tls: Option<Arc<Keeper>>,
+    tls: Option<Arc<TlsReloader>>,
     plain: bool,
     serves: Serves,
 }
@@ -227,7 +227,7 @@ impl Connection {
             }
             route(Arc::clone(&api), info, request)
         });
-        let stream = Tolerant::new(Coalescing::new(stream), settings.handshake_timeout);
+        let stream = AuthorityFilter::new(Coalescing::new(stream), settings.handshake_timeout);
         let connection = settings
             .builder
             .serve_connection_with_upgrades(TokioIo::new(stream), service);
@@ -284,13 +284,13 @@ impl Connection {
                 Preamble::Tls => {}
             }
         }
-        let Some(keeper) = &self.tls else {
+        let Some(reloader) = &self.tls else {
             return Err(Rejected::Plain {
                 preamble: Preamble::Tls,
                 socket: self.socket,
             });
         };
-        let (stream, shown) = accept::secure(self.socket, self.remote, keeper).await?;
+        let (stream, shown) = accept::secure(self.socket, self.remote, reloader).await?;
         let caller = shown.map(|certificate| Arc::new(Caller::of_certificate(&certificate)));
         Ok((stream, caller))
     }

@@ -25,12 +25,12 @@ pub struct Decoded {
     /// The message, re-encoded as gateway JSON.
     pub json: String,
     /// The resulting operation, for KV requests.
-    pub asked: Option<Asked>,
+    pub asked: Option<KvOperation>,
 }
 
 /// The state machine operation of a KV request.
 #[derive(Debug)]
-pub enum Asked {
+pub enum KvOperation {
     Range(RangeRequest),
     /// A read-only transaction.
     Read(TxnRequest),
@@ -86,15 +86,15 @@ fn of(path: &str, form: &impl Encoding, ops_max: usize) -> Result<Decoded, Strin
     let method = gateway::method(path).ok_or_else(|| "no such method".to_owned())?;
     match method {
         M::Range => asking(form, |request| {
-            translate::range_request(request).map(Asked::Range)
+            translate::range_request(request).map(KvOperation::Range)
         }),
         M::Put => asking(form, |request| {
             let put = translate::put_request(request)?;
-            Ok(Asked::Command(Command::Put(put)))
+            Ok(KvOperation::Command(Command::Put(put)))
         }),
         M::DeleteRange => asking(form, |request| {
             let delete = translate::delete_request(request)?;
-            Ok(Asked::Command(Command::Delete(delete)))
+            Ok(KvOperation::Command(Command::Delete(delete)))
         }),
         M::Txn => {
             form.check_op_limit(ops_max)?;
@@ -102,16 +102,16 @@ fn of(path: &str, form: &impl Encoding, ops_max: usize) -> Result<Decoded, Strin
                 let route = txn::route(&request);
                 let request = txn::txn_request(request, ops_max)?;
                 Ok(match route {
-                    txn::Route::Propose => Asked::Command(Command::Txn(request)),
+                    txn::Route::Propose => KvOperation::Command(Command::Txn(request)),
                     txn::Route::ReadLinearizable | txn::Route::ReadSerializable => {
-                        Asked::Read(request)
+                        KvOperation::Read(request)
                     }
                 })
             })
         }
         M::Compact => asking(form, |request: pb::CompactionRequest| {
             let revision = Revision(request.revision);
-            Ok(Asked::Command(Command::Compact { revision }))
+            Ok(KvOperation::Command(Command::Compact { revision }))
         }),
         M::Watch => plain::<pb::WatchRequest>(form),
         M::LeaseGrant => plain::<pb::LeaseGrantRequest>(form),
@@ -164,10 +164,11 @@ fn of(path: &str, form: &impl Encoding, ops_max: usize) -> Result<Decoded, Strin
 
 fn asking<M: Message + Default + Serialize + DeserializeOwned + Clone>(
     form: &impl Encoding,
-    ask: impl FnOnce(M) -> Result<Asked, ApiError>,
+    ask: impl FnOnce(M) -> Result<KvOperation, ApiError>,
 ) -> Result<Decoded, String> {
     let message: M = form.message()?;
-    let asked = ask(message.clone()).unwrap_or_else(|error| Asked::Refused(error_text(error)));
+    let asked =
+        ask(message.clone()).unwrap_or_else(|error| KvOperation::Refused(error_text(error)));
     Ok(Decoded {
         asked: Some(asked),
         ..written(&message)?

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use store_discovery::registry::{Newcomer, Registry, RegistryError};
+use store_discovery::registry::{Registration, Registry, RegistryError};
 use store_discovery::service::{Service, ServiceError};
-use store_discovery::srv::{Domain, Found, Role, SrvError};
+use store_discovery::srv::{Domain, Role, SrvEndpoint, SrvError};
 use store_transport::tls::{CertificateFiles, Material, Settings, TlsError, for_http2};
 use store_wal::{RealDisk, Wal};
 use thiserror::Error;
@@ -186,11 +186,15 @@ async fn from_srv_records(args: &Args) -> Result<(String, String), DiscoveryErro
     Err(DiscoveryError::NotListed {
         domain,
         urls: args.initial_advertise_peer_urls.clone(),
-        found: found.iter().map(Found::url).collect::<Vec<_>>().join(", "),
+        found: found
+            .iter()
+            .map(SrvEndpoint::url)
+            .collect::<Vec<_>>()
+            .join(", "),
     })
 }
 
-async fn same_host(url: &Address, one: &Found, places: Option<&Vec<IpAddr>>) -> bool {
+async fn same_host(url: &Address, one: &SrvEndpoint, places: Option<&Vec<IpAddr>>) -> bool {
     if url.host.eq_ignore_ascii_case(&one.host) {
         return true;
     }
@@ -219,13 +223,13 @@ fn settings(flags: &DiscoveryArgs) -> Settings {
 }
 
 /// This member's registration. Its id is derived from `token`.
-fn newcomer(args: &Args, token: &str) -> Result<Newcomer, DiscoveryError> {
+fn registration(args: &Args, token: &str) -> Result<Registration, DiscoveryError> {
     let urls: Vec<String> = own_urls(args)?.iter().map(Address::to_string).collect();
     let entry: Vec<String> = urls
         .iter()
         .map(|url| format!("{}={url}", args.name))
         .collect();
-    Ok(Newcomer {
+    Ok(Registration {
         id: identity::member_id(&urls, token),
         entry: entry.join(","),
     })
@@ -238,8 +242,8 @@ async fn from_v2_service(args: &Args) -> Result<String, DiscoveryError> {
         false => None,
     };
     let service = Service::new(&flags.discovery, tls)?;
-    let newcomer = newcomer(args, &flags.discovery)?;
-    let joined = service.join(&newcomer, |why| tracing::warn!("discovery: {why}"));
+    let registration = registration(args, &flags.discovery)?;
+    let joined = service.join(&registration, |why| tracing::warn!("discovery: {why}"));
     Ok(joined.await?)
 }
 
@@ -258,7 +262,7 @@ async fn from_cluster(args: &Args) -> Result<String, DiscoveryError> {
             .client
             .map(|config| for_http2(&config)),
     };
-    let newcomer = newcomer(args, &flags.discovery_token)?;
+    let registration = registration(args, &flags.discovery_token)?;
     let user = match flags.discovery_user.split_once(':') {
         _ if flags.discovery_user.is_empty() => None,
         Some((name, password)) if flags.discovery_password.is_empty() => {
@@ -282,7 +286,7 @@ async fn from_cluster(args: &Args) -> Result<String, DiscoveryError> {
         ),
         user,
     };
-    let joined = registry.join(&newcomer, |why| tracing::warn!("discovery: {why}"));
+    let joined = registry.join(&registration, |why| tracing::warn!("discovery: {why}"));
     Ok(joined.await?)
 }
 

@@ -25,19 +25,19 @@ const USAGE: u8 = 2;
 
 /// The name under which the store was invoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Guise {
+pub enum InvokedAs {
     /// `muster store`.
-    Own,
+    Muster,
     /// `etcd`. The help then uses etcd's format, which scripts parse.
     Etcd,
 }
 
 /// Runs a store until a signal stops it. `flags` excludes the program name. Reads the environment as etcd does.
 /// Requires a runtime with I/O and timers.
-pub async fn run(flags: impl IntoIterator<Item = OsString>, guise: Guise) -> ExitCode {
+pub async fn run(flags: impl IntoIterator<Item = OsString>, invoked_as: InvokedAs) -> ExitCode {
     let settings = match ParsedSettings::read(flags, environment()) {
         Err(LineError::Clap(error))
-            if guise == Guise::Etcd && error.kind() == ErrorKind::DisplayHelp =>
+            if invoked_as == InvokedAs::Etcd && error.kind() == ErrorKind::DisplayHelp =>
         {
             print!("{}", help::as_etcd());
             return ExitCode::SUCCESS;

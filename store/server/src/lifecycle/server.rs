@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use store_transport::tls::{Keeper, TlsError};
+use store_transport::tls::{TlsError, TlsReloader};
 use store_transport::{Bound, Listener, Reuse};
 use thiserror::Error;
 use tokio::task::JoinSet;
@@ -172,8 +172,8 @@ impl Server {
         }
         let peer_listeners = listen_peer(&config)?;
         let peer_port = !peer_listeners.is_empty();
-        let client_tls = keeper("client", config.client_tls.clone()).await?;
-        let peer_tls = keeper("peer", config.peer_tls.clone()).await?;
+        let client_tls = reloader("client", config.client_tls.clone()).await?;
+        let peer_tls = reloader("peer", config.peer_tls.clone()).await?;
         let store_config = StoreConfig {
             dialer: Dialer {
                 tls: peer_tls.clone(),
@@ -213,7 +213,7 @@ impl Server {
             reflection: config.reflection.then(Reflection::new).flatten(),
             slow_call: config.slow_call,
             spans,
-            keepers: client_tls.iter().chain(&peer_tls).cloned().collect(),
+            reloaders: client_tls.iter().chain(&peer_tls).cloned().collect(),
             connection_stats: Arc::default(),
             v2: V2Stats::default(),
             started: SystemTime::now(),
@@ -234,9 +234,9 @@ impl Server {
                 settings.clone(),
             ));
         }
-        for keeper in &api.keepers {
+        for reloader in &api.reloaders {
             let closing = api.closing.clone();
-            let follow = Arc::clone(keeper).follow();
+            let follow = Arc::clone(reloader).follow();
             tasks.spawn(async move {
                 // Safe to cancel: it only watches files.
                 closing.run_until_cancelled(follow).await;
@@ -383,11 +383,14 @@ fn listen_peer(config: &Config) -> Result<Vec<PeerListener>, StartError> {
 }
 
 /// Loads the TLS files of the client or peer listeners.
-async fn keeper(ports: &'static str, tls: Option<Tls>) -> Result<Option<Arc<Keeper>>, StartError> {
+async fn reloader(
+    ports: &'static str,
+    tls: Option<Tls>,
+) -> Result<Option<Arc<TlsReloader>>, StartError> {
     let Some(tls) = tls else {
         return Ok(None);
     };
-    let load = move || Keeper::new(ports, tls.settings, tls.own);
+    let load = move || TlsReloader::new(ports, tls.settings, tls.own);
     let loaded = tokio::task::spawn_blocking(load)
         .await
         .map_err(|_| StartError::Interrupted)?;

@@ -15,7 +15,7 @@ use store_transport::Stream;
 use store_transport::dial::{self, Place};
 use store_transport::tls::rustls::ClientConfig;
 use store_transport::tls::{
-    Allowed, CertificateFiles, Keeper, Material, OwnCertificate, Policy, Settings,
+    Allowed, CertificateFiles, Material, OwnCertificate, Policy, Settings, TlsReloader,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -376,8 +376,8 @@ async fn a_certificate_of_our_own_is_kept() {
     let pinned = client(Some(own.files().certificate), None);
     assert!(dial::secure(&place, None, pinned, None).await.is_ok());
     let before = std::fs::read(own.files().certificate).unwrap();
-    let keeper = Keeper::new("client", settings, Some(own.clone())).unwrap();
-    assert!(keeper.days_left()[0].1 > 360.0);
+    let reloader = TlsReloader::new("client", settings, Some(own.clone())).unwrap();
+    assert!(reloader.days_left()[0].1 > 360.0);
     assert_eq!(before, std::fs::read(own.files().certificate).unwrap());
     server.stop().await;
 }

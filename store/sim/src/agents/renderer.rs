@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use confd::decide::agent::{Done, Effect, Fault as Reason, Input, Machine, Options, Replaced};
 use confd::decide::output::render;
-use confd::decide::plan::Book;
+use confd::decide::plan::Manifest;
 use confd::deliver::files::{self, Staged, Staging};
 use confd::render::engine::Globals;
 use confd::render::hash::ContentHash;
-use confd::settings::confdir::Unit;
+use confd::settings::confdir::CompiledResource;
 use store_client::mirror::Snapshot;
 use store_member::answer::{Body, Failure};
 use store_watch::batch::{Batch, StreamId};
@@ -66,7 +66,7 @@ pub(crate) enum Fact {
 
 /// A pass under way.
 struct Job {
-    unit: Unit,
+    unit: CompiledResource,
     revision: i64,
     /// The mirror could not know whether it showed all of that revision.
     doubted: bool,
@@ -90,8 +90,8 @@ pub(crate) struct Renderer {
     pub(crate) paused: Time,
     disk: MemoryDisk,
     services: BTreeMap<String, Service>,
-    /// The book as it was saved last, and the time before.
-    saved: [Book; 2],
+    /// The manifest as it was saved last, and the time before.
+    saved: [Manifest; 2],
     generations: BTreeMap<ContentHash, Vec<u8>>,
     /// Which edition of the templates is there.
     edition: usize,
@@ -113,7 +113,7 @@ impl Renderer {
             paused: 0,
             disk: MemoryDisk::default(),
             services: BTreeMap::new(),
-            saved: [Book::default(), Book::default()],
+            saved: [Manifest::default(), Manifest::default()],
             generations: BTreeMap::new(),
             edition: 0,
             rendered_at: 0,
@@ -156,11 +156,11 @@ impl Renderer {
             seed: desk.chance.next(),
         };
         // As it comes from its file.
-        let book = Book::from_json(&self.saved[1].to_json());
+        let manifest = Manifest::from_json(&self.saved[1].to_json());
         let skew = desk.plan.skew * 1_000;
         let rate = desk.chance.between(1_000_000 - skew, 1_000_000 + skew);
         self.up = Some(Life {
-            machine: Machine::new(options, book),
+            machine: Machine::new(options, manifest),
             clock: Clock::new(desk.now, rate),
             wake_at: Time::MAX,
             feed: Feed::new(desk.chance.next()),
@@ -190,7 +190,7 @@ impl Renderer {
         }
         match desk.chance.below(3) {
             0 => self.saved[1] = self.saved[0].clone(),
-            1 => self.saved = [Book::default(), Book::default()],
+            1 => self.saved = [Manifest::default(), Manifest::default()],
             _ => {}
         }
         if desk.chance.once_in(2) {
@@ -281,7 +281,7 @@ impl Renderer {
 
     fn order(&mut self, desk: &mut Desk<'_>, effect: Effect) {
         match effect {
-            Effect::Save { book } => self.save(&book),
+            Effect::Save { manifest } => self.save(&manifest),
             Effect::Keep { name, kept, .. } => {
                 if let Some(content) = self.disk.content(&resources::dest(&name)) {
                     self.generations.insert(ContentHash::of(&content), content);
@@ -313,10 +313,10 @@ impl Renderer {
     }
 
     /// Older books do not replace newer ones.
-    fn save(&mut self, book: &Book) {
-        if book.version() > self.saved[1].version() {
+    fn save(&mut self, manifest: &Manifest) {
+        if manifest.version() > self.saved[1].version() {
             self.saved.swap(0, 1);
-            self.saved[1] = book.clone();
+            self.saved[1] = manifest.clone();
         }
     }
 
@@ -349,10 +349,13 @@ impl Renderer {
                 (name, pass, Done::Checked(done))
             }
             Effect::Replace {
-                name, pass, book, ..
+                name,
+                pass,
+                manifest,
+                ..
             } => {
-                if let Some(book) = book {
-                    self.save(&book);
+                if let Some(manifest) = manifest {
+                    self.save(&manifest);
                 }
                 let done = self.replace(desk, &name)?;
                 (name, pass, Done::Replaced(done))
@@ -375,9 +378,9 @@ impl Renderer {
                 name,
                 pass,
                 content,
-                book,
+                manifest,
             } => {
-                let done = self.restore(&name, content, book);
+                let done = self.restore(&name, content, manifest);
                 (name, pass, Done::Restored(done))
             }
             // Nothing is ordered so; the others were carried out when they were ordered.
@@ -472,7 +475,7 @@ impl Renderer {
         &mut self,
         name: &str,
         content: ContentHash,
-        book: Option<Arc<Book>>,
+        manifest: Option<Arc<Manifest>>,
     ) -> Result<bool, Reason> {
         let Some(content) = self.generations.get(&content).cloned() else {
             return Err(reason("there is no copy of it"));
@@ -481,8 +484,8 @@ impl Renderer {
         match files::stage(&self.disk, resource, &content)? {
             Staging::Same => Ok(true),
             Staging::Staged(staged) => {
-                if let Some(book) = book {
-                    self.save(&book);
+                if let Some(manifest) = manifest {
+                    self.save(&manifest);
                 }
                 Ok(files::replace(&self.disk, &staged).map(|_| false)?)
             }
@@ -535,8 +538,8 @@ impl Renderer {
             let runs = self.services.get(*name).and_then(Service::runs);
             let hash = ContentHash::of(fresh.as_bytes());
             let taken_back = self.up.as_ref().is_some_and(|life| {
-                let book = life.machine.book();
-                book.is_bad(&unit.resource.dest, hash)
+                let manifest = life.machine.manifest();
+                manifest.is_bad(&unit.resource.dest, hash)
             });
             if taken_back && !self.last_edit {
                 rendered::taken_back(name, file.as_deref(), runs)?;
@@ -549,7 +552,7 @@ impl Renderer {
 }
 
 /// What a template gives at a revision, by the model's keys.
-fn fresh(world: &World, unit: &Unit, revision: i64) -> String {
+fn fresh(world: &World, unit: &CompiledResource, revision: i64) -> String {
     let snapshot = whole::snapshot(&world.canon.model, resources::ranges(), revision);
     let output = render(
         &unit.resource,

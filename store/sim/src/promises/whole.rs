@@ -4,7 +4,7 @@
 //! no pass goes back to an earlier revision than one before it.
 
 use bytes::Bytes;
-use store_client::mirror::{Entry, KeyRange, Snapshot};
+use store_client::mirror::{KeyRange, KeyState, Snapshot};
 use store_machine::reply::KeyValue;
 
 use crate::model::Model;
@@ -16,10 +16,10 @@ const PROMISE: &str = "every file is a fresh render at one revision";
 fn entries<'a>(
     pairs: &'a [KeyValue],
     ranges: &'a [KeyRange],
-) -> impl Iterator<Item = (&'a Bytes, Entry)> {
+) -> impl Iterator<Item = (&'a Bytes, KeyState)> {
     let inside = |pair: &&KeyValue| ranges.iter().any(|range| range.contains(&pair.key));
     pairs.iter().filter(inside).map(|pair| {
-        let entry = Entry {
+        let entry = KeyState {
             value: pair.value.clone(),
             create_revision: pair.create_revision.0,
             mod_revision: pair.mod_revision.0,
@@ -49,7 +49,7 @@ pub(crate) fn seen(model: &Model, ranges: &[KeyRange], snapshot: &Snapshot) -> C
     compare(revision, &held, snapshot)
 }
 
-fn compare(revision: i64, held: &[(&Bytes, Entry)], snapshot: &Snapshot) -> Check {
+fn compare(revision: i64, held: &[(&Bytes, KeyState)], snapshot: &Snapshot) -> Check {
     let mut shown = snapshot.iter();
     for (key, entry) in held {
         match shown.next() {
@@ -102,8 +102,8 @@ pub(crate) fn placed(name: &str, revision: i64, content: &[u8], fresh: &str) -> 
 mod tests {
     use super::*;
 
-    fn entry(value: &'static str, revision: i64) -> Entry {
-        Entry {
+    fn entry(value: &'static str, revision: i64) -> KeyState {
+        KeyState {
             value: Bytes::from_static(value.as_bytes()),
             create_revision: 1,
             mod_revision: revision,
@@ -115,7 +115,7 @@ mod tests {
     fn a_transaction_is_seen_whole_or_not_yet() {
         let (a, b) = (Bytes::from_static(b"a"), Bytes::from_static(b"b"));
         let held = [(&a, entry("2", 7)), (&b, entry("2", 7))];
-        type Shown<'a> = &'a [(&'a Bytes, Entry)];
+        type Shown<'a> = &'a [(&'a Bytes, KeyState)];
         let cases: [(&str, Shown<'_>, bool); 6] = [
             (
                 "all of it",

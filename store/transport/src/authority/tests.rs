@@ -34,8 +34,8 @@ async fn read(parts: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-fn tokio_test_io(parts: &[&[u8]]) -> Tolerant<Parts> {
-    Tolerant::new(
+fn tokio_test_io(parts: &[&[u8]]) -> AuthorityFilter<Parts> {
+    AuthorityFilter::new(
         Parts(parts.iter().map(|part| part.to_vec()).collect()),
         Duration::from_secs(60),
     )

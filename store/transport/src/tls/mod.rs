@@ -1,6 +1,6 @@
 //! Builds rustls server and client configurations from certificate files.
 //!
-//! `settings.rs` names the files, `material.rs` loads them and `keeper.rs` reloads them. `trust.rs`, `allow.rs` and
+//! `settings.rs` names the files, `material.rs` loads them and `reloader.rs` reloads them. `trust.rs`, `allow.rs` and
 //! `address.rs` verify the remote certificate. `policy.rs` selects versions and ciphers, and `own.rs` generates
 //! self-signed certificates.
 
@@ -8,21 +8,21 @@ mod address;
 mod allow;
 pub mod certificate;
 mod error;
-mod keeper;
 mod material;
 mod own;
 mod pem;
 mod policy;
+mod reloader;
 mod settings;
 mod trust;
 
 pub use self::address::{AddressMismatch, check_address};
 pub use self::allow::Allowed;
 pub use self::error::TlsError;
-pub use self::keeper::Keeper;
 pub use self::material::{Expiry, FileKind, Material, for_http2};
 pub use self::own::{OwnCertificate, OwnPaths};
 pub use self::policy::{Policy, PolicyError};
+pub use self::reloader::TlsReloader;
 pub use self::settings::{CertificateFiles, Settings};
 
 pub use tokio_rustls::rustls;

@@ -2,7 +2,7 @@
 //! Creates a new one, or recovers an existing log, picks its snapshot and removes a torn tail.
 
 use super::{
-    Active, Recovered, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Seen, Wal, WalConfig,
+    Active, Inspection, Recovered, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Wal, WalConfig,
     first_frame_items,
 };
 use crate::disk::{Disk, DiskFile};
@@ -61,7 +61,7 @@ impl<D: Disk> Wal<D> {
 
     /// Reads a stopped member's folder without repairing it; a torn tail is left in place. Returns `None` if the folder
     /// has no identity file.
-    pub fn look(disk: &D, config: &WalConfig) -> Result<Option<Seen<D>>, OpenError> {
+    pub fn look(disk: &D, config: &WalConfig) -> Result<Option<Inspection<D>>, OpenError> {
         let folder = Folder::of(config.dir.clone(), config.log_dir.clone());
         let Some(identity) = folder.identity(disk)? else {
             return Ok(None);
@@ -79,7 +79,7 @@ impl<D: Disk> Wal<D> {
             entries: entries.skip_while(|e| e.index <= above).collect(),
             cut,
         };
-        Ok(Some(Seen {
+        Ok(Some(Inspection {
             identity,
             recovered,
             locks,

@@ -11,7 +11,7 @@ use super::{Job, Jobs};
 use crate::daemon::run::preview::show_difference;
 use crate::daemon::run::{copies, services, staging, versions};
 use crate::decide::agent::{Done, Fault, Output, Replaced};
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
@@ -20,23 +20,23 @@ use crate::render::hash::ContentHash;
 
 impl Jobs {
     pub(super) fn render(&mut self, name: String, pass: u64, snapshot: Snapshot) {
-        let Some(unit) = self.versions.newest(&name).cloned() else {
+        let Some(compiled) = self.versions.newest(&name).cloned() else {
             return self.fail_without_pass(name, pass, rendered);
         };
         let job = Job {
-            unit: unit.clone(),
+            compiled: compiled.clone(),
             snapshot: self.prints_diffs.then(|| snapshot.clone()),
             staged: Vec::new(),
         };
         self.jobs.insert(name.clone(), job);
-        if unit.resource.gone {
+        if compiled.resource.gone {
             return self.run_inline(name, pass, || (rendered(Ok(Arc::default())), Vec::new()));
         }
         let (globals, times) = (self.globals.clone(), self.times.clone());
         let older = self.versions.older(&name).cloned();
         let disk = self.storage.disk.clone();
         let render = move || {
-            let versions = (&unit, older.as_ref());
+            let versions = (&compiled, older.as_ref());
             let done = versions::render(&*disk, &times, versions, &snapshot, &globals);
             (done, Vec::new())
         };
@@ -51,10 +51,10 @@ impl Jobs {
         let Some(job) = self.jobs.get(&name) else {
             return self.fail_without_pass(name, pass, Done::Compared);
         };
-        let (unit, keys) = (job.unit.clone(), job.snapshot.clone());
+        let (compiled, keys) = (job.compiled.clone(), job.snapshot.clone());
         let disk = self.storage.disk.clone();
         self.spawn_blocking(name, pass, move || {
-            let differs = show_difference(&*disk, &unit, keys.as_ref(), &text);
+            let differs = show_difference(&*disk, &compiled, keys.as_ref(), &text);
             (Done::Compared(differs), Vec::new())
         });
     }
@@ -90,7 +90,7 @@ impl Jobs {
         &mut self,
         name: String,
         pass: u64,
-        book: Option<Arc<Book>>,
+        manifest: Option<Arc<Manifest>>,
         first: bool,
     ) {
         let staged = self.staged(&name);
@@ -101,8 +101,8 @@ impl Jobs {
         let keeps_original = first && self.keeps_copies(&resource);
         let storage = self.storage.clone();
         self.spawn_blocking(name, pass, move || {
-            if let Some(book) = book {
-                storage.save(&book);
+            if let Some(manifest) = manifest {
+                storage.save(&manifest);
             }
             let disk = &*storage.disk;
             let replaced = if resource.is_removed() {
@@ -145,14 +145,14 @@ impl Jobs {
         name: String,
         pass: u64,
         content: ContentHash,
-        book: Option<Arc<Book>>,
+        manifest: Option<Arc<Manifest>>,
     ) {
         let Some(resource) = self.resource(&name) else {
             return self.fail_without_pass(name, pass, Done::Restored);
         };
         let storage = self.storage.clone();
         self.spawn_blocking(name, pass, move || {
-            let save = || book.iter().for_each(|book| storage.save(book));
+            let save = || manifest.iter().for_each(|manifest| storage.save(manifest));
             let (disk, generations) = (&*storage.disk, &storage.generations);
             let restored = copies::restore(disk, generations, &resource, content, save);
             (Done::Restored(restored), Vec::new())

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{Next, PassState, Peers, Reconciler};
 use crate::decide::agent::{Effect, Fault, Step};
-use crate::decide::plan::{Book, Generation};
+use crate::decide::plan::{Generation, Manifest};
 use crate::render::hash::ContentHash;
 
 /// A rollback in progress: `good` replaces `bad`.
@@ -59,17 +59,17 @@ impl Reconciler {
         &mut self,
         pass: u64,
         to: Option<u64>,
-        book: &Book,
+        manifest: &Manifest,
     ) -> Result<(Generation, Effect), String> {
         if self.is_busy() {
             return Err("a pass is in progress; try again when it has finished".to_owned());
         }
-        let (bad, good) = book.plan_rollback(&self.resource().dest, to)?;
+        let (bad, good) = manifest.plan_rollback(&self.resource().dest, to)?;
         self.pass = pass;
         self.schedule.retry_at = None;
         self.status.trigger = "a rollback was requested".to_owned();
         self.status.stale = None;
-        Ok((good, self.restore(bad, good, Cause::Manual, book)))
+        Ok((good, self.restore(bad, good, Cause::Manual, manifest)))
     }
 
     /// Handles a failed reload or verification: rolls back if that is allowed and a good generation exists.
@@ -80,16 +80,16 @@ impl Reconciler {
         step: Step,
         fault: Fault,
         peers: Peers,
-        book: &Book,
+        manifest: &Manifest,
     ) -> Next {
         let is_allowed = self.rollback_policy == RollbackPolicy::Allowed
             && self.resource().rollback
             && self.has_service();
         self.rollback_policy.update(RollbackPolicy::Allowed);
-        match book.last_good(&self.resource().dest, bad) {
+        match manifest.last_good(&self.resource().dest, bad) {
             Some(good) if is_allowed => {
                 let cause = Cause::Rejected { step, fault, peers };
-                Next::Perform(self.restore(bad, good, cause, book))
+                Next::Perform(self.restore(bad, good, cause, manifest))
             }
             _ => self.fail(now, step, fault),
         }
@@ -100,11 +100,13 @@ impl Reconciler {
         &mut self,
         now: Duration,
         bad: ContentHash,
-        book: &Book,
+        manifest: &Manifest,
     ) -> Next {
-        let recheck = mem::take(&mut self.force_compare) || self.running(book).is_none();
-        match book.last_good(&self.resource().dest, bad) {
-            Some(good) if recheck => Next::Perform(self.restore(bad, good, Cause::Recheck, book)),
+        let recheck = mem::take(&mut self.force_compare) || self.running(manifest).is_none();
+        match manifest.last_good(&self.resource().dest, bad) {
+            Some(good) if recheck => {
+                Next::Perform(self.restore(bad, good, Cause::Recheck, manifest))
+            }
             _ => {
                 self.end_rolled_back(now);
                 Next::Nothing
@@ -112,14 +114,20 @@ impl Reconciler {
         }
     }
 
-    fn restore(&mut self, bad: ContentHash, good: Generation, cause: Cause, book: &Book) -> Effect {
-        let book = match cause {
-            // The saved book already marks the reload as unconfirmed.
+    fn restore(
+        &mut self,
+        bad: ContentHash,
+        good: Generation,
+        cause: Cause,
+        manifest: &Manifest,
+    ) -> Effect {
+        let manifest = match cause {
+            // The saved manifest already marks the reload as unconfirmed.
             Cause::Rejected { .. } => None,
             Cause::Manual | Cause::Recheck => {
-                let mut book = book.clone();
-                book.mark_unconfirmed(&self.resource().dest);
-                Some(Arc::new(book))
+                let mut manifest = manifest.clone();
+                manifest.mark_unconfirmed(&self.resource().dest);
+                Some(Arc::new(manifest))
             }
         };
         let (name, pass) = self.enter(PassState::Restoring(Rollback { bad, good, cause }));
@@ -127,7 +135,7 @@ impl Reconciler {
             name,
             pass,
             content: good.hash,
-            book,
+            manifest,
         }
     }
 
@@ -137,19 +145,19 @@ impl Reconciler {
         now: Duration,
         rollback: Rollback,
         same: bool,
-        book: &mut Book,
+        manifest: &mut Manifest,
     ) -> Next {
         let dest = &self.resource().dest;
-        let is_recorded =
-            book.is_bad(dest, rollback.bad) && self.running(book) == Some(rollback.good.hash);
+        let is_recorded = manifest.is_bad(dest, rollback.bad)
+            && self.running(manifest) == Some(rollback.good.hash);
         if same && is_recorded && matches!(rollback.cause, Cause::Recheck) {
             self.end_rolled_back(now);
             return Next::Nothing;
         }
         if !self.has_reload() || self.exec.state.is_pending() {
-            return self.verify_restored(now, rollback, book);
+            return self.verify_restored(now, rollback, manifest);
         }
-        book.mark_unconfirmed(dest);
+        manifest.mark_unconfirmed(dest);
         let (name, pass) = self.enter(PassState::ReloadingRestored(rollback));
         // The service may have applied part of the rejected content.
         Next::Perform(Effect::Reload {
@@ -164,10 +172,10 @@ impl Reconciler {
         &mut self,
         now: Duration,
         rollback: Rollback,
-        book: &mut Book,
+        manifest: &mut Manifest,
     ) -> Next {
         if !self.resource().is_verified() || self.exec.state.is_pending() {
-            return self.rollback_succeeded(now, rollback, book);
+            return self.rollback_succeeded(now, rollback, manifest);
         }
         let (name, pass) = self.enter(PassState::VerifyingRestored(rollback));
         Next::Perform(Effect::Verify { name, pass })
@@ -178,7 +186,7 @@ impl Reconciler {
         &mut self,
         now: Duration,
         Rollback { bad, good, cause }: Rollback,
-        book: &mut Book,
+        manifest: &mut Manifest,
     ) -> Next {
         match cause {
             // Any file of the group may have caused the failure, so this one is not marked bad yet.
@@ -186,21 +194,21 @@ impl Reconciler {
                 if peers != Peers::Uninvolved && !self.isolated =>
             {
                 let dest = &self.resource().dest;
-                book.roll_back(dest, bad, good, true);
-                book.clear_bad(dest);
+                manifest.roll_back(dest, bad, good, true);
+                manifest.clear_bad(dest);
                 self.status.mark_stale(now, step, fault);
                 self.retry_isolated(now);
                 return Next::Save;
             }
             Cause::Rejected { step, fault, .. } => {
-                self.mark_bad(bad, good, false, book);
+                self.mark_bad(bad, good, false, manifest);
                 self.report_rollback(now, step, fault, good);
             }
             Cause::Manual => {
-                self.mark_bad(bad, good, true, book);
+                self.mark_bad(bad, good, true, manifest);
                 self.report_rollback(now, Step::Restore, manual_fault(), good);
             }
-            Cause::Recheck => self.mark_bad(bad, good, true, book),
+            Cause::Recheck => self.mark_bad(bad, good, true, manifest),
         }
         self.end_rolled_back(now);
         Next::Save
@@ -213,15 +221,15 @@ impl Reconciler {
         Rollback { bad, good, cause }: Rollback,
         second: Fault,
         peers: Peers,
-        book: &mut Book,
+        manifest: &mut Manifest,
     ) -> Next {
         let (step, mut fault) = match cause {
             Cause::Recheck => return self.fail(now, Step::Reload, second),
             Cause::Rejected { step, fault, .. } => (step, fault),
             Cause::Manual => {
                 // The operator's choice remains in effect: retry the old content until it reloads and verifies.
-                self.mark_bad(bad, good, true, book);
-                book.mark_unconfirmed(&self.resource().dest);
+                self.mark_bad(bad, good, true, manifest);
+                manifest.mark_unconfirmed(&self.resource().dest);
                 (Step::Restore, manual_fault())
             }
         };
@@ -235,10 +243,16 @@ impl Reconciler {
     }
 
     /// Records the rollback and the resource version that produced `bad`. If `restorable`, `bad` stays in the history.
-    fn mark_bad(&self, bad: ContentHash, good: Generation, restorable: bool, book: &mut Book) {
+    fn mark_bad(
+        &self,
+        bad: ContentHash,
+        good: Generation,
+        restorable: bool,
+        manifest: &mut Manifest,
+    ) {
         let dest = &self.resource().dest;
-        book.roll_back(dest, bad, good, restorable);
-        book.set_bad_version(dest, self.versions.active.version);
+        manifest.roll_back(dest, bad, good, restorable);
+        manifest.set_bad_version(dest, self.versions.active.version);
     }
 
     fn report_rollback(&mut self, now: Duration, step: Step, mut fault: Fault, good: Generation) {

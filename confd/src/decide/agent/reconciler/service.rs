@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Next, Reconciler, RollbackPolicy};
 use crate::decide::agent::exec::ExecState;
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
 
 /// A resource's view of the `--exec` service.
@@ -29,8 +29,8 @@ impl Reconciler {
     }
 
     /// The content that the service is confirmed to run on.
-    pub(super) fn running(&self, book: &Book) -> Option<ContentHash> {
-        book.record(&self.resource().dest)?.reloaded
+    pub(super) fn running(&self, manifest: &Manifest) -> Option<ContentHash> {
+        manifest.record(&self.resource().dest)?.reloaded
     }
 
     /// Whether the `--exec` service can start with this resource's file.
@@ -38,7 +38,7 @@ impl Reconciler {
         self.exec.file_ready || self.status.last_success.is_some()
     }
 
-    /// Ends the pass, so that changes are still rendered until the service starts. The book records the unconfirmed reload.
+    /// Ends the pass, so that changes are still rendered until the service starts. The manifest records the unconfirmed reload.
     pub(super) fn wait_for_service(&mut self, now: Duration) -> Next {
         self.exec.file_ready = true;
         self.end_without_failure(now);
@@ -51,8 +51,8 @@ impl Reconciler {
     }
 
     /// Schedules a pass for a file that has been waiting for the service.
-    pub(in crate::decide::agent) fn service_started(&mut self, now: Duration, book: &Book) {
-        if self.running(book).is_some() {
+    pub(in crate::decide::agent) fn service_started(&mut self, now: Duration, manifest: &Manifest) {
+        if self.running(manifest).is_some() {
             self.exec.read_at_start = false;
         } else if self.exec.file_ready {
             self.schedule.make_urgent(now);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Reconciler;
 use crate::decide::agent::Fault;
 use crate::decide::agent::report::{Counts, Phase, Report, Routing, Step};
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::decide::agent) enum Outcome {
@@ -37,16 +37,20 @@ impl Status {
 }
 
 impl Reconciler {
-    /// Writes the failure count to the book once the pass has ended. Returns whether the book changed.
-    pub(in crate::decide::agent) fn record_failures(&self, book: &mut Book) -> bool {
+    /// Writes the failure count to the manifest once the pass has ended. Returns whether the manifest changed.
+    pub(in crate::decide::agent) fn record_failures(&self, manifest: &mut Manifest) -> bool {
         !self.is_busy()
             && !self.options.noop
-            && book.set_failures(&self.resource().dest, self.schedule.failures())
+            && manifest.set_failures(&self.resource().dest, self.schedule.failures())
     }
 
-    pub(in crate::decide::agent) fn report(&self, newest: Option<i64>, book: &Book) -> Report {
+    pub(in crate::decide::agent) fn report(
+        &self,
+        newest: Option<i64>,
+        manifest: &Manifest,
+    ) -> Report {
         let (schedule, status) = (&self.schedule, &self.status);
-        let record = book.record(&self.resource().dest);
+        let record = manifest.record(&self.resource().dest);
         let rolled_back =
             record.is_some_and(|record| record.bad.is_some()) && schedule.retry_at.is_none();
         let phase = match () {

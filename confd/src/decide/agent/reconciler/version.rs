@@ -7,7 +7,7 @@ use store_client::mirror::Snapshot;
 
 use super::Reconciler;
 use crate::decide::agent::{Fault, Loaded};
-use crate::decide::plan::Book;
+use crate::decide::plan::Manifest;
 use crate::render::tree::Scope;
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl Reconciler {
     }
 
     /// Activates the version that was just rendered.
-    pub(super) fn activate(&mut self, now: Duration, loaded: Loaded, book: &mut Book) {
+    pub(super) fn activate(&mut self, now: Duration, loaded: Loaded, manifest: &mut Manifest) {
         let versions = &mut self.versions;
         if versions.pending.as_ref().map(|new| new.version) == Some(loaded.version) {
             versions.pending = None;
@@ -89,7 +89,7 @@ impl Reconciler {
             return;
         }
         let resource = &loaded.resource;
-        book.clear_bad(&resource.dest);
+        manifest.clear_bad(&resource.dest);
         let scope = resource.scope();
         // Keys outside the old scope may have changed during the render. A deleted `for_each` item reads no keys.
         if scope != versions.scope && !resource.gone {

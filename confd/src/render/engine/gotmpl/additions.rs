@@ -26,7 +26,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         with_frame(|frame| string(frame.globals.hostname.as_str())).ok_or_else(outside)
     }),
     function("configHash", NONE, |_| {
-        Ok(string(crate::render::hash::HASH_PLACE))
+        Ok(string(crate::render::hash::HASH_PLACEHOLDER))
     }),
     function("lookupIfaceIPV4", STRING, |args| {
         interface(args, IpAddr::is_ipv4)

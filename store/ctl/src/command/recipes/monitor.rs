@@ -193,7 +193,7 @@ impl Watch {
     }
 
     async fn emit(&self, root: &str, change: &Change, json: bool) -> Result<(), Failure> {
-        let life = |entry: &Option<store_client::mirror::Entry>| {
+        let life = |entry: &Option<store_client::mirror::KeyState>| {
             entry.as_ref().map(|entry| entry.create_revision)
         };
         let id = String::from_utf8_lossy(&change.key[root.len()..]).into_owned();

@@ -305,7 +305,7 @@ impl Show {
         let request = ops::read(&self.place.range(self.task.as_ref()));
         let found = link.range(Retry::Short, request).await?;
         let entry = |kv: store_proto::mvccpb::KeyValue| {
-            let entry = store_client::mirror::Entry {
+            let entry = store_client::mirror::KeyState {
                 value: kv.value,
                 create_revision: kv.create_revision,
                 mod_revision: kv.mod_revision,

@@ -211,7 +211,7 @@ fn a_majority_that_agrees_goes_on() {
             let kind = AlarmKind::Corrupt;
             store.reply(Command::AlarmRaise { member, kind }).unwrap();
         }
-        assert_eq!(store.machine.unsound(), stops, "{named:?}");
+        assert_eq!(store.machine.is_cluster_corrupt(), stops, "{named:?}");
         let refused = store.reply(Command::Put(put("k", "v"))).err();
         assert_eq!(refused, stops.then_some(Refusal::Corrupt), "{named:?}");
         for id in 1..=4 {

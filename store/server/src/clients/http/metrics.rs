@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use diagnostics::metrics::{Exposition, Kind};
 use http::{HeaderValue, Response, StatusCode};
-use store_transport::tls::Keeper;
+use store_transport::tls::TlsReloader;
 
 use super::response;
 use crate::clients::api::Api;
@@ -45,8 +45,8 @@ pub(super) async fn metrics(api: &Api) -> Response<Body> {
         call_stats: &api.call_stats,
         connection_stats: &api.connection_stats,
     });
-    if !api.keepers.is_empty() {
-        expiry(&mut page, &api.keepers);
+    if !api.reloaders.is_empty() {
+        expiry(&mut page, &api.reloaders);
     }
     response(StatusCode::OK, EXPOSITION, page.text())
 }
@@ -150,16 +150,16 @@ fn connections(page: &mut Exposition, connection_stats: &ConnectionStats) {
     }
 }
 
-fn expiry(page: &mut Exposition, keepers: &[Arc<Keeper>]) {
+fn expiry(page: &mut Exposition, reloaders: &[Arc<TlsReloader>]) {
     let name = "muster_tls_days_to_expiry";
     page.metric(
         name,
         Kind::Gauge,
         "Days until a certificate or revocation list expires; negative if it has expired.",
     );
-    for keeper in keepers {
-        for (part, days) in keeper.days_left() {
-            let labels = [("ports", keeper.name()), ("part", part)];
+    for reloader in reloaders {
+        for (part, days) in reloader.days_left() {
+            let labels = [("ports", reloader.name()), ("part", part)];
             page.sample(name, &labels, format_args!("{days:.3}"));
         }
     }

@@ -49,7 +49,7 @@ pub(super) fn log(notice: Notice) {
         }
         Notice::TooFew(left) => too_few(&left),
         Notice::Differs(difference) => differs(&difference),
-        Notice::StandsApart => tracing::error!(
+        Notice::StoppedServing => tracing::error!(
             hint = "remove this member and add it again with an empty data folder, then disarm the alarm",
             "this member stopped serving clients: it has a CORRUPT alarm"
         ),

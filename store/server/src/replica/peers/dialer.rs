@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use store_transport::Stream;
 use store_transport::dial::{self, SocketOptions};
-use store_transport::tls::Keeper;
+use store_transport::tls::TlsReloader;
 
 use crate::config::address::Address;
 
@@ -17,7 +17,7 @@ const SEND_BUFFER_BYTES: u32 = 512 << 10;
 #[derive(Clone, Debug, Default)]
 pub struct Dialer {
     /// Certificates for URLs that require TLS.
-    pub tls: Option<Arc<Keeper>>,
+    pub tls: Option<Arc<TlsReloader>>,
     /// Source address. `None` leaves the choice to the routing table.
     pub from: Option<IpAddr>,
 }
@@ -32,8 +32,8 @@ impl Dialer {
         if !url.scheme.is_secure() {
             return Ok(Stream::Plain(dial::plain(&place, options).await?));
         }
-        let keeper = self.tls.as_ref();
-        let config = keeper.and_then(|keeper| keeper.material().client.clone());
+        let reloader = self.tls.as_ref();
+        let config = reloader.and_then(|reloader| reloader.material().client.clone());
         let Some(config) = config else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use diagnostics::chain;
 use store_transport::accept::{self, Preamble, Rejected};
-use store_transport::tls::Keeper;
+use store_transport::tls::TlsReloader;
 use store_transport::{Listener, Remote, Socket, Stream};
 use store_wal::Identity;
 use thiserror::Error;
@@ -131,7 +131,7 @@ impl PeerServer {
         }
     }
 
-    async fn serve(&self, socket: Socket, remote: Remote, tls: Option<&Keeper>) {
+    async fn serve(&self, socket: Socket, remote: Remote, tls: Option<&TlsReloader>) {
         let Ok(greeting) = self.handshakes.try_acquire() else {
             return;
         };
@@ -180,10 +180,10 @@ impl PeerServer {
         &self,
         socket: Socket,
         remote: Remote,
-        tls: Option<&Keeper>,
+        tls: Option<&TlsReloader>,
     ) -> Result<(Stream, Hello), AcceptError> {
         let mut stream = match tls {
-            Some(keeper) => accept::secure(socket, remote, keeper).await?.0,
+            Some(reloader) => accept::secure(socket, remote, reloader).await?.0,
             None if Preamble::of(&socket).await? == Preamble::Tls => return Err(AcceptError::Tls),
             None => Stream::Plain(socket),
         };
@@ -319,7 +319,11 @@ impl PeerServer {
 }
 
 /// Accepts connections until the future is dropped.
-pub(super) async fn accept(listener: Listener, tls: Option<Arc<Keeper>>, server: Arc<PeerServer>) {
+pub(super) async fn accept(
+    listener: Listener,
+    tls: Option<Arc<TlsReloader>>,
+    server: Arc<PeerServer>,
+) {
     let mut streams = JoinSet::new();
     loop {
         tokio::select! {

@@ -10,7 +10,7 @@ use store_member::answer::MemberInfo;
 use store_member::effects::Envelope;
 use store_member::peer::PeerMessage;
 
-use store_transport::tls::{Allowed, CertificateFiles, Keeper, Settings};
+use store_transport::tls::{Allowed, CertificateFiles, Settings, TlsReloader};
 
 use super::*;
 use crate::replica::driver::inbox::DriverMessage;
@@ -34,7 +34,7 @@ fn end(own: Identity, listener: TcpListener, other: u64, url: &TcpListener) -> E
 }
 
 fn end_over(
-    tls: Option<Arc<Keeper>>,
+    tls: Option<Arc<TlsReloader>>,
     own: Identity,
     listener: TcpListener,
     other: u64,
@@ -351,7 +351,7 @@ fn pair_over_tls(
     let mut authority = Authority::new(folder, "authority");
     let first = authority.issue("first", Holder::default());
     let second = second(&mut authority);
-    let keeper = |pair: Pair| {
+    let reloader = |pair: Pair| {
         let settings = Settings {
             own: Some(CertificateFiles {
                 certificate: pair.certificate,
@@ -362,13 +362,13 @@ fn pair_over_tls(
             dials: true,
             ..Settings::default()
         };
-        Some(Keeper::new("peer", settings, None).unwrap())
+        Some(TlsReloader::new("peer", settings, None).unwrap())
     };
     let (one, two) = (listener(), listener());
     let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
     (
-        end_over(keeper(first), id(7, 1), one, 2, &two_too),
-        end_over(keeper(second), id(7, 2), two, 1, &one_too),
+        end_over(reloader(first), id(7, 1), one, 2, &two_too),
+        end_over(reloader(second), id(7, 2), two, 1, &one_too),
     )
 }
 
@@ -449,10 +449,10 @@ fn over_tls_or_not_must_be_the_same_on_both_sides() {
         dials: true,
         ..Settings::default()
     };
-    let keeper = Keeper::new("peer", settings, None).unwrap();
+    let reloader = TlsReloader::new("peer", settings, None).unwrap();
     let (one, two) = (listener(), listener());
     let (one_too, two_too) = (one.try_clone().unwrap(), two.try_clone().unwrap());
-    let secure = end_over(Some(keeper), id(7, 1), one, 2, &two_too);
+    let secure = end_over(Some(reloader), id(7, 1), one, 2, &two_too);
     let plain = end(id(7, 2), two, 1, &one_too);
     secure.wait("refused", |counters| counters.sent_failures.get() > 0);
     plain.wait("refused", |counters| counters.sent_failures.get() > 0);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use store_client::backoff::Backoff;
 use store_client::mirror::{
-    Effect, Entry, Event as Told, Header, Input, KeyEvent, KeyRange, Mirror,
+    Effect, Event as Told, Header, Input, KeyEvent, KeyRange, KeyState, Mirror,
 };
 use store_machine::error::Refusal;
 use store_machine::reply::{EventKind, KeyValue};
@@ -416,8 +416,8 @@ fn keys_of(range: &KeyRange) -> Keys {
 }
 
 /// A pair as a mirror holds it.
-fn entry(kv: &KeyValue) -> Entry {
-    Entry {
+fn entry(kv: &KeyValue) -> KeyState {
+    KeyState {
         value: kv.value.clone(),
         create_revision: kv.create_revision.0,
         mod_revision: kv.mod_revision.0,

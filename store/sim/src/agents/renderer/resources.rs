@@ -9,7 +9,7 @@ use confd::decide::resource;
 use confd::render::engine::{CompileOptions, Engine, Sources, Tera};
 use confd::render::hash::ContentHash;
 use confd::render::tree::Scope;
-use confd::settings::confdir::Unit;
+use confd::settings::confdir::CompiledResource;
 use store_client::mirror::KeyRange;
 
 /// Where all destinations are.
@@ -51,8 +51,8 @@ pub(super) fn dest(name: &str) -> PathBuf {
 }
 
 /// All resources with their templates, in one of the editions.
-pub(super) fn edition(number: usize) -> &'static BTreeMap<&'static str, Unit> {
-    static UNITS: OnceLock<[BTreeMap<&str, Unit>; EDITIONS]> = OnceLock::new();
+pub(super) fn edition(number: usize) -> &'static BTreeMap<&'static str, CompiledResource> {
+    static UNITS: OnceLock<[BTreeMap<&str, CompiledResource>; EDITIONS]> = OnceLock::new();
     &UNITS.get_or_init(|| [compile(0), compile(1)])[number]
 }
 
@@ -68,7 +68,7 @@ pub(super) fn ranges() -> &'static [KeyRange] {
     })
 }
 
-fn compile(edition: usize) -> BTreeMap<&'static str, Unit> {
+fn compile(edition: usize) -> BTreeMap<&'static str, CompiledResource> {
     let units = RESOURCES.iter().map(|(name, keys, lines, body)| {
         let file = format!("{name}.tera");
         let text = format!("src: {file}\ndest: {FOLDER}/{name}\nkeys: {keys}\n{lines}");
@@ -77,7 +77,7 @@ fn compile(edition: usize) -> BTreeMap<&'static str, Unit> {
         let sources = Sources::from([(file.clone(), source.clone().into_bytes())]);
         let options = CompileOptions { trim_blocks: true };
         let template = Tera.compile(&file, &sources, &options);
-        let unit = Unit {
+        let unit = CompiledResource {
             resource: Arc::new(parsed.unwrap_or_else(|error| unreachable!("{name}: {error}"))),
             template: template
                 .unwrap_or_else(|error| unreachable!("{name}: {error}"))

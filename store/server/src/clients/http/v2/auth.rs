@@ -9,7 +9,7 @@ use serde_json::json;
 use store_machine::auth::{Auth, AuthChange, Need};
 use store_machine::command::Command;
 use store_machine::error::Refusal;
-use store_v2::people::{self, Change, Denied, UserRequest};
+use store_v2::users::{self, Change, Denied, UserRequest};
 
 use super::cluster::{message, value};
 use super::{V2Caller, not_allowed};
@@ -111,10 +111,10 @@ async fn show(
     let handle = root(api, request).await?;
     let auth = now(&handle).await?;
     let shown = match resource {
-        AuthResource::Users => people::users(&auth),
-        AuthResource::User(name) => people::user(&auth, name)?,
-        AuthResource::Role(name) => people::role(&auth, name)?,
-        AuthResource::Roles | AuthResource::Enabled => people::roles(&auth),
+        AuthResource::Users => users::users(&auth),
+        AuthResource::User(name) => users::user(&auth, name)?,
+        AuthResource::Role(name) => users::role(&auth, name)?,
+        AuthResource::Roles | AuthResource::Enabled => users::roles(&auth),
     };
     Ok(value(StatusCode::OK, &shown))
 }
@@ -140,11 +140,11 @@ async fn change(
             };
             user.change(&*now(&handle).await?, hash)?
         }
-        AuthResource::User(name) => people::delete_user(&*now(&handle).await?, name)?,
-        AuthResource::Role(name) if puts => people::put_role(&*now(&handle).await?, name, &body)?,
-        AuthResource::Role(name) => people::delete_role(&*now(&handle).await?, name)?,
-        _ if puts => people::enable(&*now(&handle).await?, rand::random())?,
-        _ => people::disable(&*now(&handle).await?)?,
+        AuthResource::User(name) => users::delete_user(&*now(&handle).await?, name)?,
+        AuthResource::Role(name) if puts => users::put_role(&*now(&handle).await?, name, &body)?,
+        AuthResource::Role(name) => users::delete_role(&*now(&handle).await?, name)?,
+        _ if puts => users::enable(&*now(&handle).await?, rand::random())?,
+        _ => users::disable(&*now(&handle).await?)?,
     };
     let Change {
         changes,
@@ -153,7 +153,7 @@ async fn change(
     } = made;
     make(&handle, changes).await?;
     if let (AuthResource::Role(name), true, None) = (resource, puts, &body) {
-        body = Some(people::role(&*now(&api.handle).await?, name)?);
+        body = Some(users::role(&*now(&api.handle).await?, name)?);
     }
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);
     Ok(match body {

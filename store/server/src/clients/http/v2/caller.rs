@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request};
 use store_machine::auth::{Actor, Auth, Need};
-use store_v2::people::GUEST;
+use store_v2::users::GUEST;
 use store_v2::{Code, Error};
 
 use super::failed;
@@ -96,7 +96,7 @@ impl V2Caller {
         let revision = self.revision;
         match &self.identity {
             Identity::AuthDisabled => api.handle.clone(),
-            _ => api.handle.by(Actor::Judged { revision }),
+            _ => api.handle.by(Actor::Preauthorized { revision }),
         }
     }
 

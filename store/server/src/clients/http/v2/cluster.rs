@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use store_machine::auth::Need;
 use store_proto::etcdserverpb as pb;
-use store_v2::Term;
+use store_v2::Expiration;
 use tonic::Status;
 
 use super::{V2Caller, failed, is_read, not_allowed, refused};
@@ -259,7 +259,7 @@ fn timestamp(at: SystemTime) -> String {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let ends_ms = i64::try_from(since.as_millis()).unwrap_or(i64::MAX);
     let refresh = false;
-    Term { ends_ms, refresh }.moment()
+    Expiration { ends_ms, refresh }.timestamp()
 }
 
 pub(super) fn value(status: StatusCode, value: &Value) -> Response<Body> {

@@ -12,7 +12,8 @@ use store_machine::reply::{KeyValue, RangeReply, Reply};
 use store_machine::request::RangeEnd;
 use store_machine::revision::LeaseId;
 use store_v2::{
-    Answer, Code, Error, Listing, Lives, Look, Nameless, Params, Path, Plan, Term, Verb, decide,
+    Code, Error, Expiration, KeysResponse, LeaseTtls, Listing, Lookup, Params, Path, Plan, RawKeys,
+    Verb, decide,
 };
 
 use super::{V2Caller, failed, is_read, not_allowed, now_ms, refused, watch, with_index};
@@ -121,7 +122,7 @@ async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
 
 fn permitted(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error> {
     let (key, below) = (params.path.key(), params.path.below());
-    if Nameless::holds(&params.path) {
+    if RawKeys::holds(&params.path) {
         // Keys without a v2 path can be anywhere in the keyspace, and are read-only.
         return match params.verb {
             Verb::Get => caller.require(api, &Need::Read(b"\0", &RangeEnd::Open)),
@@ -145,17 +146,17 @@ fn permitted(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error>
     }
 }
 
-async fn look(handle: &Handle, path: Path, consistency: Consistency) -> Result<Look, Error> {
+async fn look(handle: &Handle, path: Path, consistency: Consistency) -> Result<Lookup, Error> {
     let answer = handle
-        .read_txn(Look::request(&path), consistency)
+        .read_txn(Lookup::request(&path), consistency)
         .await
         .map_err(failed)?;
     let revision = answer.header.revision.0;
-    Look::of(path, answer.body, revision).ok_or_else(|| failed(Failure::Stopped))
+    Lookup::of(path, answer.body, revision).ok_or_else(|| failed(Failure::Stopped))
 }
 
 /// A response and its memory reservation.
-type Listed = (Answer, Option<Reservation>);
+type Listed = (KeysResponse, Option<Reservation>);
 
 /// The memory reservation of a growing listing.
 struct ListingMemory<'b> {
@@ -213,7 +214,7 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
         Consistency::Serializable
     };
     let handle = caller.handle(api);
-    if let Some(nameless) = Nameless::of(&params.path) {
+    if let Some(nameless) = RawKeys::of(&params.path) {
         return get_nameless(api, &handle, nameless, consistency).await;
     }
     for _ in 0..LISTINGS_MAX {
@@ -252,7 +253,7 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
 async fn get_nameless(
     api: &Api,
     handle: &Handle,
-    mut nameless: Nameless,
+    mut nameless: RawKeys,
     mut consistency: Consistency,
 ) -> Result<Listed, Error> {
     let mut memory = ListingMemory::of(&api.ranges, false);
@@ -263,11 +264,11 @@ async fn get_nameless(
         // Later pages use the same revision, so local reads are enough.
         consistency = Consistency::Serializable;
     }
-    let answer = nameless.done(&Lives::new(), now_ms())?;
+    let answer = nameless.done(&LeaseTtls::new(), now_ms())?;
     Ok((answer, memory.reservation))
 }
 
-async fn write(api: &Api, caller: &V2Caller, params: &Params) -> Result<Answer, Error> {
+async fn write(api: &Api, caller: &V2Caller, params: &Params) -> Result<KeysResponse, Error> {
     let handle = &caller.handle(api);
     let mut granted = None;
     for _ in 0..ATTEMPTS_MAX {
@@ -317,7 +318,7 @@ async fn decide_now(handle: &Handle, params: &Params) -> Result<(Plan, i64), Err
 }
 
 /// Grants a lease whose id encodes its expiry. Retries on an id collision.
-async fn grant(handle: &Handle, term: Term, seconds: i64) -> Result<LeaseId, Error> {
+async fn grant(handle: &Handle, term: Expiration, seconds: i64) -> Result<LeaseId, Error> {
     loop {
         let id = term.lease(rand::random());
         match handle.lease_grant(id, seconds).await {
@@ -339,8 +340,8 @@ async fn revoke_unused(api: &Api, lease: Option<LeaseId>) {
     }
 }
 
-async fn lives(handle: &Handle, leases: &[LeaseId]) -> Lives {
-    let mut lives = Lives::new();
+async fn lives(handle: &Handle, leases: &[LeaseId]) -> LeaseTtls {
+    let mut lives = LeaseTtls::new();
     for lease in leases.iter().take(TTL_LOOKUPS_MAX) {
         let life = handle.lease_time_to_live(*lease, false).await;
         if let Ok(Some(life)) = life.map(|answer| answer.body) {
@@ -350,7 +351,7 @@ async fn lives(handle: &Handle, leases: &[LeaseId]) -> Lives {
     lives
 }
 
-fn respond(api: &Api, answer: &Answer, reservation: Option<Reservation>) -> Response<Body> {
+fn respond(api: &Api, answer: &KeysResponse, reservation: Option<Reservation>) -> Response<Body> {
     let status = if answer.created {
         StatusCode::CREATED
     } else {

@@ -10,7 +10,7 @@ use futures::{StreamExt as _, stream};
 use http::{Response, StatusCode};
 use store_machine::reply::Event;
 use store_machine::revision::Revision;
-use store_v2::{Code, Error, Params, Scope, told};
+use store_v2::{Code, Error, Params, Scope, watch_responses};
 use store_watch::batch::Batch;
 use store_watch::watcher::WatchSpec;
 use tokio_util::sync::CancellationToken;
@@ -110,7 +110,7 @@ impl V2Watch {
         match batch {
             Batch::Events { events, .. } => {
                 let events: Vec<&Event> = events.iter().map(|shared| &shared.event).collect();
-                let mut answers = told(&self.scope, &events, now_ms());
+                let mut answers = watch_responses(&self.scope, &events, now_ms());
                 if self.once {
                     answers.truncate(1);
                 }

@@ -33,7 +33,7 @@ const DAY: i64 = 24 * 60 * 60;
 
 /// Holds the latest valid TLS configuration of the client or peer ports.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct TlsReloader {
     /// `client` or `peer`, for logs and metrics.
     name: &'static str,
     settings: Settings,
@@ -45,7 +45,7 @@ pub struct Keeper {
 /// The content of each file, or `None` if it is unreadable.
 type Content = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
-impl Keeper {
+impl TlsReloader {
     /// Loads the files. Fails if they are missing or invalid.
     pub fn new(
         name: &'static str,
@@ -56,14 +56,14 @@ impl Keeper {
             own.ensure()?;
         }
         let material = Material::load(&settings)?;
-        let keeper = Arc::new(Self {
+        let reloader = Arc::new(Self {
             name,
             settings,
             own,
             current: RwLock::new(Arc::new(material)),
         });
-        keeper.warn_of_expiry();
-        Ok(keeper)
+        reloader.warn_of_expiry();
+        Ok(reloader)
     }
 
     /// The configuration for new connections.
@@ -235,8 +235,8 @@ mod tests {
             own: Some(files.clone()),
             ..Settings::default()
         };
-        let keeper = Keeper::new("client", settings, Some(own.clone())).unwrap();
-        let before = keeper.material();
+        let reloader = TlsReloader::new("client", settings, Some(own.clone())).unwrap();
+        let before = reloader.material();
         let mut last_error = String::new();
         // The certificate has been replaced, but its key has not.
         let key = std::fs::read(&files.key).unwrap();
@@ -244,15 +244,15 @@ mod tests {
         own.ensure().unwrap();
         let newer_key = std::fs::read(&files.key).unwrap();
         std::fs::write(&files.key, key).unwrap();
-        keeper.reload(&mut last_error);
-        assert!(Arc::ptr_eq(&before, &keeper.material()));
+        reloader.reload(&mut last_error);
+        assert!(Arc::ptr_eq(&before, &reloader.material()));
         assert!(
             last_error.contains("the key does not match the certificate"),
             "{last_error}"
         );
         std::fs::write(&files.key, newer_key).unwrap();
-        keeper.reload(&mut last_error);
-        assert!(!Arc::ptr_eq(&before, &keeper.material()));
+        reloader.reload(&mut last_error);
+        assert!(!Arc::ptr_eq(&before, &reloader.material()));
         assert!(last_error.is_empty());
     }
 
