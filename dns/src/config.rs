@@ -198,7 +198,7 @@ fn network(text: &str) -> Result<IpNet, ConfigError> {
 
 fn duration(text: Option<&str>, name: &'static str) -> Result<Option<Duration>, ConfigError> {
     let read = |text| {
-        store_duration::setting(text).ok_or_else(|| invalid(name, text, "a time such as 30s"))
+        syntax::duration::setting(text).ok_or_else(|| invalid(name, text, "a time such as 30s"))
     };
     text.map(read).transpose()
 }

@@ -105,10 +105,10 @@ impl Files {
             return Ok(());
         }
         let text = std::fs::read(path).map_err(io)?;
-        let text = textfile::decode(text).map_err(|why| fault(why.to_string()))?;
+        let text = syntax::textfile::decode(text).map_err(|why| fault(why.to_string()))?;
         let value = yaml::parse(&text).map_err(|error| {
             let line = error.location().map_or(usize::MAX, |at| at.line());
-            match textfile::lookalike(&text, line) {
+            match syntax::textfile::lookalike(&text, line) {
                 Some(hint) => fault(format!("{error}; {hint}")),
                 None => fault(error.to_string()),
             }

@@ -8,7 +8,7 @@ use serde_yaml::{Error, Value};
 
 /// Parses one document. Fails on invalid YAML or an invalid merge.
 pub(super) fn parse(text: &str) -> Result<Value, Error> {
-    let text = &textfile::json_as_yaml(text);
+    let text = &syntax::textfile::json_as_yaml(text);
     let mut value: Value = serde_yaml::from_str(text)?;
     if holds_decimal(&value) {
         Rewrite(&mut value).deserialize(serde_yaml::Deserializer::from_str(text))?;

@@ -171,7 +171,7 @@ impl Script {
                 self.step(Input::Store(event))
             }
             "wait" => {
-                self.now += store_duration::parse(rest[0]).unwrap();
+                self.now += syntax::duration::parse(rest[0]).unwrap();
                 self.step(Input::Tick)
             }
             "back" => {

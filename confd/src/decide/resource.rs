@@ -374,7 +374,7 @@ fn toml_document(file: &str, text: &str) -> Result<Value, ResourceError> {
         let line = text[..at].matches('\n').count() + 1;
         let place = place_of(file, text, at);
         ResourceError {
-            hint: textfile::lookalike(text, line),
+            hint: syntax::textfile::lookalike(text, line),
             ..ResourceError::new(&place, format!("not TOML: {}", error.message()))
         }
     })?;
@@ -389,7 +389,7 @@ fn yaml_document(file: &str, text: &str) -> Result<Value, ResourceError> {
         };
         let line = error.location().map_or(usize::MAX, |at| at.line());
         ResourceError {
-            hint: textfile::lookalike(text, line),
+            hint: syntax::textfile::lookalike(text, line),
             ..ResourceError::new(&place, format!("not YAML: {error}"))
         }
     })

@@ -281,7 +281,7 @@ fn toml_is_read_as_the_original_reads_it() {
     assert_eq!(read("owner = 0").unwrap().owner, Some(Account::Id(0)));
     assert_eq!(read("Mode = \"0600\"").unwrap().mode, Some(0o600));
     let unlimited = read("check_cmd_timeout = \"0s\"").unwrap();
-    assert_eq!(unlimited.check_cmd_timeout, store_duration::NO_LIMIT);
+    assert_eq!(unlimited.check_cmd_timeout, syntax::duration::NO_LIMIT);
     for wrong in ["mode = 644", "uid = \"root\"", "check_cmd = 1"] {
         assert!(read(wrong).is_err(), "{wrong}");
     }

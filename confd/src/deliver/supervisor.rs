@@ -179,7 +179,7 @@ impl Supervisor {
         };
         let named = |cause: &dyn std::fmt::Display| format!("{}: {cause}", path.display());
         let text = std::fs::read(path)
-            .and_then(|bytes| Ok(textfile::decode(bytes)?))
+            .and_then(|bytes| Ok(syntax::textfile::decode(bytes)?))
             .map_err(|error| io::Error::new(error.kind(), named(&error)))?;
         let variables = env_file::variables(&text)
             .map_err(|fault| io::Error::new(io::ErrorKind::InvalidData, named(&fault)))?;

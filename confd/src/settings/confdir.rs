@@ -270,7 +270,7 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    textfile::decode(read_bytes(path)?).map_err(|why| why.to_string())
+    syntax::textfile::decode(read_bytes(path)?).map_err(|why| why.to_string())
 }
 
 /// Lists regular files by relative path, following symlinks. Skips names that start with a dot, such as editor files

@@ -115,7 +115,7 @@ impl Engine {
         let Some(path) = &self.services else {
             return Vec::new();
         };
-        let text = std::fs::read(path).and_then(|bytes| Ok(textfile::decode(bytes)?));
+        let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
         let text = text.map_err(|error| error.to_string());
         let read = text.and_then(|text| services::read(&text));
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);

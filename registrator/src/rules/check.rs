@@ -144,7 +144,7 @@ impl CheckSpec {
         let mut time = |name: &str, default: u64, least: u64| {
             match labels.get(name) {
             None => default,
-            Some(text) => store_duration::setting_ms(text).filter(|ms| *ms >= least).unwrap_or_else(|| {
+            Some(text) => syntax::duration::setting_ms(text).filter(|ms| *ms >= least).unwrap_or_else(|| {
                 faults.push(format!("label check.{name}: {text:?} is not a duration of at least {least} ms, such as 5s"));
                 default
             }),

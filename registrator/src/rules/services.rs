@@ -45,7 +45,7 @@ struct Service {
 /// Parses a services file. Returns the valid services and a message for each invalid one. Fails only if the file as a
 /// whole is malformed.
 pub fn read(text: &str) -> Result<(Vec<Container>, Vec<String>), String> {
-    let text = &textfile::json_as_yaml(text);
+    let text = &syntax::textfile::json_as_yaml(text);
     let file: File = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
     let mut found: BTreeMap<String, Container> = BTreeMap::new();
     let mut faults = Vec::new();

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser};
 use store_discovery::srv::{Domain, Role, SrvEndpoint};
-use store_duration::ParseDurationError;
-pub(crate) use store_flags::boolean as go_bool;
+use syntax::duration::ParseDurationError;
+pub(crate) use syntax::flags::boolean as go_bool;
 
 use crate::connect::RESPONSE_BYTES_MAX;
 use crate::failure::Failure;
@@ -29,16 +29,16 @@ pub struct Globals {
     )]
     pub(crate) endpoints: Vec<String>,
     /// Timeout for connecting; 0s = limited only by the command timeout
-    #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", value_parser = store_duration::limit, default_value = "2s")]
+    #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", value_parser = syntax::duration::limit, default_value = "2s")]
     pub(crate) dial_timeout: Duration,
     /// Timeout for short-running commands
     #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", value_parser = duration, default_value = "5s")]
     pub(crate) command_timeout: Duration,
     /// Interval of keepalive pings on an idle connection; 0s = never
-    #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", value_parser = store_duration::limit, default_value = "2s")]
+    #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", value_parser = syntax::duration::limit, default_value = "2s")]
     pub(crate) keepalive_time: Duration,
     /// Timeout for keepalive pings; 0s = none
-    #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIMEOUT", value_parser = store_duration::limit, default_value = "6s")]
+    #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIMEOUT", value_parser = syntax::duration::limit, default_value = "6s")]
     pub(crate) keepalive_timeout: Duration,
     /// Output format: simple, fields, json, protobuf or table
     #[arg(
@@ -146,7 +146,7 @@ impl Globals {
             globals: Globals,
         }
         let unset = cmdline::read::<Unset>([]);
-        let unset = unset.map_err(|error| Failure::error(store_flags::first_line(&error)))?;
+        let unset = unset.map_err(|error| Failure::error(syntax::flags::first_line(&error)))?;
         Ok(unset.globals)
     }
 
@@ -254,7 +254,7 @@ fn trimmed(text: &str) -> Result<String, std::convert::Infallible> {
 
 /// Parses a duration in Go's syntax: `5s`, `1h30m`, `300ms`.
 pub(crate) fn duration(text: &str) -> Result<Duration, ParseDurationError> {
-    store_duration::parse(text)
+    syntax::duration::parse(text)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod child;
 mod cmdline;
 mod command;
 mod connect;
+mod coordination;
 pub mod doctor;
 mod failure;
 mod flags;
@@ -57,7 +58,7 @@ pub async fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
     let mut cli = match cmdline::read::<Cli>(args) {
         Ok(cli) => cli,
         Err(error) if error.exit_code() == 0 => error.exit(),
-        Err(error) => return Failure::error(store_flags::first_line(&error)).report(),
+        Err(error) => return Failure::error(syntax::flags::first_line(&error)).report(),
     };
     if let Err(failure) = cli.globals.ask_password() {
         return failure.report();
@@ -102,7 +103,7 @@ mod tests {
         ] {
             let args = line.split(' ').map(Into::into);
             let error = cmdline::read::<Cli>(args).map(drop).unwrap_err();
-            assert_eq!(store_flags::first_line(&error), wanted);
+            assert_eq!(syntax::flags::first_line(&error), wanted);
         }
     }
 }

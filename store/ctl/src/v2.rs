@@ -174,7 +174,7 @@ fn usage_error(error: &clap::Error) -> Failure {
         (_, Some(ContextValue::String(word))) => {
             refused(format_args!("No help topic for '{word}'")).with_exit(Exit::InvalidInput)
         }
-        _ => Failure::error(store_flags::first_line(error)),
+        _ => Failure::error(syntax::flags::first_line(error)),
     }
 }
 

@@ -53,7 +53,7 @@ async fn run<C: Parser, F: Future<Output = Result<ExitCode, StartError>>>(
     args: Vec<OsString>,
     serve: impl FnOnce(C) -> F,
 ) -> ExitCode {
-    let cli: C = match store_flags::read(args, C::command(), &[]) {
+    let cli: C = match syntax::flags::read(args, C::command(), &[]) {
         Ok(cli) => cli,
         Err(error) => {
             // clap reports `--help` as an error too, and picks the right stream and exit status.
@@ -79,7 +79,7 @@ mod tests {
         ] {
             let args = line.split(' ').map(Into::into);
             let read =
-                store_flags::read::<super::gateway::Cli>(args, super::gateway_declared(), &[]);
+                syntax::flags::read::<super::gateway::Cli>(args, super::gateway_declared(), &[]);
             assert!(read.is_ok(), "{line}: {}", read.unwrap_err());
         }
     }

@@ -67,7 +67,7 @@ pub(crate) async fn stopped() {
 /// Parses a duration in Go's syntax: `1m30s`, `500ms`, `0`.
 pub(crate) fn go_duration(text: &str) -> Result<Duration, String> {
     let invalid = |_| format!("invalid duration {text:?}: expected a value such as 30s or 1m30s");
-    store_duration::parse(text).map_err(invalid)
+    syntax::duration::parse(text).map_err(invalid)
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ struct Output {
     #[arg(short = 'w', long, global = true, default_value = "simple")]
     write_out: String,
     /// Accepted for compatibility with etcdutl; no command waits for the lock on a data folder
-    #[arg(long, global = true, value_name = "TIME", default_value = "10s", value_parser = store_duration::parse)]
+    #[arg(long, global = true, value_name = "TIME", default_value = "10s", value_parser = syntax::duration::parse)]
     timeout: Duration,
 }
 
@@ -91,10 +91,10 @@ pub enum Snapshot {
 /// Runs a command line (without the program name) and returns its exit status.
 #[must_use]
 pub fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
-    let cli: Cli = match store_flags::read(args, Cli::command(), &BEYOND_ETCDUTL) {
+    let cli: Cli = match syntax::flags::read(args, Cli::command(), &BEYOND_ETCDUTL) {
         Ok(cli) => cli,
         Err(error) if error.exit_code() == 0 => error.exit(),
-        Err(error) => return Failure::error(store_flags::first_line(&error)).report(),
+        Err(error) => return Failure::error(syntax::flags::first_line(&error)).report(),
     };
     let format = &cli.output.write_out;
     let done = match cli.command {
@@ -174,7 +174,7 @@ mod tests {
                     format!("{command} {rest} {apart}"),
                 ] {
                     let args = line.split_whitespace().map(Into::into);
-                    let read = store_flags::read::<Cli>(args, Cli::command(), &BEYOND_ETCDUTL);
+                    let read = syntax::flags::read::<Cli>(args, Cli::command(), &BEYOND_ETCDUTL);
                     assert!(read.is_ok(), "{line}: {}", read.unwrap_err());
                 }
             }

@@ -57,8 +57,8 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     let (mut passed, mut failed) = (0, 0);
     let mut out = String::new();
     for (file, text) in files(config)? {
-        let cases: Vec<Case> =
-            serde_yaml::from_str(&textfile::json_as_yaml(&text)).map_err(|error| Fault {
+        let cases: Vec<Case> = serde_yaml::from_str(&syntax::textfile::json_as_yaml(&text))
+            .map_err(|error| Fault {
                 message: format!("tests/{file}: {error}"),
                 hint: Some(
                     "the file must be a list of fixtures, each with resource, keys and expect"
@@ -111,7 +111,7 @@ fn files(config: &Config) -> Result<BTreeMap<String, String>, Fault> {
         let path = entry.map_err(failed)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if name.ends_with(".yaml") || name.ends_with(".yml") {
-            let text = std::fs::read(&path).and_then(|bytes| Ok(textfile::decode(bytes)?));
+            let text = std::fs::read(&path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
             let text = text.map_err(failed)?;
             found.insert(name.into_owned(), text);
         }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use store_duration::NO_LIMIT;
+use syntax::duration::NO_LIMIT;
 
 use super::{
     Account, KEYS, Layer, MissingKeys, OnMissing, Resource, ResourceError, is_toml, original, stem,
@@ -407,7 +407,7 @@ impl Fields<'_> {
             return Ok(None);
         };
         let parsed = match value {
-            Value::String(text) => store_duration::parse(text).ok(),
+            Value::String(text) => syntax::duration::parse(text).ok(),
             Value::Number(number) if number.as_u64() == Some(0) => Some(Duration::ZERO),
             _ => None,
         };

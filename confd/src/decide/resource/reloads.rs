@@ -213,7 +213,7 @@ impl Table<'_> {
         let Some(text) = self.text("proof_timeout")? else {
             return Ok(PROOF_TIMEOUT);
         };
-        match store_duration::parse(&text)
+        match syntax::duration::parse(&text)
             .ok()
             .filter(|time| !time.is_zero())
         {

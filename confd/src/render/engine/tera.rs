@@ -83,7 +83,7 @@ fn gather(
         );
     };
     // Strip a byte-order mark: programs that read the rendered file may not expect one.
-    let source = textfile::decode(source.clone())
+    let source = syntax::textfile::decode(source.clone())
         .map_err(|why| TemplateError::of_file(name, why.to_string()))?;
     let trimmed = if options.trim_blocks {
         Trimmed::new(&source)

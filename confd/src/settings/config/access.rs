@@ -392,11 +392,11 @@ impl Args {
         let Some(text) = or(&self.access.poll_interval, file.time("poll_interval")?) else {
             // A short `--interval` asks for files to follow that quickly, so poll at least as often.
             let interval = or(&self.interval, file.time("interval")?);
-            let interval = interval.and_then(|text| store_duration::setting(&text));
+            let interval = interval.and_then(|text| syntax::duration::setting(&text));
             let interval = interval.filter(|time| !time.is_zero());
             return Ok(interval.map_or(POLL_DEFAULT, |time| time.min(POLL_DEFAULT)));
         };
-        match store_duration::setting(&text).filter(|time| !time.is_zero()) {
+        match syntax::duration::setting(&text).filter(|time| !time.is_zero()) {
             Some(time) => Ok(time),
             None => Err(ConfigError::Value {
                 option: "--poll-interval",

@@ -72,7 +72,7 @@ impl Exec {
         let kill_timeout = match kill_timeout {
             None => KILL_TIMEOUT_DEFAULT,
             Some(text) => {
-                let time = store_duration::setting(&text);
+                let time = syntax::duration::setting(&text);
                 time.ok_or_else(|| bad("--exec-kill-timeout", text, "is not a duration"))?
             }
         };

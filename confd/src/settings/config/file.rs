@@ -97,7 +97,7 @@ fn toml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
         ConfigError::File {
             place: format!("{name}:{line}"),
             message: format!("not TOML: {}", error.message()),
-            hint: textfile::lookalike(text, line),
+            hint: syntax::textfile::lookalike(text, line),
         }
     })
 }
@@ -113,7 +113,7 @@ fn yaml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
         ConfigError::File {
             place,
             message: format!("not YAML as expected: {error}"),
-            hint: textfile::lookalike(text, line),
+            hint: syntax::textfile::lookalike(text, line),
         }
     })?;
     Ok(table.unwrap_or_default())
@@ -157,7 +157,8 @@ impl File {
         let name = path.display().to_string();
         let lenient = !is_yaml(&path);
         let mut is_missing = false;
-        let text = match std::fs::read(&path).and_then(|bytes| Ok(textfile::decode(bytes)?)) {
+        let text = match std::fs::read(&path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?))
+        {
             Ok(text) => text,
             Err(error)
                 if (named.is_none() || lenient) && error.kind() == std::io::ErrorKind::NotFound =>

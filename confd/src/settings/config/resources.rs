@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use store_duration::NO_LIMIT;
+use syntax::duration::NO_LIMIT;
 
 use super::{Args, ConfigError, File, or};
 use crate::decide::defaults::{Defaults, KeyOrigin, PrefixRule};
@@ -16,7 +16,7 @@ pub(super) fn time(
     let Some(text) = given else {
         return Ok(default);
     };
-    store_duration::setting(&text).ok_or(ConfigError::Value {
+    syntax::duration::setting(&text).ok_or(ConfigError::Value {
         option,
         value: text,
         problem: "is not a duration",

@@ -88,7 +88,7 @@ pub(super) async fn run(
     }
     over.reason = args.reason.clone().or(over.reason);
     let time = |text: &str| {
-        store_duration::setting(text)
+        syntax::duration::setting(text)
             .ok_or_else(|| format!("--timeout: {text:?} is not a duration such as 30s"))
     };
     let limit = args.timeout.as_deref().map(time).transpose()?;
@@ -199,7 +199,7 @@ async fn target(
 
 /// Parses the value of `--for`.
 fn lasting(text: &str) -> Result<Duration, String> {
-    let found = store_duration::setting(text).filter(|lasts| lasts.as_secs() > 0);
+    let found = syntax::duration::setting(text).filter(|lasts| lasts.as_secs() > 0);
     found.ok_or_else(|| format!("--for: {text:?} is not a duration such as 10m"))
 }
 

@@ -98,7 +98,7 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
 
 /// Lints a Compose file.
 pub(super) fn file(path: &str, json: bool) -> VerbResult {
-    let text = std::fs::read(path).and_then(|bytes| Ok(textfile::decode(bytes)?));
+    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
     let text = text.map_err(|error| format!("read {path}: {error}"))?;
     compose(&text)
         .map(|found| report(&found, json))

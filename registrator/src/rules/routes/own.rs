@@ -57,7 +57,7 @@ fn with_options(
     let wrong =
         |key: &str, text: &str, want: &str| format!("its option {key}: {text:?} is not {want}");
     if let Some(text) = option("timeout") {
-        let seconds = store_duration::setting(text)
+        let seconds = syntax::duration::setting(text)
             .and_then(|duration| u32::try_from(duration.as_secs()).ok());
         let seconds = seconds.filter(|seconds| (1..=TIMEOUT_SECONDS_MAX).contains(seconds));
         let want = "a duration from 1s to 24h";

@@ -152,7 +152,7 @@ impl<'de> serde::de::Visitor<'de> for TextVisitor {
 }
 
 pub(super) fn read_file(path: &Path) -> Result<File, ConfigError> {
-    let text = std::fs::read(path).and_then(|bytes| Ok(textfile::decode(bytes)?));
+    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
     let text = text.map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
@@ -171,7 +171,7 @@ pub(super) fn read_file(path: &Path) -> Result<File, ConfigError> {
             path: path.to_owned(),
             lookalike: {
                 let line = source.location().map_or(usize::MAX, |at| at.line());
-                textfile::lookalike(&text, line)
+                syntax::textfile::lookalike(&text, line)
             },
             source: Box::new(source),
         },

@@ -8,10 +8,10 @@ use std::time::Duration;
 use clap::Args;
 use store_client::mirror::KeyRange;
 use store_client::retry::FailureKind;
-use store_flags::integer;
 use store_proto::etcdserverpb::RangeResponse;
 use store_proto::v3electionpb::LeaderRequest;
 use store_proto::v3electionpb::election_client::ElectionClient;
+use syntax::flags::integer;
 use tokio::time::sleep;
 use tonic::Status;
 

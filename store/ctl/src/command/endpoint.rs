@@ -30,7 +30,7 @@ pub enum Endpoint {
         #[command(flatten)]
         selection: EndpointArgs,
         /// Hash up to this revision
-        #[arg(long, default_value_t = 0, value_parser = store_flags::integer)]
+        #[arg(long, default_value_t = 0, value_parser = syntax::flags::integer)]
         rev: i64,
     },
 }
@@ -134,7 +134,7 @@ impl Defrag {
         let mut failed = false;
         for endpoint in self.selection.endpoints(globals).await? {
             let began = Instant::now();
-            let took = || store_duration::written(began.elapsed());
+            let took = || syntax::duration::written(began.elapsed());
             let asked = async {
                 with_timeout(
                     globals,
@@ -182,7 +182,7 @@ async fn health(endpoints: &[String], globals: &Globals, printer: &Printer) -> R
         let error = check_health(endpoint, globals).await.err();
         let health = Health {
             endpoint: endpoint.clone(),
-            took: store_duration::written(began.elapsed()),
+            took: syntax::duration::written(began.elapsed()),
             error: error.as_ref().map(ToString::to_string),
         };
         (health, error)

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use store_flags::integer;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use store_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse,
 };
+use syntax::flags::integer;
 use tonic::Code;
 
 use super::{bad_number, bytes, lease_id, with_timeout};

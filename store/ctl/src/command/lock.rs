@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use store_client::mirror::KeyRange;
-use store_flags::integer;
 use store_proto::etcdserverpb::RangeResponse;
+use syntax::flags::integer;
 
 use crate::child::{self, Job};
 use crate::failure::Failure;

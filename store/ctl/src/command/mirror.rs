@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgAction, Args};
-use store_flags::integer;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::watch_client::WatchClient;
@@ -19,6 +18,7 @@ use store_proto::etcdserverpb::{
     WatchRequest, WatchResponse,
 };
 use store_proto::mvccpb::event::EventType;
+use syntax::flags::integer;
 use tokio_stream::StreamExt as _;
 
 use super::{bytes, kv, with_timeout};

@@ -148,7 +148,7 @@ fn every_command_takes_every_flag_in_every_position_and_twice() {
 #[test]
 fn the_beginning_of_a_command_is_as_good_as_in_etcdctl() {
     let named = |line: &[&str]| {
-        let read = store_flags::normalize(
+        let read = syntax::flags::normalize(
             line.iter().map(OsString::from),
             &Cli::command(),
             &super::beyond_etcdctl(),

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use clap::{ArgAction, Args};
 use store_client::retry::FailureKind;
-use store_flags::integer;
 use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use syntax::flags::integer;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::StreamExt as _;

@@ -1,9 +1,9 @@
 //! The wait queue of locks and elections, compatible with etcd's clients. Each waiter creates a key under the prefix,
 //! named after its lease. The waiter with the oldest key holds the lock or leads.
 
+use crate::coordination::turn::{Turn, turn};
 use bytes::Bytes;
 use store_client::mirror::KeyRange;
-use store_recipes::turn::{Turn, turn};
 
 use super::follow;
 use super::link::{Link, Retry};

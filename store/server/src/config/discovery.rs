@@ -38,7 +38,7 @@ pub struct DiscoveryArgs {
     pub discovery_endpoints: String,
 
     /// Timeout for connecting to the discovery cluster.
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = store_duration::limit)]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = syntax::duration::limit)]
     pub discovery_dial_timeout: Duration,
 
     /// Timeout for each discovery request.
@@ -46,11 +46,11 @@ pub struct DiscoveryArgs {
     pub discovery_request_timeout: Duration,
 
     /// Idle time after which the discovery cluster is pinged.
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = store_duration::limit)]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = syntax::duration::limit)]
     pub discovery_keepalive_time: Duration,
 
     /// Timeout for the response to such a ping.
-    #[arg(long, value_name = "TIME", default_value = "6s", value_parser = store_duration::limit)]
+    #[arg(long, value_name = "TIME", default_value = "6s", value_parser = syntax::duration::limit)]
     pub discovery_keepalive_timeout: Duration,
 
     /// Use plaintext for discovery endpoints without a scheme.

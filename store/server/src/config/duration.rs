@@ -1,5 +1,5 @@
 //! Durations in Go's syntax: `10m`, `1h30m`, `100ms`, `1.5s`.
-//! Wraps `store_duration` with an error that shows examples.
+//! Wraps `syntax::duration` with an error that shows examples.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ pub struct NotADuration;
 
 /// Parses a non-negative duration. Every number except a bare `0` needs a suffix.
 pub fn parse(text: &str) -> Result<Duration, NotADuration> {
-    store_duration::parse(text).map_err(|_| NotADuration)
+    syntax::duration::parse(text).map_err(|_| NotADuration)
 }
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ pub(super) fn settings(
     if size.len() > FILE_BYTES_MAX {
         return Err(failed("the file is larger than 1 MiB".to_owned()));
     }
-    let text = std::fs::read(path).and_then(|bytes| Ok(textfile::decode(bytes)?));
+    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
     let text = text.map_err(|error| failed(error.to_string()))?;
     read(&text, warnings).map_err(failed)
 }

@@ -1,11 +1,11 @@
 //! `balance`: lists the instances that take traffic, and picks one of them round-robin or by weight.
-//! The selection algorithms are in `store_recipes::choice`.
+//! The selection algorithms are in `crate::coordination::choice`.
 
+use crate::coordination::choice;
+use crate::coordination::name::Name;
+use crate::coordination::table::eligible;
 use clap::{Args, Subcommand, ValueEnum};
 use registrator_catalog::record::Record;
-use store_recipes::choice;
-use store_recipes::name::Name;
-use store_recipes::table::eligible;
 
 use super::service::{PrefixArgs, shown};
 use crate::failure::Failure;
@@ -107,7 +107,8 @@ impl Table {
 
 impl Pick {
     async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
-        let wrong = |why: store_recipes::name::NameError| Failure::bad_arguments(why.to_string());
+        let wrong =
+            |why: crate::coordination::name::NameError| Failure::bad_arguments(why.to_string());
         let name: Name = self.name.replace('/', "-").parse().map_err(wrong)?;
         let key = format!("{}/{name}", self.turns.trim_end_matches('/'));
         let link = Link::open(globals).await?;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use crate::coordination::barrier::{Admission, admission};
+use crate::coordination::name::Name;
 use clap::{Args, Subcommand};
 use store_client::mirror::{Event, KeyRange, Snapshot};
-use store_recipes::barrier::{Admission, admission};
-use store_recipes::name::Name;
 
 use crate::child::{self, Job};
 use crate::command::lock::{HeldKey, expired, lost, run_while_held, take_key, under_lease};

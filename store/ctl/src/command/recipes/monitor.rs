@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use crate::coordination::membership::{MembershipEvent, membership_events};
+use crate::coordination::name::Name;
 use clap::{Args, Subcommand, ValueEnum};
 use store_client::mirror::{Change, Event, KeyRange};
-use store_recipes::membership::{MembershipEvent, membership_events};
-use store_recipes::name::Name;
 
 use super::service::run_hook;
 use crate::child::{self, Job};

@@ -1,13 +1,13 @@
 //! `progress`: tracks the progress and liveness of tasks. One worker at a time holds a task, under its lease.
-//! The key layout and the stages are in `store_recipes::progress`.
+//! The key layout and the stages are in `crate::coordination::progress`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::coordination::name::Name;
+use crate::coordination::progress::{Report, ReportedState, Stage, stage};
 use clap::{Args, Subcommand};
 use store_client::mirror::{Event, KeyRange, Snapshot};
-use store_recipes::name::Name;
-use store_recipes::progress::{Report, ReportedState, Stage, stage};
 use tokio::sync::mpsc;
 
 use super::service::run_hook;

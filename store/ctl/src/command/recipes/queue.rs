@@ -7,12 +7,12 @@ mod taking;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::coordination::condition::{Condition, ConditionError};
+use crate::coordination::name::Name;
+use crate::coordination::queue::{self, Queue as Keys};
 use clap::{Args, Subcommand};
 use store_client::mirror::KeyRange;
 use store_proto::mvccpb::KeyValue;
-use store_recipes::condition::{Condition, ConditionError};
-use store_recipes::name::Name;
-use store_recipes::queue::{self, Queue as Keys};
 
 use self::taking::Consumer;
 use crate::failure::Failure;

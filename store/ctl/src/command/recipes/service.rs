@@ -3,11 +3,11 @@
 
 mod register;
 
+use crate::coordination::choice;
+use crate::coordination::table::eligible;
 use clap::{Args, Subcommand};
 use registrator_catalog::record::Record;
 use store_client::mirror::{Change, ChangeKind, Event};
-use store_recipes::choice;
-use store_recipes::table::eligible;
 
 use self::register::Register;
 use crate::child::{self, Job};

@@ -92,7 +92,9 @@ fn lines() -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
 /// Parses a watch line. The key defaults to the one from the environment.
 fn asked(typed: &Watch, rest: &[OsString]) -> Result<Watch, String> {
     let line = cmdline::read::<Line>(rest.iter().cloned());
-    let mut watch = line.map_err(|error| store_flags::first_line(&error))?.watch;
+    let mut watch = line
+        .map_err(|error| syntax::flags::first_line(&error))?
+        .watch;
     watch.watch_key.clone_from(&typed.watch_key);
     watch.watch_range_end.clone_from(&typed.watch_range_end);
     if watch.args.is_empty() && watch.watch_key.is_none() {

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::coordination::condition::Condition;
+use crate::coordination::queue::{self, Queue as Keys};
 use bytes::Bytes;
 use store_client::mirror::{Event, KeyRange, Snapshot};
 use store_proto::mvccpb::KeyValue;
-use store_recipes::condition::Condition;
-use store_recipes::queue::{self, Queue as Keys};
 
 use super::{ConsumerArgs, QueueArgs, key_suffix};
 use crate::child::{self, Job};

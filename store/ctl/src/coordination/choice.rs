@@ -2,11 +2,11 @@
 //! random number.
 
 /// The largest weight that a user can assign to an instance.
-pub const WEIGHT_MAX: u32 = 65_535;
+pub(crate) const WEIGHT_MAX: u32 = 65_535;
 
 /// Returns the index for pick `number`, or `None` if `count` is 0.
 #[must_use]
-pub fn round_robin(number: u64, count: usize) -> Option<usize> {
+pub(crate) fn round_robin(number: u64, count: usize) -> Option<usize> {
     let count = u64::try_from(count).ok().filter(|count| *count > 0)?;
     usize::try_from(number % count).ok()
 }
@@ -16,7 +16,7 @@ pub fn round_robin(number: u64, count: usize) -> Option<usize> {
 /// Takes `(number % sum) * weights.len()` steps, where `sum` is the total weight divided by the weights' GCD. Weights
 /// are capped at [`WEIGHT_MAX`] to bound this.
 #[must_use]
-pub fn weighted_round_robin(number: u64, weights: &[u32]) -> Option<usize> {
+pub(crate) fn weighted_round_robin(number: u64, weights: &[u32]) -> Option<usize> {
     let weights = weights.iter().map(|weight| (*weight).min(WEIGHT_MAX));
     let common = weights.clone().fold(0, gcd);
     if common == 0 {
@@ -39,7 +39,7 @@ pub fn weighted_round_robin(number: u64, weights: &[u32]) -> Option<usize> {
 
 /// Maps a random `point` to an index with probability proportional to its weight. Returns `None` if all weights are 0.
 #[must_use]
-pub fn weighted(point: u64, weights: &[u32]) -> Option<usize> {
+pub(crate) fn weighted(point: u64, weights: &[u32]) -> Option<usize> {
     let sum: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
     // Scale the point to `0..sum`. Each result gets the same number of points, give or take one.
     let scaled = (u128::from(point) * u128::from(sum)) >> 64;

@@ -9,21 +9,21 @@
 
 use std::collections::BTreeSet;
 
-use crate::name::Name;
+use crate::coordination::name::Name;
 
 /// 20 digits fit any 64-bit number, so zero-padded keys sort numerically.
 const DIGITS: usize = 20;
 
 /// The keys of one queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Queue {
+pub(crate) struct Queue {
     root: String,
 }
 
 impl Queue {
     /// Trailing slashes of `prefix` are ignored.
     #[must_use]
-    pub fn new(prefix: &str, name: &Name) -> Self {
+    pub(crate) fn new(prefix: &str, name: &Name) -> Self {
         Self {
             root: format!("{}/{name}", prefix.trim_end_matches('/')),
         }
@@ -31,50 +31,50 @@ impl Queue {
 
     /// The prefix of all keys of the queue.
     #[must_use]
-    pub fn root(&self) -> String {
+    pub(crate) fn root(&self) -> String {
         format!("{}/", self.root)
     }
 
     /// The prefix of the item keys.
     #[must_use]
-    pub fn items(&self) -> String {
+    pub(crate) fn items(&self) -> String {
         format!("{}/items/", self.root)
     }
 
     /// The key of an item.
     #[must_use]
-    pub fn item(&self, id: &str) -> String {
+    pub(crate) fn item(&self, id: &str) -> String {
         format!("{}/items/{id}", self.root)
     }
 
     /// The prefix of the claim keys.
     #[must_use]
-    pub fn claims(&self) -> String {
+    pub(crate) fn claims(&self) -> String {
         format!("{}/claims/", self.root)
     }
 
     /// The key of the claim on an item.
     #[must_use]
-    pub fn claim(&self, id: &str) -> String {
+    pub(crate) fn claim(&self, id: &str) -> String {
         format!("{}/claims/{id}", self.root)
     }
 
     /// The key of the start condition.
     #[must_use]
-    pub fn condition(&self) -> String {
+    pub(crate) fn condition(&self) -> String {
         format!("{}/condition", self.root)
     }
 
     /// The key that records that the condition was met.
     #[must_use]
-    pub fn started(&self) -> String {
+    pub(crate) fn started(&self) -> String {
         format!("{}/started", self.root)
     }
 }
 
 /// The id of an item.
 #[must_use]
-pub fn id(number: i64, name: Option<&Name>) -> String {
+pub(crate) fn id(number: i64, name: Option<&Name>) -> String {
     let number = number.max(0);
     match name {
         None => format!("{number:0DIGITS$}"),
@@ -84,7 +84,7 @@ pub fn id(number: i64, name: Option<&Name>) -> String {
 
 /// Whether `text` is an item ID. Other keys may share the prefix, such as the directory marker of the v2 API.
 #[must_use]
-pub fn is_id(text: &str) -> bool {
+pub(crate) fn is_id(text: &str) -> bool {
     let digits = text.get(..DIGITS).unwrap_or_default();
     let rest = text.get(DIGITS..).unwrap_or_default();
     digits.bytes().all(|byte| byte.is_ascii_digit())
@@ -94,13 +94,13 @@ pub fn is_id(text: &str) -> bool {
 
 /// Returns the name part of an item ID, if any.
 #[must_use]
-pub fn name(id: &str) -> Option<&str> {
+pub(crate) fn name(id: &str) -> Option<&str> {
     id.get(DIGITS..)?.strip_prefix('-')
 }
 
 /// Returns the first unclaimed item. `items` must be sorted.
 #[must_use]
-pub fn next<'a>(
+pub(crate) fn next<'a>(
     items: impl IntoIterator<Item = &'a str>,
     claims: &BTreeSet<&str>,
 ) -> Option<&'a str> {

@@ -13,7 +13,7 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command, Parser};
 
-pub use crate::value::{ParseValueError, boolean, integer};
+pub use crate::flags::value::{ParseValueError, boolean, integer};
 
 /// `help COMMAND` shows the help of `COMMAND`.
 const HELP: &str = "help";

@@ -2,7 +2,7 @@
 //! lease, so the key expires when its heartbeats stop.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MembershipEvent {
+pub(crate) enum MembershipEvent {
     Joined,
     Left,
 }
@@ -10,7 +10,7 @@ pub enum MembershipEvent {
 impl MembershipEvent {
     /// The event's name in the output.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::Joined => "joined",
             Self::Left => "left",
@@ -21,7 +21,10 @@ impl MembershipEvent {
 /// Returns a member's events from the old and new create revision of its key (`None` if absent). A different create
 /// revision means that the member left and joined again.
 #[must_use]
-pub fn membership_events(before: Option<i64>, after: Option<i64>) -> &'static [MembershipEvent] {
+pub(crate) fn membership_events(
+    before: Option<i64>,
+    after: Option<i64>,
+) -> &'static [MembershipEvent] {
     match (before, after) {
         (None, Some(_)) => &[MembershipEvent::Joined],
         (Some(_), None) => &[MembershipEvent::Left],

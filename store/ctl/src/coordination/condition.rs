@@ -4,11 +4,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::name::{Name, NameError};
+use crate::coordination::name::{Name, NameError};
 
 /// The condition that must be met before any item is taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Condition {
+pub(crate) enum Condition {
     /// The queue has at least this many items. Never 0.
     Count(u64),
     /// The queue has an item with this name.
@@ -19,7 +19,10 @@ pub enum Condition {
 
 impl Condition {
     /// Evaluates the condition on the item names (`None` for unnamed items). Always false for a manual start.
-    pub fn is_fulfilled<'a>(&self, items: impl IntoIterator<Item = Option<&'a str>>) -> bool {
+    pub(crate) fn is_fulfilled<'a>(
+        &self,
+        items: impl IntoIterator<Item = Option<&'a str>>,
+    ) -> bool {
         let mut items = items.into_iter();
         match self {
             Self::Count(wanted) => items.count() as u64 >= *wanted,
@@ -56,7 +59,7 @@ impl FromStr for Condition {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConditionError {
+pub(crate) enum ConditionError {
     #[error("unknown condition {0:?}: expected count=N, item=NAME or told")]
     Unknown(String),
     #[error("condition count={0:?} is not a number above 0")]

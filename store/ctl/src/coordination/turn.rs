@@ -3,7 +3,7 @@
 
 /// A waiter's position in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn<'a> {
+pub(crate) enum Turn<'a> {
     /// The waiter is first.
     Mine,
     /// The key of the direct predecessor. Watching only that key wakes one waiter at a time.
@@ -15,7 +15,7 @@ pub enum Turn<'a> {
 /// Returns the position of the key `mine` with create revision `created`. `line` lists all keys with their create
 /// revisions, in any order.
 #[must_use]
-pub fn turn<'a>(
+pub(crate) fn turn<'a>(
     mine: &[u8],
     created: i64,
     line: impl IntoIterator<Item = (&'a [u8], i64)>,

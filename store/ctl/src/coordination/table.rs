@@ -6,7 +6,7 @@ use registrator_catalog::record::{Record, State};
 /// Of the instances that are up with a weight above 0, returns those with the lowest priority number. Sorts them by
 /// name, so that all clients get the same table.
 #[must_use]
-pub fn eligible(records: impl IntoIterator<Item = Record>) -> Vec<Record> {
+pub(crate) fn eligible(records: impl IntoIterator<Item = Record>) -> Vec<Record> {
     let mut eligible: Vec<Record> = records
         .into_iter()
         .filter(|record| record.state == State::Up && record.weight > 0)

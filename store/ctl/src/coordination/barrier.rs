@@ -8,7 +8,7 @@
 
 /// The state of a participant that is entering a double barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Admission {
+pub(crate) enum Admission {
     /// Some participants are still missing.
     Wait { present: usize },
     /// All participants are present, but the `ready` key is not written yet.
@@ -24,7 +24,7 @@ pub enum Admission {
 /// Decides whether a participant may enter. `participants` and `mine` are create revisions, and `ready` is whether that
 /// key exists. Only the first `wanted` arrivals are admitted.
 #[must_use]
-pub fn admission(participants: &[i64], mine: i64, ready: bool, wanted: usize) -> Admission {
+pub(crate) fn admission(participants: &[i64], mine: i64, ready: bool, wanted: usize) -> Admission {
     if !participants.contains(&mine) {
         return Admission::Gone;
     }

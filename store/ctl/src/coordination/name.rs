@@ -5,16 +5,16 @@ use std::fmt;
 use std::str::FromStr;
 
 /// Long enough for any DNS name, like the registry's limit for service names.
-pub const BYTES_MAX: usize = 253;
+pub(crate) const BYTES_MAX: usize = 253;
 
 /// A key segment. Invariant: 1 to [`BYTES_MAX`] bytes, with no slash, whitespace or control character. `.`, `..` and a
 /// leading `_` are excluded because they are special in etcd v2 paths.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Name(String);
+pub(crate) struct Name(String);
 
 impl Name {
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
@@ -52,7 +52,7 @@ impl FromStr for Name {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("name {text:?} {why}")]
-pub struct NameError {
+pub(crate) struct NameError {
     /// The invalid name, truncated to 80 characters.
     text: String,
     why: &'static str,

@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 
 /// A worker's latest report, stored as JSON in the `report` key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
-    pub state: ReportedState,
+pub(crate) struct Report {
+    pub(crate) state: ReportedState,
     /// Free-form progress text.
-    pub progress: String,
-    pub worker: String,
+    pub(crate) progress: String,
+    pub(crate) worker: String,
     /// Create revision of the `worker` key. Distinguishes successive workers and fences their writes.
-    pub token: i64,
+    pub(crate) token: i64,
 }
 
 /// The state that a worker reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum ReportedState {
+pub(crate) enum ReportedState {
     Running,
     Done,
     Failed,
@@ -28,7 +28,7 @@ pub enum ReportedState {
 
 /// The state of a task, derived from its report and its worker's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// No worker has started it.
     Waiting,
     /// Its worker is alive.
@@ -43,7 +43,7 @@ pub enum Stage {
 impl Stage {
     /// The stage's name in the output.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
             Self::Running => "running",
@@ -56,20 +56,20 @@ impl Stage {
 
 impl Report {
     #[must_use]
-    pub fn to_json(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         // Serializing strings and numbers cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 
     #[must_use]
-    pub fn from_json(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn from_json(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
     }
 }
 
 /// Derives the stage from the latest report and the create revision of the `worker` key, if they exist.
 #[must_use]
-pub fn stage(report: Option<&Report>, worker: Option<i64>) -> Stage {
+pub(crate) fn stage(report: Option<&Report>, worker: Option<i64>) -> Stage {
     match (report, worker) {
         // A new worker has not reported yet. Ignore its predecessor's report.
         (None, Some(_)) => Stage::Running,
