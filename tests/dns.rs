@@ -647,27 +647,34 @@ fn containers_find_services_untouched() {
     ]);
     assert!(put.output().expect("it runs").status.success());
 
-    engine
-        .run(&["network", "create", "own"])
-        .expect("a network");
-    // On the default bridge a container asks by itself, on others the engine asks for it.
-    for network in ["bridge", "own"] {
-        let run = ["run", "--rm", "--network", network, "--dns", "172.17.0.1"];
-        let words = [
+    let look_up = |network| {
+        let run = [
+            "run",
+            "--rm",
+            "--network",
+            network,
+            "--dns",
+            "172.17.0.1",
             "box",
+        ];
+        let command = [
             "/bin/busybox",
             "nslookup",
             "-type=a",
             "shop.muster.internal",
         ];
-        wait::until("a container to find the service", wait::LONG, || {
-            let told = engine.run(&[&run[..], &words].concat())?;
-            if told.contains("10.0.0.1") {
-                Ok(())
-            } else {
-                Err(told)
-            }
-        });
+        let output = engine.run(&[&run[..], &command].concat())?;
+        output.contains("10.0.0.1").then_some(()).ok_or(output)
+    };
+    // On the default bridge a container sends its own queries; on other networks the engine forwards them.
+    wait::until("a container to find the service", wait::LONG, || {
+        look_up("bridge")
+    });
+    for network in ["first", "second"] {
+        engine
+            .run(&["network", "create", network])
+            .expect("a network");
+        look_up(network).expect("the first query from a new network is answered");
     }
     let file = folder.path().join("compose.yaml");
     let app = "{image: box, dns: 172.17.0.1, command: /bin/busybox nslookup -type=a shop.muster.internal}";

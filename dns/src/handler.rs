@@ -6,10 +6,10 @@ use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::ResponseCode;
-use ipnet::IpNet;
 use rand::rngs::SmallRng;
 use tokio::sync::Notify;
 
+use crate::access::Access;
 use crate::counts::{Counts, Outcome};
 use crate::forward::Forwarder;
 use crate::freshness::Freshness;
@@ -22,7 +22,7 @@ use crate::table::Table;
 #[derive(Debug)]
 pub(crate) struct Handler {
     table: RwLock<Table>,
-    clients: RwLock<Vec<IpNet>>,
+    pub(crate) access: Access,
     limiter: Mutex<Limiter>,
     /// How long to keep answering while the store is unreachable; `None` for no limit.
     stale_max: Option<Duration>,
@@ -64,13 +64,14 @@ pub(crate) struct Forward {
 impl Handler {
     pub(crate) fn new(
         table: Table,
+        access: Access,
         rate: u32,
         stale_max: Option<Duration>,
         forwarder: Option<Forwarder>,
     ) -> Self {
         Self {
             table: RwLock::new(table),
-            clients: RwLock::default(),
+            access,
             limiter: Mutex::new(Limiter::new(rate)),
             stale_max,
             began: Instant::now(),
@@ -87,25 +88,6 @@ impl Handler {
 
     pub(crate) fn table_mut(&self) -> RwLockWriteGuard<'_, Table> {
         self.table.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Replaces the networks that may query.
-    pub(crate) fn set_clients(&self, clients: &[IpNet]) {
-        let mut known = self.clients.write().unwrap_or_else(PoisonError::into_inner);
-        if *known != clients {
-            *known = clients.to_vec();
-        }
-    }
-
-    /// The networks that may query.
-    pub(crate) fn clients(&self) -> Vec<String> {
-        let known = self.clients.read().unwrap_or_else(PoisonError::into_inner);
-        known.iter().map(ToString::to_string).collect()
-    }
-
-    fn is_client(&self, address: IpAddr) -> bool {
-        let known = self.clients.read().unwrap_or_else(PoisonError::into_inner);
-        known.iter().any(|network| network.contains(&address))
     }
 
     /// Whether the table is loaded and fresh enough to answer from.
@@ -147,7 +129,7 @@ impl Handler {
                 };
             }
         }
-        if !self.is_client(client) {
+        if !self.access.allows(client) {
             settled(Outcome::Refused);
             return Reply::Send(asked.refusal(ResponseCode::Refused));
         }

@@ -5,6 +5,7 @@
 //! `forward` queries upstream servers, `host` reads the host's addresses, `api` serves the status, `run` starts them
 //! all, and `verb` implements `muster explain`.
 
+mod access;
 mod api;
 mod args;
 mod config;

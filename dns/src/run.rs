@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use store_client::mirror::FeedStatus;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 
+use crate::access::Access;
 use crate::api;
 use crate::args::Args;
 use crate::config::Config;
@@ -66,13 +66,12 @@ impl Agent {
     pub fn start(config: Config) -> Result<Self, StartError> {
         let table = Table::new(config.settings.clone());
         let forwarder = config.forward.clone().map(Forwarder::new);
-        let handler = Handler::new(table, config.rate, config.stale_max, forwarder);
+        let access = Access::new(config.allow.clone(), config.allow_local);
+        let handler = Handler::new(table, access, config.rate, config.stale_max, forwarder);
         let handler = Arc::new(handler);
         let mut listeners = Listeners {
             sockets: Sockets::new(config.listen.clone()),
             handler: handler.clone(),
-            allow: config.allow.clone(),
-            allow_local: config.allow_local,
         };
         listeners.refresh()?;
         if let Some(forwarder) = &handler.forwarder
@@ -108,23 +107,17 @@ impl Agent {
     }
 }
 
-/// The sockets and the list of allowed clients.
+/// The sockets and their handler.
 struct Listeners {
     sockets: Sockets,
     handler: Arc<Handler>,
-    allow: Vec<IpNet>,
-    allow_local: bool,
 }
 
 impl Listeners {
     /// Applies the host's current addresses and name servers.
     fn refresh(&mut self) -> Result<(), StartError> {
         let host = Host::read().map_err(StartError::Host)?;
-        let mut clients = self.allow.clone();
-        if self.allow_local {
-            clients.extend(&host.clients);
-        }
-        self.handler.set_clients(&clients);
+        self.handler.access.update(&host);
         self.sockets.refresh(&host, &self.handler)?;
         if let Some(forwarder) = &self.handler.forwarder {
             forwarder.refresh(|server| self.sockets.has(server));
@@ -165,7 +158,7 @@ impl Listeners {
             domains: domains.collect(),
             listening: self.sockets.addresses(),
             forward: forwarder.map(Forwarder::servers).unwrap_or_default(),
-            clients: self.handler.clients(),
+            clients: self.handler.access.networks(),
             store: Store {
                 endpoint: feed.endpoint.clone(),
                 error: feed.error.clone(),
