@@ -23,8 +23,13 @@ pub struct RealFile(File);
 
 /// An advisory lock (`flock`), which the system releases when the process ends, however it ends.
 #[derive(Debug)]
-pub struct RealLock {
-    _file: File,
+pub struct RealLock(File);
+
+impl Drop for RealLock {
+    /// Closing is not enough: a child process shares the descriptor between its fork and its exec.
+    fn drop(&mut self) {
+        let _ = rustix::fs::flock(&self.0, FlockOperation::Unlock);
+    }
 }
 
 impl Disk for RealDisk {
@@ -97,7 +102,7 @@ impl Disk for RealDisk {
             .mode(FILE_MODE)
             .open(path)?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Some(RealLock { _file: file })),
+            Ok(()) => Ok(Some(RealLock(file))),
             Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -135,5 +140,20 @@ impl DiskFile for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         Ok(rustix::fs::fdatasync(&self.0)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_of_the_descriptor_does_not_keep_the_lock() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lock = RealDisk.lock(file.path()).unwrap().unwrap();
+        let _inherited = lock.0.try_clone().unwrap();
+        assert!(RealDisk.lock(file.path()).unwrap().is_none());
+        drop(lock);
+        assert!(RealDisk.lock(file.path()).unwrap().is_some());
     }
 }
