@@ -130,7 +130,7 @@ impl Map {
         let calls_itself_pure = |text: &str| {
             text.lines()
                 .next()
-                .is_some_and(|line| line.starts_with("//! [pure]"))
+                .is_some_and(|line| line.starts_with("//! [pure]") || line.starts_with("//! Pure:"))
         };
         let undrawn = tree
             .ending(".rs")
