@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use crate::failure::Failure;
 use crate::up::board::{Board, Instance, Part, Problem, Resource};
 use crate::up::settings::{Kind, Settings};
+use confd::decide::agent::Phase;
 
 /// Each component stops before those it depends on. confd must not see registrations disappear, and the registrator
 /// needs the store during shutdown.
@@ -344,7 +345,7 @@ fn add_confd(board: &mut Board, status: &confd::Status, place: &str) {
     let current = status
         .resources
         .iter()
-        .filter(|one| one.state == "current")
+        .filter(|one| one.state == Phase::Current)
         .count();
     let state = match (&status.source.endpoint, status.resources.len()) {
         (None, _) => "waiting for the store".to_owned(),
@@ -358,8 +359,8 @@ fn add_confd(board: &mut Board, status: &confd::Status, place: &str) {
     });
     for one in &status.resources {
         let state = match &one.stale {
-            Some(stale) => format!("{}: {} failed", one.state, stale.step),
-            None => one.state.to_owned(),
+            Some(stale) => format!("{}: {} failed", one.state.word(), stale.step),
+            None => one.state.word().to_owned(),
         };
         board.resources.push(Resource {
             name: one.name.clone(),

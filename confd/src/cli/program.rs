@@ -15,6 +15,7 @@ use crate::cli::verb;
 use crate::daemon::run::{self, Agent};
 use crate::daemon::status::Status;
 use crate::daemon::systemd;
+use crate::decide::agent::Phase;
 use crate::decide::child::Settings;
 use crate::deliver::supervisor::{Change, Order, supervise};
 use crate::settings::confdir;
@@ -275,7 +276,8 @@ async fn finish(agent: &Agent, timeout: Duration, connect_timeout: Duration) -> 
         let mut status = agent.status();
         let is_read = |status: &Status| {
             let mut resources = status.resources.iter();
-            status.source.revision > 0 && !resources.any(|resource| resource.state == "waiting")
+            status.source.revision > 0
+                && !resources.any(|resource| resource.state == Phase::Waiting)
         };
         let known = status
             .wait_for(|status| is_read(status) || status.finished.is_some())
@@ -313,7 +315,7 @@ async fn finish(agent: &Agent, timeout: Duration, connect_timeout: Duration) -> 
             // All other errors were logged when they occurred.
             for resource in &status.borrow().resources {
                 if let Some(stale) = resource.stale.as_ref()
-                    && resource.state == "rolled-back"
+                    && resource.state == Phase::RolledBack
                 {
                     let hint = stale.problem.hint.as_deref();
                     tracing::error!(resource = resource.name, hint, "{}", stale.problem.message);

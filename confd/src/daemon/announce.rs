@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use self::proxies::Proxies;
 use crate::daemon::status::{Resource, Status};
+use crate::decide::agent::Phase;
 use crate::settings::config::{BackendKind, Config};
 
 /// 12 hex digits (48 bits) are enough to distinguish the versions of one file.
@@ -145,15 +146,15 @@ fn resource(resource: &Resource, proxy: Option<agent::Proxy>) -> agent::Resource
     };
     // Hide transient phases, so that not every pass causes a write.
     let state = match resource.state {
-        "quiet" | "working" if resource.stale.is_some() => "retrying",
-        "quiet" | "working" if resource.succeeded_unix_ms.is_some() => "current",
-        "quiet" | "working" => "waiting",
+        Phase::Quiet | Phase::Working if resource.stale.is_some() => Phase::Retrying,
+        Phase::Quiet | Phase::Working if resource.succeeded_unix_ms.is_some() => Phase::Current,
+        Phase::Quiet | Phase::Working => Phase::Waiting,
         lasting => lasting,
     };
     agent::Resource {
         name: resource.name.clone(),
         dest: resource.dest.clone(),
-        state: state.to_owned(),
+        state: state.word().to_owned(),
         revision: resource.revision,
         content: resource
             .applied
@@ -171,7 +172,7 @@ mod tests {
     use crate::daemon::status::{Problem, Source, Stale};
     use crate::decide::agent::Durations;
 
-    fn of(name: &str, state: &'static str) -> Resource {
+    fn of(name: &str, state: Phase) -> Resource {
         Resource {
             name: name.to_owned(),
             state,
@@ -209,7 +210,7 @@ mod tests {
 
     #[test]
     fn the_status_in_a_few_words_failures_first() {
-        let mut stale = of("b", "working");
+        let mut stale = of("b", Phase::Working);
         stale.stale = Some(Stale {
             step: "check",
             problem: Problem {
@@ -223,7 +224,7 @@ mod tests {
                 revision: 9,
                 ..Source::default()
             },
-            resources: vec![of("a", "quiet"), stale],
+            resources: vec![of("a", Phase::Quiet), stale],
             ..Status::default()
         };
         let summary = summarizer().summary(&status);
@@ -244,12 +245,12 @@ mod tests {
                 ..Status::default()
             }
         };
-        let (before, after) = (status("current", 7), status("working", 8));
+        let (before, after) = (status(Phase::Current, 7), status(Phase::Working, 8));
         let (before, after) = (summarizer().summary(&before), summarizer().summary(&after));
         assert_ne!(before.value, after.value);
         assert_eq!(before.essence, after.essence);
         let many = Status {
-            resources: vec![of("a", "current"); RESOURCES_MAX + 3],
+            resources: vec![of("a", Phase::Current); RESOURCES_MAX + 3],
             ..Status::default()
         };
         let Some(Agent::Confd(many)) =

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use crate::daemon::run::unix_time;
 use crate::daemon::status::Status;
+use crate::decide::agent::Phase;
 
 /// Paths of the status API.
 pub(crate) const ROUTES: [&str; 7] = [
@@ -100,7 +101,7 @@ fn unready(status: &Status, stale_max: Option<Duration>) -> Option<String> {
     let mut lines = vec!["not ready".to_owned()];
     lines.extend(overdue);
     let mut resources = status.resources.iter();
-    let waits = resources.any(|resource| resource.state == "waiting");
+    let waits = resources.any(|resource| resource.state == Phase::Waiting);
     if status.source.revision == 0 || waits && status.source.error.is_some() {
         let reason = status
             .source
@@ -119,7 +120,7 @@ fn unready(status: &Status, stale_max: Option<Duration>) -> Option<String> {
             .as_ref()
             .map(|stale| &stale.problem)
             .or(resource.load_fault.as_ref());
-        let reason = problem.map_or(resource.state, |problem| &problem.message);
+        let reason = problem.map_or(resource.state.word(), |problem| &problem.message);
         lines.push(format!("resource {}: {reason}", resource.name));
     }
     Some(lines.join("\n") + "\n")

@@ -14,6 +14,7 @@ use store_client::mirror::{Cause, Change, KeyState, Snapshot};
 use tempfile::TempDir;
 
 use super::*;
+use crate::decide::agent::Phase;
 
 /// Longest wait for any state; reached only by a failure.
 const LONG: Duration = Duration::from_secs(20);
@@ -420,7 +421,7 @@ async fn a_command_that_hangs_is_killed_and_the_others_go_on() {
     home.memory.put(&[("/a", "1")]);
     let agent = home.start().await;
     wait_for(&agent, "fast", |status| {
-        resource(status, "fast").state == "current"
+        resource(status, "fast").state == Phase::Current
     })
     .await;
     let status = wait_for(&agent, "fault", |status| {
@@ -444,7 +445,7 @@ async fn a_folder_that_comes_later_is_noticed() {
     wait_for(&agent, "the file", |status| status.resources.len() == 1).await;
     home.template("web", "two");
     wait_for(&agent, "the edited template", |status| {
-        resource(status, "web").state == "current" && home.read("out/web") == "two"
+        resource(status, "web").state == Phase::Current && home.read("out/web") == "two"
     })
     .await;
     agent.stop().await;
@@ -489,7 +490,7 @@ async fn edits_are_noticed_and_bad_ones_keep_the_old_set() {
             && status
                 .resources
                 .iter()
-                .all(|resource| resource.state == "current")
+                .all(|resource| resource.state == Phase::Current)
     })
     .await;
     assert_eq!(
@@ -520,7 +521,7 @@ async fn a_part_is_checked_within_a_whole_and_partials_are_noticed() {
     assert_eq!(home.read("out/web"), "1");
     home.template("part", "not {{ getv(key='/a') | length }}");
     wait_for(&agent, "the partial", |status| {
-        resource(status, "web").state == "current"
+        resource(status, "web").state == Phase::Current
     })
     .await;
     assert_eq!(home.read("out/web"), "not 3");
@@ -621,7 +622,7 @@ async fn three_hundred_changes_in_a_burst_are_few_passes() {
     }
     let status = wait_for(&agent, "all", |status| {
         let web = resource(status, "web");
-        web.state == "current" && web.revision == 301
+        web.state == Phase::Current && web.revision == 301
     })
     .await;
     assert_eq!(home.read("out/web").lines().count(), 300);
@@ -703,7 +704,7 @@ async fn a_backend_that_is_away_holds_up_nobody_but_those_who_name_it() {
     })
     .await;
     for name in ["own", "each"] {
-        assert_eq!(resource(&status, name).state, "waiting");
+        assert_eq!(resource(&status, name).state, Phase::Waiting);
     }
     assert!(!status.ready, "{status:?}");
     // It is there: on with what has waited. Gone again, none of its names is.
@@ -740,7 +741,7 @@ async fn copies_are_kept_where_a_service_is_told() {
             wait_for(&agent, value, |status| {
                 // Its pass has ended: nobody goes back in the middle of one.
                 let web = status.resources.iter().find(|one| one.name == "web");
-                web.is_some_and(|web| web.state == "current") && home.read("out/web") == value
+                web.is_some_and(|web| web.state == Phase::Current) && home.read("out/web") == value
             })
             .await;
         }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use store_client::mirror::{Cause, FeedStatus};
 
 use crate::backends::error::Reason;
-use crate::decide::agent::Durations;
+use crate::decide::agent::{Durations, Phase};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Status {
@@ -73,8 +73,7 @@ impl Source {
 pub struct Resource {
     /// Name of its file in `conf.d`.
     pub name: String,
-    /// `broken`, `waiting`, `current`, `quiet`, `working`, `retrying` or `rolled-back`.
-    pub state: &'static str,
+    pub state: Phase,
     /// The destination file; empty for a broken resource.
     pub dest: String,
     /// The newest revision at which the file is known to be up to date.
@@ -310,7 +309,7 @@ mod tests {
         reload_times.note(Duration::from_millis(480));
         let resource = Resource {
             name: "a\"b".to_owned(),
-            state: "retrying",
+            state: Phase::Retrying,
             dest: "/d".to_owned(),
             revision: 7,
             succeeded_unix_ms: Some(1_500),

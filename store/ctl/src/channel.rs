@@ -91,17 +91,17 @@ impl Connection {
             None
         };
         let deadline = Instant::now() + globals.command_timeout;
-        let mut reason = String::from("no endpoint given");
+        let mut failure = LastFailure::new("no endpoint given".to_owned());
         let mut backoff = backoff();
         let current = loop {
             if let Some(current) =
-                connect_any(&members, &tls, globals, 0, deadline, &mut reason).await
+                connect_any(&members, &tls, globals, 0, deadline, &mut failure).await
             {
                 break current;
             }
             let pause = backoff.delay();
             if members.is_empty() || Instant::now() + pause >= deadline {
-                return Err(Failure::error(DEADLINE_EXCEEDED).hint(reason));
+                return Err(Failure::error(DEADLINE_EXCEEDED).hint(failure.reason));
             }
             sleep(pause).await;
         };
@@ -135,10 +135,11 @@ impl Connection {
     /// no other member is reachable.
     pub(crate) async fn replace(&self, number: usize) {
         let deadline = Instant::now() + self.0.globals.command_timeout;
-        self.fail_over(number, deadline, &mut String::new()).await;
+        self.fail_over(number, deadline, &mut LastFailure::new(String::new()))
+            .await;
     }
 
-    async fn fail_over(&self, number: usize, deadline: Instant, reason: &mut String) {
+    async fn fail_over(&self, number: usize, deadline: Instant, failure: &mut LastFailure) {
         let current = self.current();
         if current.number != number {
             return;
@@ -150,7 +151,7 @@ impl Connection {
             ..
         } = &*self.0;
         // Safe to cancel: the old connection stays until the new one is established.
-        let next = connect_any(members, tls, globals, current.member + 1, deadline, reason).await;
+        let next = connect_any(members, tls, globals, current.member + 1, deadline, failure).await;
         if let Some(next) = next {
             let mut current = self
                 .0
@@ -197,7 +198,7 @@ impl Connection {
         // Retries stop at the command timeout, even for a method whose response may take longer.
         let last_try = Instant::now() + self.0.globals.command_timeout;
         let mut backoff = backoff();
-        let mut reason = String::from("the member does not answer");
+        let mut failure = LastFailure::new("the member does not answer".to_owned());
         loop {
             let current = self.current();
             let mut parts = parts.clone();
@@ -205,17 +206,17 @@ impl Connection {
             let asked = send(current.channel, build_request(parts, &body));
             // Safe to cancel: the outcome of a write is then reported as unknown.
             let (meaning, answer) = match timeout_at(deadline, asked).await {
-                Err(_) => return Err(timeout_error(effect, reason)),
+                Err(_) => return Err(timeout_error(effect, failure.reason)),
                 Ok(Ok(answer)) => match Status::from_header_map(answer.headers()) {
                     None => return Ok(answer),
                     Some(status) if status.code() == Code::Ok => return Ok(answer),
                     Some(status) => {
-                        status.message().clone_into(&mut reason);
+                        failure = LastFailure::new(status.message().to_owned());
                         (FailureKind::of_status(&status), Ok(answer))
                     }
                 },
                 Ok(Err(error)) => {
-                    reason = root_cause(&error);
+                    failure = LastFailure::new(root_cause(&error));
                     let meaning =
                         FailureKind::of_connection(&error).unwrap_or(FailureKind::Unknown);
                     (meaning, Err(error))
@@ -227,7 +228,7 @@ impl Connection {
                 meaning => meaning.may_repeat(effect),
             };
             if !should_retry {
-                return give_up(meaning, effect, reason, answer);
+                return give_up(meaning, effect, failure.reason, answer);
             }
             if matches!(meaning, FailureKind::NoLogin | FailureKind::OldLogin)
                 && let Some(login) = login.filter(|login| login.may_renew() && login.is(&shown))
@@ -238,11 +239,11 @@ impl Connection {
             }
             let pause = backoff.delay();
             if Instant::now() + pause >= last_try {
-                return Err(timeout_error(Effect::Repeatable, reason));
+                return Err(timeout_error(Effect::Repeatable, failure.reason));
             }
             sleep(pause).await;
             if meaning.wants_another_member() {
-                self.fail_over(current.number, last_try, &mut reason).await;
+                self.fail_over(current.number, last_try, &mut failure).await;
             }
         }
     }
@@ -294,14 +295,30 @@ async fn send(
     channel.call(request).await
 }
 
-/// Tries each member once, starting at `first`. Stores the last connection error in `reason`.
+/// Why the last attempt failed.
+struct LastFailure {
+    reason: String,
+    /// Set if connecting to this member failed.
+    member: Option<usize>,
+}
+
+impl LastFailure {
+    fn new(reason: String) -> Self {
+        Self {
+            reason,
+            member: None,
+        }
+    }
+}
+
+/// Tries each member once, starting at `first`. Stores the last connection error in `failure`.
 async fn connect_any(
     members: &[(String, Target)],
     tls: &Option<Arc<ClientConfig>>,
     globals: &Globals,
     first: usize,
     deadline: Instant,
-    reason: &mut String,
+    failure: &mut LastFailure,
 ) -> Option<Current> {
     for offset in 0..members.len() {
         let member = (first + offset) % members.len();
@@ -315,11 +332,12 @@ async fn connect_any(
                     number: 0,
                 });
             }
-            Ok(Err(cause)) => *reason = format!("{name}: {}", root_cause(&cause)),
+            Ok(Err(cause)) => failure.reason = format!("{name}: {}", root_cause(&cause)),
             // Keep this member's earlier error: it is more useful than the timeout.
-            Err(_) if reason.starts_with(name.as_str()) => {}
-            Err(_) => *reason = format!("{name} does not answer"),
+            Err(_) if failure.member == Some(member) => {}
+            Err(_) => failure.reason = format!("{name} does not answer"),
         }
+        failure.member = Some(member);
     }
     None
 }

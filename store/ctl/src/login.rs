@@ -87,7 +87,7 @@ impl Login {
         let token = match answer {
             Ok(answer) => Some(answer.into_inner().token),
             Err(status) if status.message() == NOT_ENABLED => None,
-            Err(status) if status.message() == DEADLINE_EXCEEDED => {
+            Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
                 return Err(Failure::bad_connection(DEADLINE_EXCEEDED)
                     .hint("no member responded to the login request"));
             }

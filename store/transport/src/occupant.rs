@@ -7,9 +7,21 @@ use std::path::Path;
 /// The state "listening" in the kernel's tables.
 const LISTEN: &str = "0A";
 
-/// Returns the name and id of the process that listens on this TCP port, if this user may inspect it.
+#[derive(Debug)]
+pub struct Occupant {
+    pub name: String,
+    pub pid: u32,
+}
+
+impl std::fmt::Display for Occupant {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} (process {})", self.name, self.pid)
+    }
+}
+
+/// Returns the process that listens on this TCP port, if this user may inspect it.
 #[must_use]
-pub fn of_port(port: u16) -> Option<String> {
+pub fn of_port(port: u16) -> Option<Occupant> {
     let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
         .filter_map(|table| fs::read_to_string(table).ok())
@@ -34,9 +46,9 @@ fn inode_of_listener(table: &str, port: u16) -> Option<String> {
     })
 }
 
-/// `name (process id)` when the process holds the socket.
-fn owner(process: &Path, socket: &str) -> Option<String> {
-    let id: u32 = process.file_name()?.to_str()?.parse().ok()?;
+/// Returns the process if it holds the socket.
+fn owner(process: &Path, socket: &str) -> Option<Occupant> {
+    let pid = process.file_name()?.to_str()?.parse().ok()?;
     let holds = fs::read_dir(process.join("fd"))
         .ok()?
         .flatten()
@@ -46,7 +58,10 @@ fn owner(process: &Path, socket: &str) -> Option<String> {
         return None;
     }
     let name = fs::read_to_string(process.join("comm")).ok()?;
-    Some(format!("{} (process {id})", name.trim()))
+    Some(Occupant {
+        name: name.trim().to_owned(),
+        pid,
+    })
 }
 
 #[cfg(test)]
@@ -72,7 +87,7 @@ short line
     fn this_process_finds_itself() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let occupant = of_port(port).unwrap();
+        let occupant = of_port(port).unwrap().to_string();
         let id = format!("(process {})", std::process::id());
         assert!(occupant.ends_with(&id), "{occupant}");
     }

@@ -50,7 +50,7 @@ impl Runner {
         let feed = self.source_status.borrow_and_update().clone();
         let waiting = |base: &Resource| status::Resource {
             name: base.name.clone(),
-            state: Phase::Waiting.word(),
+            state: Phase::Waiting,
             dest: base.dest.display().to_string(),
             ..status::Resource::default()
         };
@@ -95,7 +95,7 @@ impl Runner {
         };
         status::Resource {
             name,
-            state: report.phase.word(),
+            state: report.phase,
             dest: report.dest.unwrap_or_default().display().to_string(),
             revision: report.revision,
             succeeded_unix_ms: report.succeeded.map(unix_ms),

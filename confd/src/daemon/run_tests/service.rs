@@ -48,7 +48,7 @@ async fn a_kept_service_is_started_and_told_before_it_is_asked() {
     assert_eq!(home.read("running"), "11");
     home.memory.put(&[("/a", "2")]);
     let status = wait_for(&agent, "change", |status| {
-        resource(status, "web").reloads == 1 && resource(status, "web").state == "current"
+        resource(status, "web").reloads == 1 && resource(status, "web").state == Phase::Current
     })
     .await;
     assert_eq!(home.read("running"), "22");

@@ -5,6 +5,7 @@ use diagnostics::metrics::{Exposition, Kind};
 use serde_json::json;
 
 use super::Status;
+use crate::decide::agent::Phase;
 
 impl Status {
     /// `/ready`: fails with the reason if the backend is unreachable.
@@ -33,7 +34,10 @@ impl Status {
     }
 
     pub(super) fn add_fork_metrics(&self, text: &mut Exposition) {
-        let usable = self.resources.iter().filter(|one| one.state != "broken");
+        let usable = self
+            .resources
+            .iter()
+            .filter(|one| one.state != Phase::Broken);
         text.labelled(
             "confd_backend_healthy",
             Kind::Gauge,
@@ -101,7 +105,7 @@ mod tests {
         status.source.endpoint = Some("http://a:1".to_owned());
         status.resources = vec![Resource {
             dest: "/d".to_owned(),
-            state: "current",
+            state: Phase::Current,
             passes: 5,
             failed: 2,
             replaced: 1,

@@ -8,11 +8,13 @@ use super::{Durations, Fault};
 use crate::decide::reload::Driver;
 use crate::render::reads::RoutesRead;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Phase {
     /// The resource has never loaded successfully.
     Broken,
     /// The keys have not been read yet, or the `--exec` service has not started.
+    #[default]
     Waiting,
     /// Rendered, applied and reloaded.
     Current,

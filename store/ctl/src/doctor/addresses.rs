@@ -14,7 +14,7 @@ use crate::flags::Globals;
 const CHECK: &str = "address";
 
 /// Process names that count as a store.
-const STORES: [&str; 2] = ["muster (", "etcd ("];
+const STORES: [&str; 2] = ["muster", "etcd"];
 
 /// From where a URL's host is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,12 +149,12 @@ pub(super) fn listenable(url: &str) -> Finding {
 }
 
 /// A port in use is fine if a store holds it, and an error otherwise.
-fn taken(url: &str, by: Option<String>) -> Finding {
+fn taken(url: &str, by: Option<occupant::Occupant>) -> Finding {
     let detail = format!("{url} is in use already");
     match by {
         // The process is not visible, for example because another user owns it.
         None => Finding::fine(CHECK, format!("{detail} (by the store, if it runs)")),
-        Some(by) if STORES.iter().any(|name| by.starts_with(name)) => {
+        Some(by) if STORES.contains(&by.name.as_str()) => {
             Finding::fine(CHECK, format!("{detail} by {by}"))
         }
         Some(by) => Finding::wrong(
@@ -205,11 +205,15 @@ mod tests {
         assert_eq!(found.state, Severity::Wrong, "not by a store");
         for (by, state) in [
             (None, Severity::Fine),
-            (Some("muster (process 7)"), Severity::Fine),
-            (Some("etcd (process 7)"), Severity::Fine),
-            (Some("etcd-proxy (process 7)"), Severity::Wrong),
+            (Some("muster"), Severity::Fine),
+            (Some("etcd"), Severity::Fine),
+            (Some("etcd-proxy"), Severity::Wrong),
         ] {
-            assert_eq!(super::taken("u", by.map(str::to_owned)).state, state);
+            let by = by.map(|name| occupant::Occupant {
+                name: name.to_owned(),
+                pid: 7,
+            });
+            assert_eq!(super::taken("u", by).state, state);
         }
         // TEST-NET-1 of RFC 5737: no machine's own.
         let strange = listenable("http://192.0.2.1:2379");

@@ -417,7 +417,8 @@ fn serve(bound: Bound, address: &Address) -> Result<Listener, StartError> {
 fn refused(flag: &'static str, address: &Address, source: io::Error) -> StartError {
     let address = address.clone();
     if source.kind() == io::ErrorKind::AddrInUse && address.file().is_none() {
-        let occupant = store_transport::occupant::of_port(address.port);
+        let occupant =
+            store_transport::occupant::of_port(address.port).map(|found| found.to_string());
         return StartError::PortInUse {
             flag,
             address,
