@@ -77,7 +77,7 @@ pub(crate) struct Proposals {
     changes: VecDeque<Queued>,
     /// Ordered by term, then index. May span several terms that this member led.
     in_flight: VecDeque<InFlight>,
-    /// Number of timed-out proposals at the front of `in_flight`.
+    /// Number of proposals at the front of `in_flight` that have timed out or have no deadline.
     given_up: usize,
     /// Keyed by proposal number. Deadlines and terms never decrease with the number.
     forwarded: BTreeMap<u64, Forwarded>,
@@ -376,7 +376,8 @@ impl Proposals {
         mut unknown: impl FnMut(Token),
     ) {
         while let Some(front) = self.in_flight.get_mut(self.given_up) {
-            if front.deadline > now {
+            // The leader's own commands have no deadline, and must not hold back the timeouts behind them.
+            if front.deadline > now && front.deadline != Moment::NEVER {
                 break;
             }
             if let Some(token) = front.token.take() {
@@ -411,7 +412,8 @@ impl Proposals {
 
     /// Returns when the next proposal times out.
     pub(crate) fn next_deadline(&self) -> Moment {
-        let in_flight = self.in_flight.get(self.given_up).map(|p| p.deadline);
+        let waiting = self.in_flight.iter().skip(self.given_up);
+        let in_flight = waiting.map(|p| p.deadline).find(|at| *at != Moment::NEVER);
         let queued = self.queued.front().map(|p| p.deadline);
         let forwarded = self.forwarded.values().next().map(|p| p.deadline);
         let change = self.changes.front().map(|p| p.deadline);
@@ -508,5 +510,36 @@ fn read_head(body: &[u8]) -> Result<(Option<Origin>, usize), DecodeError> {
             offset: 0,
             expected: "a local or forwarded command",
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store_machine::revision::LeaseId;
+
+    use super::*;
+
+    #[test]
+    fn a_request_times_out_behind_an_uncommitted_lease_expiry() {
+        let revoke = |term| Command::LeaseRevoke {
+            id: LeaseId(1),
+            term,
+        };
+        let mut proposals = Proposals::default();
+        proposals.queue(None, Moment::NEVER, revoke(1));
+        proposals.queue(Some(Token(7)), Moment(100), revoke(0));
+        assert!(proposals.propose(1, 1, |_| true));
+        assert_eq!(proposals.next_deadline(), Moment(100));
+        for (now, expected) in [(99, None), (100, Some(Token(7)))] {
+            let mut unknown = None;
+            proposals.time_out(
+                Moment(now),
+                |_| panic!("it was proposed"),
+                |token| unknown = Some(token),
+            );
+            assert_eq!(unknown, expected);
+        }
+        assert_eq!(proposals.next_deadline(), Moment::NEVER);
+        assert!(proposals.arrive(1, 1).is_some());
     }
 }
