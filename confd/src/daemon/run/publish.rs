@@ -1,5 +1,5 @@
 //! Builds the agent's [`Status`] and sends it to subscribers.
-//! Updates caused only by key changes are rate-limited.
+//! Updates caused only by key changes are rate-limited; with many resources, all are.
 
 use std::time::Duration;
 
@@ -14,13 +14,21 @@ use crate::decide::resource::Resource;
 /// second it skips 49 of 50 updates, each of which costs more than handling the change.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
 
+/// An update visits every resource and a pass has several steps. With a thousand resources, updates after
+/// every step took most of the time from a change to its file.
+const EAGER_RESOURCES_MAX: usize = 100;
+
 impl Runner {
     /// Publishes the status now, or returns the time when it is due.
     pub(super) fn publish_now_or_at(&mut self, publish_now: bool) -> Option<Instant> {
-        let due = self.published_at + PUBLISH_INTERVAL;
-        let is_waited_for =
-            publish_now || !self.status_tx.borrow().ready || self.finished().is_some();
-        if is_waited_for || due <= Instant::now() {
+        let (resources, is_ready) = {
+            let status = self.status_tx.borrow();
+            (status.resources.len(), status.ready)
+        };
+        // One interval per thousand resources keeps the share of the updates constant.
+        let due = self.published_at + PUBLISH_INTERVAL * (resources / 1_000).max(1) as u32;
+        let is_eager = resources <= EAGER_RESOURCES_MAX && (publish_now || !is_ready);
+        if is_eager || self.finished().is_some() || due <= Instant::now() {
             self.publish();
             return None;
         }
