@@ -1,4 +1,4 @@
-//! One path under valgrind.
+//! Runs one path under valgrind.
 
 use std::io;
 use std::process::{Command, ExitStatus};
@@ -8,28 +8,20 @@ use crate::paths::Path;
 /// A path could not be counted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CountError {
-    /// valgrind did not start.
     #[error("start valgrind (Debian's package valgrind)")]
     Start(#[source] io::Error),
-    /// It, or what it ran, failed.
     #[error("count {path}: valgrind ended with {status}: {said}")]
     Failed {
-        /// Which path.
         path: &'static str,
-        /// How it ended.
         status: ExitStatus,
-        /// Its last line.
+        /// The last line of its output.
         said: String,
     },
-    /// It did not say a number.
     #[error("count {path}: valgrind says no \"Collected\"")]
-    NoCount {
-        /// Which path.
-        path: &'static str,
-    },
+    NoCount { path: &'static str },
 }
 
-/// Instructions of one of the things the path does.
+/// Instructions per operation.
 pub(crate) fn each(path: &'static Path) -> Result<u64, CountError> {
     let prepared = collected(path, true)?;
     let whole = collected(path, false)?;

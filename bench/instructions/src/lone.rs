@@ -1,4 +1,4 @@
-//! The only member of a cluster, with a disk that is always done.
+//! A single-member cluster whose disk syncs instantly.
 
 use store_machine::Machine;
 use store_member::effects::Effects;
@@ -6,35 +6,33 @@ use store_member::input::{Input, Token};
 use store_member::record::{Entry, Recovered};
 use store_member::{Config, Member, Moment};
 
-/// See the module.
 pub(crate) struct Lone {
     member: Member,
     effects: Effects,
     now: Moment,
     tokens: u64,
-    /// What it has logged, if that is of interest.
+    /// The logged entries, if recording.
     log: Option<Vec<Entry>>,
 }
 
 impl Lone {
-    /// It leads and has applied what it recovered.
+    /// Returns once the member leads and has applied the recovered entries.
     pub(crate) fn on(recovered: Recovered) -> Self {
         Self::open(recovered, None)
     }
 
-    /// One with nothing.
     pub(crate) fn new() -> Self {
         Self::on(Recovered::default())
     }
 
-    /// One with nothing that remembers what it logs.
+    /// An empty member that records its log.
     pub(crate) fn recording() -> Self {
         Self::open(Recovered::default(), Some(Vec::new()))
     }
 
     fn open(recovered: Recovered, log: Option<Vec<Entry>>) -> Self {
         let config = Config {
-            // None meanwhile: it would be the work of a disk.
+            // No snapshots: they would need a disk.
             snapshot_count: u64::MAX,
             ..Config::new(1, 1, 1)
         };
@@ -54,12 +52,11 @@ impl Lone {
         lone
     }
 
-    /// What it has logged since it was opened; nothing unless it was told to remember.
+    /// The recorded entries.
     pub(crate) fn into_log(self) -> Vec<Entry> {
         self.log.unwrap_or_default()
     }
 
-    /// A name for a request.
     pub(crate) fn token(&mut self) -> Token {
         self.tokens += 1;
         Token(self.tokens)
@@ -69,8 +66,7 @@ impl Lone {
         &self.member
     }
 
-    /// A turn with these facts, and those that follow from it until all is answered; returns how many answers and how
-    /// many batches for watchers there were.
+    /// Runs turns until the inputs are fully handled; returns the numbers of replies and of watch batches.
     pub(crate) fn turn(&mut self, inputs: impl IntoIterator<Item = Input>) -> (usize, usize) {
         self.now = self.now.plus_ms(1);
         for input in inputs {

@@ -1,8 +1,7 @@
-//! Instructions of the hot paths, counted by valgrind: unlike times they are the same on a busy machine, so a change can
-//! be compared with the one before.
+//! Counts the instructions of the hot paths with valgrind. Unlike times, counts do not depend on the machine's load.
 //!
-//! `paths` are the insides as the server and the agents use them, without network and threads; `count` runs each of them
-//! in a process of its own, once prepared only and once prepared and run. The difference is what counts.
+//! `paths` calls the internals without network or threads. `count` runs each path twice, with only its set-up and
+//! completely, and takes the difference.
 
 mod count;
 mod lone;
@@ -17,7 +16,7 @@ use clap::Parser;
 
 use crate::paths::{PATHS, Path};
 
-/// The allocator of the program that these paths are in.
+/// The same allocator as in muster.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -33,7 +32,7 @@ struct Args {
     /// Keep the counts in that file, for later comparisons
     #[arg(long, conflicts_with = "path")]
     keep: bool,
-    /// Run one path without counting: what valgrind is given
+    /// Run one path; valgrind starts this
     #[arg(long, value_name = "NAME", value_parser = named, hide = true)]
     run: Option<&'static Path>,
     /// Only prepare what `--run` would run

@@ -1,4 +1,4 @@
-//! What is counted.
+//! The list of hot paths and their test data.
 
 #[cfg(feature = "agents")]
 mod agents;
@@ -11,20 +11,19 @@ mod writes;
 /// One hot path.
 pub(crate) struct Path {
     pub(crate) name: &'static str,
-    /// What one of its counts stands for.
+    /// Describes one operation.
     pub(crate) about: &'static str,
-    /// How many of these a run does: enough that what a run costs beside them does not show.
+    /// Operations per run: enough to hide the fixed costs.
     pub(crate) times: u64,
-    /// Makes what it needs; the result does the path `times` times.
+    /// Does the set-up; the returned closure runs `times` operations.
     pub(crate) prepare: fn(times: u64) -> Box<dyn FnOnce()>,
 }
 
 impl Path {
-    /// Prepares, and does it if wanted.
     pub(crate) fn go(&self, prepare_only: bool) {
         let run = (self.prepare)(self.times);
         if prepare_only {
-            // What is to be taken down costs the same in both runs: nothing.
+            // The baseline has no teardown.
             std::mem::forget(run);
         } else {
             run();
@@ -38,7 +37,6 @@ impl std::fmt::Debug for Path {
     }
 }
 
-/// All of them.
 pub(crate) const PATHS: &[Path] = &[
     writes::PUT,
     writes::PUT_ALONE,

@@ -1,4 +1,4 @@
-//! What was counted before, and how it compares.
+//! Reads, writes and compares the recorded counts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,26 +6,18 @@ use std::path::{Path as File, PathBuf};
 
 use crate::paths::Path;
 
-/// The kept counts are not to be had.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TableError {
-    /// No such file, or no room for it.
     #[error("{operation} {file}")]
     File {
-        /// What failed.
         operation: &'static str,
-        /// Which file.
         file: PathBuf,
-        /// As the system says.
         #[source]
         source: io::Error,
     },
-    /// Something else stands there.
     #[error("read {file}: expected an object of path names and counts")]
     Form {
-        /// Which file.
         file: PathBuf,
-        /// Where it went wrong.
         #[source]
         source: serde_json::Error,
     },

@@ -1,4 +1,4 @@
-//! What confd does with what it has read.
+//! confd's rendering.
 
 use bytes::Bytes;
 use confd::decide::defaults::Defaults;

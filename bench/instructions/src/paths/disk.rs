@@ -78,7 +78,7 @@ fn open(folder: &Folder) -> (Wal<RealDisk>, store_wal::Recovered<RealDisk>) {
     Wal::open(RealDisk, config, identity).expect("the log is sound")
 }
 
-/// What a member of one logs for so many puts: that, and a little before it.
+/// The log of a single member after `times` puts, including its initial entries.
 fn entries(times: u64) -> Vec<Entry> {
     let mut lone = Lone::recording();
     writes::send(&mut lone, times, TURN, writes::put);

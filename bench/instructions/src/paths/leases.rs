@@ -7,10 +7,9 @@ use store_member::input::{Input, Read};
 use super::{Path, TURN};
 use crate::lone::Lone;
 
-/// Leases there are.
 const LEASES: u64 = 1_000;
 
-/// Seconds each is granted for: none ends meanwhile.
+/// Long enough that no lease expires.
 const TTL_SECONDS: i64 = 600;
 
 pub(crate) const KEEP_ALIVE: Path = Path {

@@ -1,4 +1,4 @@
-//! Reads, from the fact to the answer.
+//! Reads, from the member's input to its reply.
 
 use bytes::Bytes;
 use store_machine::request::{KeyRange, RangeEnd, RangeRequest};

@@ -32,7 +32,7 @@ fn opened() -> Lone {
     lone.turn((0..STREAMS).map(|stream| Input::Watch {
         stream: StreamId(stream),
         event: StreamEvent::Opened {
-            // Of no interest here: what a client can take.
+            // Flow control is not measured.
             credit: 1 << 20,
         },
     }));

@@ -1,4 +1,4 @@
-//! Writes, from the fact to the answer.
+//! Writes, from the member's input to its reply.
 
 use bytes::Bytes;
 use store_machine::command::Command;
