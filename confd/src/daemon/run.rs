@@ -6,6 +6,7 @@
 
 mod config_watcher;
 pub(crate) mod copies;
+mod error;
 mod exec;
 mod host;
 mod idle;
@@ -34,6 +35,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use self::config_watcher::ConfigWatcher;
+pub use self::error::StartError;
 use self::exec::ExecService;
 pub(crate) use self::host::{globals, unix_time};
 use self::host::{hostname, seed};
@@ -55,38 +57,6 @@ use crate::settings::layers;
 
 /// Time that running steps get to finish at shutdown. Slower steps are killed and repeated after the next start.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// An error that prevents the start. The agent retries on all other errors.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error("listen on {address}")]
-    Listen {
-        address: SocketAddr,
-        #[source]
-        source: std::io::Error,
-    },
-    #[error("start the agent's thread")]
-    Thread {
-        #[source]
-        source: std::io::Error,
-    },
-    /// The configuration directory cannot be read.
-    #[error(transparent)]
-    Confdir(#[from] confdir::ConfdirError),
-}
-
-impl StartError {
-    pub fn hint(&self) -> Option<String> {
-        match self {
-            Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
-                Some("the port is in use; choose another with --listen".to_owned())
-            }
-            Self::Listen { .. } => Some("use an address of this host".to_owned()),
-            Self::Thread { .. } => Some("raise the limit on threads and open files".to_owned()),
-            Self::Confdir(error) => error.hint(),
-        }
-    }
-}
 
 /// A running agent. [`Agent::stop`] waits for the shutdown; dropping the handle shuts down in the background.
 #[derive(Debug)]

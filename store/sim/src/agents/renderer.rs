@@ -10,7 +10,6 @@ mod service;
 pub(super) use resources::PAIR;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use confd::decide::agent::{Done, Effect, Fault as Reason, Input, Machine, Options, Replaced};
@@ -281,7 +280,7 @@ impl Renderer {
 
     fn order(&mut self, desk: &mut Desk<'_>, effect: Effect) {
         match effect {
-            Effect::Save { manifest } => self.save(&manifest),
+            Effect::Save { manifest } => self.save(Some(&manifest)),
             Effect::Keep { name, kept, .. } => {
                 if let Some(content) = self.disk.content(&resources::dest(&name)) {
                     self.generations.insert(ContentHash::of(&content), content);
@@ -313,8 +312,8 @@ impl Renderer {
     }
 
     /// Older books do not replace newer ones.
-    fn save(&mut self, manifest: &Manifest) {
-        if manifest.version() > self.saved[1].version() {
+    fn save(&mut self, manifest: Option<&Manifest>) {
+        if let Some(manifest) = manifest.filter(|new| new.version() > self.saved[1].version()) {
             self.saved.swap(0, 1);
             self.saved[1] = manifest.clone();
         }
@@ -354,9 +353,7 @@ impl Renderer {
                 manifest,
                 ..
             } => {
-                if let Some(manifest) = manifest {
-                    self.save(&manifest);
-                }
+                self.save(manifest.as_deref());
                 let done = self.replace(desk, &name)?;
                 (name, pass, Done::Replaced(done))
             }
@@ -380,7 +377,7 @@ impl Renderer {
                 content,
                 manifest,
             } => {
-                let done = self.restore(&name, content, manifest);
+                let done = self.restore(&name, content, manifest.as_deref());
                 (name, pass, Done::Restored(done))
             }
             // Nothing is ordered so; the others were carried out when they were ordered.
@@ -475,7 +472,7 @@ impl Renderer {
         &mut self,
         name: &str,
         content: ContentHash,
-        manifest: Option<Arc<Manifest>>,
+        manifest: Option<&Manifest>,
     ) -> Result<bool, Reason> {
         let Some(content) = self.generations.get(&content).cloned() else {
             return Err(reason("there is no copy of it"));
@@ -484,9 +481,7 @@ impl Renderer {
         match files::stage(&self.disk, resource, &content)? {
             Staging::Same => Ok(true),
             Staging::Staged(staged) => {
-                if let Some(manifest) = manifest {
-                    self.save(&manifest);
-                }
+                self.save(manifest);
                 Ok(files::replace(&self.disk, &staged).map(|_| false)?)
             }
         }

@@ -1,0 +1,37 @@
+//! Why the agent cannot start.
+
+use std::net::SocketAddr;
+
+use crate::settings::confdir;
+
+/// An error that prevents the start. The agent retries on all other errors.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("listen on {address}")]
+    Listen {
+        address: SocketAddr,
+        #[source]
+        source: std::io::Error,
+    },
+    #[error("start the agent's thread")]
+    Thread {
+        #[source]
+        source: std::io::Error,
+    },
+    /// The configuration directory cannot be read.
+    #[error(transparent)]
+    Confdir(#[from] confdir::ConfdirError),
+}
+
+impl StartError {
+    pub fn hint(&self) -> Option<String> {
+        match self {
+            Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
+                Some("the port is in use; choose another with --listen".to_owned())
+            }
+            Self::Listen { .. } => Some("use an address of this host".to_owned()),
+            Self::Thread { .. } => Some("raise the limit on threads and open files".to_owned()),
+            Self::Confdir(error) => error.hint(),
+        }
+    }
+}
