@@ -23,6 +23,24 @@ const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// haproxy responds within milliseconds unless it is reloading.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The master executes itself twice per reload and refuses connections for some milliseconds each time. The second time
+/// can coincide with the next reload.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+async fn connect(socket: &Path) -> std::io::Result<UnixStream> {
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+    loop {
+        match UnixStream::connect(socket).await {
+            Err(error)
+                if error.kind() == std::io::ErrorKind::ConnectionRefused
+                    && Instant::now() < deadline =>
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            other => return other,
+        }
+    }
+}
 
 /// Sends one command and returns the whole response.
 pub(super) async fn send_command(socket: &Path, command: &str) -> Result<String, Fault> {
@@ -33,7 +51,7 @@ pub(super) async fn send_command(socket: &Path, command: &str) -> Result<String,
         )
     };
     let talk = async {
-        let mut stream = UnixStream::connect(socket).await?;
+        let mut stream = connect(socket).await?;
         stream.write_all(format!("{command}\n").as_bytes()).await?;
         // Before haproxy 2.7, the master waits for more commands until the client closes its side.
         stream.shutdown().await?;
@@ -241,5 +259,17 @@ mod tests {
         }
         let missing = master(&home.path().join("none")).await.unwrap_err();
         assert!(missing.hint.unwrap().contains("haproxy is running"));
+    }
+
+    #[tokio::test]
+    async fn a_master_that_restarts_is_waited_for() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("master.sock");
+        let socket = tokio::net::UnixSocket::new_stream().unwrap();
+        socket.bind(&path).unwrap();
+        // The first attempt is refused: the socket listens only after it.
+        let (connected, _listener) =
+            tokio::join!(biased; connect(&path), async { socket.listen(1).unwrap() });
+        connected.unwrap();
     }
 }
