@@ -231,6 +231,7 @@ impl Keys for pb::TxnResponse {
 
 impl Keys for pb::LeaseTimeToLiveResponse {
     fn keys(&mut self, namespace: &Namespace) {
+        self.keys.retain(|key| key.starts_with(&namespace.0));
         for key in &mut self.keys {
             namespace.outside(key);
         }
@@ -309,6 +310,16 @@ mod tests {
         let (mut key, mut end) = (Bytes::from_static(key), Bytes::from_static(end));
         Namespace::new("n/").range(&mut key, &mut end);
         (key.to_vec(), end.to_vec())
+    }
+
+    #[test]
+    fn a_lease_lists_only_the_keys_of_the_namespace() {
+        let mut lease = pb::LeaseTimeToLiveResponse {
+            keys: vec!["n/a".into(), "other/b".into()],
+            ..Default::default()
+        };
+        lease.keys(&Namespace::new("n/"));
+        assert_eq!(lease.keys, ["a"]);
     }
 
     #[test]
