@@ -166,10 +166,11 @@ impl Config {
 
     /// Merges flags and configuration file, validates them, and loads the certificates. Returns the first error.
     pub fn resolve(flags: &Args) -> Result<Self, ConfigError> {
-        let args = match &flags.config {
+        let merged = match &flags.config {
             Some(path) => read_file(path)?.merge_into(flags.clone()),
             None => flags.clone(),
         };
+        let args = merged.clone();
         let deciding = deciding::of(&args);
         let registry = args.registry.as_deref().map(uri::parse).transpose()?;
         let endpoints = match (args.endpoints, &registry) {
@@ -180,7 +181,7 @@ impl Config {
                     at: Location::Etcd(endpoints),
                     ..
                 }),
-            ) => fork::members(endpoints, flags)?,
+            ) => fork::members(endpoints, &merged)?,
             (None, _) => Endpoint::parse_list(ENDPOINTS_DEFAULT)?,
         };
         let mut config = Self::new(endpoints);
@@ -211,7 +212,7 @@ impl Config {
         config.store.user = credentials(args.user, args.password)?;
         let of_etcd = match &registry {
             Some(registry) if matches!(registry.at, Location::Etcd(_)) => {
-                Some(fork::Certificates::of(flags))
+                Some(fork::Certificates::of(&merged))
             }
             _ => None,
         };
@@ -226,7 +227,7 @@ impl Config {
         let cacert = cacert.or(of_etcd.and_then(|theirs| theirs.authorities.as_ref()));
         config.store.tls = tls(cacert, cert, key)?;
         if let Some(registry) = &registry {
-            config.registry = other_registry(&registry.at, flags, config.store.user.as_ref())?;
+            config.registry = other_registry(&registry.at, &merged, config.store.user.as_ref())?;
         }
         // For gliderlabs registrator 0 means "not set", and existing command lines spell it out.
         let is_set = |text: &String| registry.is_none() || text != "0";
@@ -241,7 +242,7 @@ impl Config {
         }
         if let Some(text) = args.ttl_refresh.as_ref().filter(|text| is_set(text)) {
             let refresh = syntax::duration::setting(text).filter(|refresh| refresh.as_secs() > 0);
-            let fits = flags.ttl.is_some()
+            let fits = merged.ttl.is_some()
                 && refresh.is_some_and(|r| {
                     i64::try_from(r.as_secs()).is_ok_and(|r| r < config.ttl_seconds)
                 });
@@ -267,7 +268,7 @@ impl Config {
             config.registry,
             Registry::Consul(_) | Registry::ZooKeeper(_)
         );
-        if alone && (asked.is_some() || !flags.layout_template.is_empty()) {
+        if alone && (asked.is_some() || !args.layout_template.is_empty()) {
             let want = "supported by this registry, which has a fixed layout";
             return Err(invalid("layout", &asked.unwrap_or_default(), want));
         }

@@ -227,3 +227,28 @@ fn layouts_replace_those_of_the_file_and_templates_add_to_them() {
     assert_eq!(args.layout_template, ["a", "b"]);
     assert_eq!((args.internal, args.publish_status), (true, Some(false)));
 }
+
+#[test]
+fn the_file_counts_for_other_registries_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, cacert) = (
+        dir.path().join("registrator.yaml"),
+        dir.path().join("ca.pem"),
+    );
+    std::fs::write(&cacert, "a certificate").unwrap();
+    std::fs::write(&path, format!("cacert: {}\nttl: 30\n", cacert.display())).unwrap();
+    let resolve = |registry: &str| {
+        Config::resolve(&Args {
+            config: Some(path.clone()),
+            registry: Some(registry.to_owned()),
+            ttl_refresh: Some("10".to_owned()),
+            ..Args::default()
+        })
+    };
+    let Registry::Consul(options) = resolve("consul://127.0.0.1:8500").unwrap().registry else {
+        panic!("not Consul")
+    };
+    assert_eq!(options.authorities, Some(cacert));
+    let refused = resolve("zookeeper://127.0.0.1/services").unwrap_err();
+    assert!(refused.to_string().contains("cacert"), "{refused}");
+}
