@@ -147,7 +147,7 @@ pub struct Args {
     )]
     pub max_learners: usize,
 
-    /// Check that an election can be won before starting it.
+    /// Accepted for compatibility: pre-vote is always on.
     #[arg(long, value_name = "BOOL", default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = go_bool, help_heading = "Cluster")]
     pub pre_vote: bool,
