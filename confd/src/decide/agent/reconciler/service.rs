@@ -47,7 +47,7 @@ impl Reconciler {
 
     pub(in crate::decide::agent) fn service_starting(&mut self) {
         // During a pass, the service may read either the old or the new file.
-        self.exec.read_at_start = !self.is_busy();
+        self.exec.read_at_start = self.exec.state.is_enabled() && !self.is_busy();
     }
 
     /// Schedules a pass for a file that has been waiting for the service.
