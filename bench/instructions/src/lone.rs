@@ -16,7 +16,7 @@ pub(crate) struct Lone {
 }
 
 impl Lone {
-    /// Returns once the member leads and has applied the recovered entries.
+    /// Returns once the member leads.
     pub(crate) fn on(recovered: Recovered) -> Self {
         Self::open(recovered, None)
     }

@@ -61,7 +61,11 @@ pub(crate) const RECOVER: Path = Path {
             entries: entries(times),
         };
         Box::new(move || {
-            let lone = Lone::on(recovered);
+            let mut lone = Lone::on(recovered);
+            // A turn applies a bounded number of bytes.
+            while lone.member().counts().applied_index < lone.member().counts().committed_index {
+                lone.turn([]);
+            }
             assert_eq!(lone.member().machine().keys(), times.min(KEYS));
         })
     },
