@@ -122,7 +122,7 @@ BENCH := target/release/bench --etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --js
 .PHONY: failover
 failover: deps ## write outage when a leader goes away, beside etcd (ETCD=PROGRAM); writes docs/failover.md
 	cargo build --release -p muster -p bench
-	$(BENCH) --case failover --case handover --document docs/failover.md
+	$(BENCH) --rounds 3 --case failover --case handover --document docs/failover.md
 
 .PHONY: bench
 bench: deps ## side by side with etcd (ETCD=PROGRAM), about twenty minutes; writes docs/benchmarks.md
