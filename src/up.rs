@@ -17,8 +17,8 @@ use crate::up::parts::Parts;
 pub(crate) use crate::up::settings::Args;
 use crate::up::settings::Settings;
 
-/// 3 s: a component that is not ready by then is waiting for the engine or a remote store, and the status block shows
-/// which.
+/// 3 s: a component that is not ready by then is waiting for the engine or a remote store.
+/// The status block then names the cause.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
 /// 100 ms: batches related changes without a noticeable delay.
 const DEBOUNCE: Duration = Duration::from_millis(100);

@@ -391,7 +391,7 @@ mod tests {
         );
         assert!(
             manifest.plan_rollback(dest, Some(4)).is_err(),
-            "there is none"
+            "generation 4 does not exist"
         );
         // By hand from number to number: expected to be bad then.
         for (to, bad, place) in [

@@ -79,7 +79,7 @@ fn sentence(text: &str) -> String {
 /// A verb's exit status, or an error message.
 type VerbResult = Result<u8, String>;
 
-/// Runs the given verb, or the agent if there is none.
+/// Runs the given verb. Without a verb, runs the agent.
 #[must_use]
 pub fn main(args: &Args) -> ExitCode {
     run(args).unwrap_or_else(|| crate::daemon::run::main(args))

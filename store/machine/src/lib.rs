@@ -113,7 +113,7 @@ impl Machine {
         self.keyspace.revision()
     }
 
-    /// Returns the last compacted revision, which is still readable; 0 if there is none.
+    /// Returns the last compacted revision, which is still readable, or 0 before the first compaction.
     #[must_use]
     pub fn compacted(&self) -> Revision {
         self.keyspace.compacted()

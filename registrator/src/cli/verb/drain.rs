@@ -150,7 +150,7 @@ pub(super) async fn run(
     Ok(DONE)
 }
 
-/// Deletes the overrides of a container that no longer exists; `None` if there are none.
+/// Deletes the overrides of a container that no longer exists. Returns `None` if it has no overrides.
 async fn forget(store: &dyn OverrideStore, name: &str, json: bool) -> Result<Option<u8>, String> {
     let name = name.strip_prefix("container/").unwrap_or(name);
     let (stored, _) = now(&store.read().await?);

@@ -16,7 +16,7 @@ pub(super) struct Leftovers {
     by: UpstreamIds,
     /// Prefixes of the `registrator` layouts.
     roots: Vec<String>,
-    /// Whether the last read found any. Once there are none, no new ones appear.
+    /// Whether the last read found leftover keys. After the last one is removed, no new ones appear.
     found: AtomicBool,
 }
 

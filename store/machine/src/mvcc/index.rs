@@ -19,7 +19,7 @@ pub(super) struct Version {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions {
     last: Version,
-    /// Earlier versions, oldest first; `None` if there are none. Boxed to take one word instead of four.
+    /// Earlier versions, oldest first; `None` for a key with one version. Boxed to take one word instead of four.
     #[expect(clippy::box_collection)]
     older: Option<Box<VecDeque<Version>>>,
 }
