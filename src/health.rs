@@ -3,12 +3,13 @@
 //! `/readyz`.
 
 use std::ffi::OsString;
-use std::io::{Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+
+use http_client::Client;
+use tokio::net::TcpStream;
 
 use crate::failure::Failure;
 use crate::name;
@@ -17,8 +18,8 @@ use crate::name;
 const STORE_DEFAULT: &str = "http://localhost:2379";
 /// Every component returns 200 here when it is healthy.
 const PATH: &str = "/readyz";
-/// 4 KiB: enough for a status line, a few headers and an error message.
-const RESPONSE_BYTES_MAX: u64 = 4096;
+/// 4 KiB of an error response are printed: Docker keeps no more of a health check's output.
+const MESSAGE_BYTES_MAX: usize = 4096;
 
 /// `muster health`
 #[derive(Debug, clap::Args)]
@@ -212,44 +213,31 @@ fn probe(url: &str, timeout: Duration) -> Result<(), String> {
     if !matches!(scheme, "http" | "https") {
         return Err(format!("unsupported scheme {scheme}"));
     }
-    let addresses = host.to_socket_addrs().map_err(|cause| cause.to_string())?;
-    let mut refusal = "no address".to_owned();
-    for address in addresses {
-        let mut stream = match TcpStream::connect_timeout(&address, timeout) {
-            Ok(stream) => stream,
-            Err(cause) => {
-                refusal = cause.to_string();
-                continue;
-            }
-        };
+    let target = http_client::target(host, scheme, 80).map_err(|cause| cause.to_string())?;
+    let request = async {
         if scheme == "https" {
-            return Ok(());
+            let stream = tokio::time::timeout(timeout, TcpStream::connect(host)).await;
+            let stream = stream.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            return stream.map(drop).map_err(|cause| cause.to_string());
         }
-        let result = (|| {
-            stream.set_read_timeout(Some(timeout))?;
-            stream.set_write_timeout(Some(timeout))?;
-            let request =
-                format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-            stream.write_all(request.as_bytes())?;
-            let mut answer = Vec::new();
-            stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer)?;
-            Ok(String::from_utf8_lossy(&answer).into_owned())
-        })();
-        return match result {
-            Ok(answer) => verdict(&answer),
-            Err(cause) => Err(std::io::Error::to_string(&cause)),
-        };
-    }
-    Err(refusal)
+        let response = Client::with_tls(target, None).get(path, timeout).await;
+        let response = response.map_err(|cause| cause.to_string())?;
+        verdict(response.status, &response.body)
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime
+        .map_err(|cause| cause.to_string())?
+        .block_on(request)
 }
 
 /// Accepts status 200. Otherwise returns the status and body as one line.
-fn verdict(answer: &str) -> Result<(), String> {
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
-    let status = head.split_whitespace().nth(1).unwrap_or("no HTTP");
-    if status == "200" {
+fn verdict(status: u16, body: &[u8]) -> Result<(), String> {
+    if status == 200 {
         return Ok(());
     }
+    let body = String::from_utf8_lossy(&body[..body.len().min(MESSAGE_BYTES_MAX)]);
     let text: Vec<&str> = body.split_whitespace().collect();
     Err(format!("{status} {}", text.join(" ")).trim_end().to_owned())
 }
@@ -351,10 +339,16 @@ mod tests {
 
     #[test]
     fn an_answer_is_judged_by_its_status() {
-        assert_eq!(verdict("HTTP/1.1 200 OK\r\n\r\nok"), Ok(()));
-        let bad = "HTTP/1.1 503 Service Unavailable\r\nA: b\r\n\r\nno\n leader\n";
-        assert_eq!(verdict(bad), Err("503 no leader".to_owned()));
-        assert_eq!(verdict(""), Err("no HTTP".to_owned()));
+        assert_eq!(verdict(200, b"ok"), Ok(()));
+        assert_eq!(
+            verdict(503, b"no\n leader\n"),
+            Err("503 no leader".to_owned())
+        );
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        // Closes without a response.
+        std::thread::spawn(move || drop(listener.accept()));
+        assert!(probe(&address, Duration::from_secs(10)).is_err());
     }
 
     #[test]

@@ -8,5 +8,4 @@ pub mod hash;
 pub(crate) mod octets;
 pub mod reads;
 pub mod redact;
-pub(crate) mod spelling;
 pub mod tree;

@@ -6,4 +6,4 @@ pub mod http;
 pub mod metrics;
 pub mod systemd;
 
-pub use error::chain;
+pub use error::{causes, chain, join, root_cause};

@@ -1,52 +1,71 @@
-//! Reports an agent's status to systemd (`Type=notify`, `WatchdogSec=`) with sd_notify(3). Does nothing without
-//! systemd.
-//!
-//! The agent reports ready as soon as it runs, so units ordered after it do not wait for an unreachable store.
+//! Reports to systemd (`Type=notify`, `WatchdogSec=`) with sd_notify(3). Does nothing without systemd.
+//! The `sd-notify` crate is not used because it cannot reach an abstract socket.
 
-use sd_notify::NotifyState;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
+
 use tokio::sync::watch;
-use tokio::time::Interval;
 
 /// systemd's documentation recommends two pings per watchdog timeout.
 const PINGS_PER_TIMEOUT: u32 = 2;
 
-/// Runs until dropped. `line` summarises a status; `answers` checks that the agent's loop still responds.
+/// Reports an agent's status until dropped. `line` summarises a status; `answers` checks that the agent's loop still
+/// responds. The agent is ready at once, so units ordered after it do not wait for an unreachable store.
 pub async fn keep<S, A: Future<Output = bool>>(
     mut status: watch::Receiver<S>,
     line: fn(&S) -> String,
     answers: impl Fn() -> A,
 ) {
-    notify(&[NotifyState::Ready]);
-    let mut pings = sd_notify::watchdog_enabled()
-        .map(|timeout| tokio::time::interval(timeout / PINGS_PER_TIMEOUT));
-    let mut last_line = String::new();
-    loop {
-        let line = line(&status.borrow_and_update());
-        if line != last_line {
-            notify(&[NotifyState::Status(&line)]);
-            last_line = line;
-        }
-        tokio::select! {
-            // Cancel-safe: a newer status stays pending until it is read.
-            Ok(()) = status.changed() => {}
-            // Cancel-safe: no tick is consumed.
-            () = due(&mut pings) => if answers().await {
-                notify(&[NotifyState::Watchdog]);
+    let mut last_line = line(&status.borrow_and_update());
+    ready(&last_line);
+    let report = async {
+        while status.changed().await.is_ok() {
+            let line = line(&status.borrow_and_update());
+            if line != last_line {
+                notify(&format!("STATUS={line}\n"));
+                last_line = line;
             }
         }
+    };
+    tokio::join!(report, watchdog(answers));
+}
+
+pub fn ready(status: &str) {
+    notify(&format!("READY=1\nSTATUS={status}\n"));
+}
+
+pub fn stopping() {
+    notify("STOPPING=1\nSTATUS=stopping\n");
+}
+
+/// Pings the watchdog while `answers` returns true. Never returns.
+pub async fn watchdog<A: Future<Output = bool>>(answers: impl Fn() -> A) {
+    let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
+    let is_ours = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
+    let Some(micros) = number("WATCHDOG_USEC").filter(|micros| is_ours && *micros > 0) else {
+        return std::future::pending().await;
+    };
+    let mut pings = tokio::time::interval(Duration::from_micros(micros) / PINGS_PER_TIMEOUT);
+    loop {
+        pings.tick().await;
+        if answers().await {
+            notify("WATCHDOG=1\n");
+        }
     }
 }
 
-fn notify(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
+fn notify(lines: &str) {
+    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else {
+        return;
+    };
+    let address = match path.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(&path),
+    };
+    let send = |address| UnixDatagram::unbound()?.send_to_addr(lines.as_bytes(), &address);
+    if let Err(error) = address.and_then(send) {
         tracing::debug!(%error, "failed to notify systemd");
-    }
-}
-
-/// Waits until the next watchdog ping is due; forever if there is no watchdog.
-async fn due(pings: &mut Option<Interval>) {
-    match pings {
-        Some(pings) => _ = pings.tick().await,
-        None => std::future::pending().await,
     }
 }

@@ -1,5 +1,5 @@
-//! The HTTP/1.1 client of the agents: plain TCP, TLS or a Unix socket, with a pool of idle connections.
-//! Used for Consul, Vault and reload requests. Callers interpret the status and follow redirects.
+//! The HTTP/1.1 client: plain TCP, TLS or a Unix socket, with a pool of idle connections.
+//! Callers interpret the status and follow redirects.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,14 +8,15 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use diagnostics::chain;
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{HeaderMap, RETRY_AFTER};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
-use store_transport::Stream;
 use store_transport::dial::{self, Place, Target};
 use store_transport::tls::rustls::ClientConfig;
 use store_transport::tls::{CertificateFiles, Material, Settings};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// 8 idle connections, one for each blocking query that confd sends to Consul. Others are closed after their request.
 const IDLE_MAX: usize = 8;
@@ -57,7 +58,7 @@ pub enum RequestError {
 #[error("{address:?} {problem}")]
 pub struct BadAddress {
     address: String,
-    problem: String,
+    pub problem: String,
 }
 
 /// Parses `host`, `host:port` or an http, https, unix or unixs URL without a path. `scheme` and `port` are the defaults.
@@ -128,6 +129,24 @@ impl Response {
     }
 }
 
+/// Sends one request over `stream` and returns before the body is read. Dropping the future or the response closes the
+/// connection.
+pub async fn send_once(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<Full<Bytes>>,
+) -> hyper::Result<hyper::Response<Incoming>> {
+    sender(stream).await?.send_request(request).await
+}
+
+async fn sender(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> hyper::Result<SendRequest<Full<Bytes>>> {
+    let (sender, connection) = handshake(TokioIo::new(stream)).await?;
+    // Ends when the sender is dropped or the server closes. Errors surface in the request.
+    tokio::spawn(connection);
+    Ok(sender)
+}
+
 /// A client for one server.
 pub struct Client {
     target: Target,
@@ -157,11 +176,26 @@ impl Client {
             None
         };
         Ok(Self {
+            headers,
+            ..Self::with_tls(target, tls)
+        })
+    }
+
+    /// A client that uses TLS if `tls` is set.
+    #[must_use]
+    pub fn with_tls(target: Target, tls: Option<Arc<ClientConfig>>) -> Self {
+        Self {
             target,
             tls,
-            headers,
+            headers: HeaderMap::new(),
             idle: Mutex::default(),
-        })
+        }
+    }
+
+    /// Sends a GET. The timeout includes connecting.
+    pub async fn get(&self, path: &str, timeout: Duration) -> Result<Response, RequestError> {
+        self.send_timeout(Method::GET, path, &HeaderMap::new(), Bytes::new(), timeout)
+            .await
     }
 
     /// The server's URL or socket path, for messages.
@@ -251,15 +285,8 @@ impl Client {
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
-        let place = &self.target.place;
-        let stream = match &self.tls {
-            Some(config) => dial::secure(place, None, Arc::clone(config), None).await,
-            None => dial::plain(place, None).await.map(Stream::Plain),
-        };
-        let (sender, connection) = handshake(TokioIo::new(stream?)).await?;
-        // Ends when the sender is dropped or the server closes. Errors surface in the request.
-        tokio::spawn(connection);
-        Ok(sender)
+        let stream = dial::open(&self.target.place, self.tls.clone()).await?;
+        Ok(sender(stream).await?)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<SendRequest<Full<Bytes>>>> {

@@ -1,6 +1,8 @@
-//! Parsers for input that users type or save: durations, command lines and text files.
+//! Parsers for input that users type or save: durations, command lines, URLs and text files.
 //! They know the syntax, never the meaning.
 
 pub mod duration;
 pub mod flags;
+pub mod percent;
+pub mod spelling;
 pub mod textfile;

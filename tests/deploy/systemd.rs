@@ -2,7 +2,8 @@
 //! commands they start run with the settings that are shipped beside them.
 
 use std::collections::BTreeSet;
-use std::os::unix::net::UnixDatagram;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -36,6 +37,16 @@ impl Manager {
         }
     }
 
+    fn with_abstract_socket() -> Self {
+        let mut manager = Self::new();
+        let name = manager.path.display().to_string();
+        let address = SocketAddr::from_abstract_name(&name).unwrap();
+        manager.socket = UnixDatagram::bind_addr(&address).unwrap();
+        manager.socket.set_nonblocking(true).unwrap();
+        manager.path = format!("@{name}").into();
+        manager
+    }
+
     fn start(&self, arguments: &[&str]) -> Process {
         let mut command = Command::new(MUSTER);
         command
@@ -63,8 +74,28 @@ impl Manager {
 }
 
 #[test]
-fn systemd_hears_how_the_registrator_is() {
+fn the_store_notifies_systemd() {
     let mut manager = Manager::new();
+    let data = tempfile::tempdir().unwrap();
+    let url = || format!("http://127.0.0.1:{}", port::free());
+    let clients = url();
+    let mut store = manager.start(&[
+        "store",
+        &format!("--data-dir={}", data.path().display()),
+        &format!("--listen-client-urls={clients}"),
+        &format!("--advertise-client-urls={clients}"),
+        &format!("--listen-peer-urls={}", url()),
+    ]);
+    manager.hears("READY=1", 1);
+    manager.hears("WATCHDOG=1", 2);
+    store.signal(Signal::TERM);
+    manager.hears("STOPPING=1", 1);
+    store.wait_exit(PATIENCE);
+}
+
+#[test]
+fn systemd_hears_how_the_registrator_is() {
+    let mut manager = Manager::with_abstract_socket();
     let store = Store::start(Maker::Muster(PathBuf::from(MUSTER)));
     let endpoint = store.endpoint();
     let flags = [

@@ -18,10 +18,10 @@ use futures::{FutureExt as _, StreamExt as _};
 use http_client::{Client, TlsFiles};
 use hyper::Method;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use store_client::backoff::Backoff;
 use store_client::mirror::KeyRange;
 use store_transport::dial::Target;
+use syntax::percent;
 
 use self::answers::Listing;
 use self::watches::Watch;
@@ -45,13 +45,6 @@ const QUERY_PAUSE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How many consecutive listings may each lose keys before the read fails.
 const RELISTS_MAX: usize = 5;
-/// Characters to percent-encode in a path: all but the unreserved ones and `/`.
-const PATH: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'/')
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
 
 /// Connection settings for Consul.
 #[derive(Clone)]
@@ -199,7 +192,7 @@ async fn list(
     key_prefix: &str,
     index: Option<u64>,
 ) -> Result<Listing, SourceError> {
-    let path = utf8_percent_encode(key_prefix, PATH);
+    let path = percent::path(key_prefix);
     let answer = get(client, format!("/v1/kv/{path}?recurse=true"), index).await?;
     answers::listing(&answer, &client.name())
 }
@@ -211,7 +204,7 @@ async fn names(
     key_prefix: &str,
     index: Option<u64>,
 ) -> Result<(u64, bool), SourceError> {
-    let path = utf8_percent_encode(key_prefix, PATH);
+    let path = percent::path(key_prefix);
     let answer = get(
         client,
         format!("/v1/kv/{path}?keys=true&separator=/"),

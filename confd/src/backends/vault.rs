@@ -17,11 +17,12 @@ use hyper::Method;
 use hyper::header::{HeaderMap, HeaderValue};
 use store_client::mirror::KeyRange;
 use store_transport::dial::Target;
+use syntax::percent;
 use tokio::time::Instant;
 
 use self::login::IssuedToken;
 pub use self::login::Login;
-use self::session::{Root, Session, is_denied, quoted};
+use self::session::{Root, Session, is_denied};
 use super::complete::{Part, ReadResult};
 use super::error::Reason;
 use super::follow::{Reader, SourceError, follow};
@@ -187,7 +188,7 @@ impl VaultReader {
         };
         open.granted = None;
         let answer = open
-            .request(Method::POST, &quoted(&request.path), &request.body)
+            .request(Method::POST, &percent::path(&request.path), &request.body)
             .await;
         let method = login.method();
         let answer = answer.map_err(|trouble| match trouble.reason {

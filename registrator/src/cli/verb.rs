@@ -179,13 +179,8 @@ fn answer(done: VerbResult) -> ExitCode {
 
 /// Returns the hint for an unknown verb.
 fn help(word: &str) -> String {
-    let near = VERBS
-        .iter()
-        .map(|(name, ..)| (strsim::damerau_levenshtein(name, word), *name))
-        .filter(|(distance, name)| *distance <= name.len() / 3)
-        .min();
-    match near {
-        Some((_, name)) => format!("did you mean {name}?"),
+    match syntax::spelling::nearest(word, VERBS.iter().map(|(name, ..)| *name)) {
+        Some(name) => format!("did you mean {name}?"),
         None => verbs(),
     }
 }

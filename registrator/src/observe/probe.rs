@@ -5,10 +5,8 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper::Request;
-use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -63,20 +61,13 @@ pub(crate) async fn head_of_get(
     path: &str,
 ) -> Result<hyper::http::response::Parts, String> {
     let failed = |error: &dyn std::fmt::Display| format!("GET {path}: {error}");
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| failed(&error))?;
     let request = Request::get(path)
         .header(hyper::header::HOST, host)
         .header(hyper::header::USER_AGENT, "muster-registrator")
         .header(hyper::header::CONNECTION, "close")
-        .body(Empty::<Bytes>::new())
+        .body(Full::default())
         .map_err(|error| failed(&error))?;
-    // Drive the connection in a task, because it may close together with the response. The task is aborted on return.
-    let mut beside = tokio::task::JoinSet::new();
-    beside.spawn(connection);
-    let answer = sender
-        .send_request(request)
+    let answer = http_client::send_once(stream, request)
         .await
         .map_err(|error| failed(&error))?;
     Ok(answer.into_parts().0)

@@ -1,14 +1,12 @@
 //! Publishes the agent's status in the store, on its lease. The status is written only when it changes, and
-//! rate-limited by `store_client::announce::WriteSchedule`.
+//! rate-limited by `store_client::announce::Pacer`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use registrator_catalog::agent::{self, Agent, Registrator};
 use registrator_catalog::timestamp;
-use store_client::announce::{StatusValue, WriteSchedule};
+use store_client::announce::{Pacer, StatusValue};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
 
 use crate::decide::agent::Input;
 use crate::decide::status::Status;
@@ -16,10 +14,8 @@ use crate::system::clock::wall_nanos;
 
 /// Decides when to publish which status.
 pub(crate) struct Announce {
-    status: watch::Receiver<Status>,
-    began: Instant,
     since: String,
-    pace: WriteSchedule,
+    pacer: Pacer<Status>,
     /// Revision of this agent's last write.
     revision: i64,
     /// Whether publishing is disabled, or was rejected by the store.
@@ -36,10 +32,8 @@ impl Announce {
     ) -> Self {
         let since = u64::try_from(wall_nanos() / 1_000_000).unwrap_or(0);
         Self {
-            status,
-            began: Instant::now(),
             since: timestamp::format_millis(since),
-            pace: WriteSchedule::new(Duration::ZERO),
+            pacer: Pacer::new(status),
             revision: 0,
             silent: !wanted,
             settings,
@@ -48,7 +42,7 @@ impl Announce {
 
     /// Resets for a new session, in which the published status is unknown.
     pub(crate) fn begin(&mut self, held: &Input) {
-        self.pace.forget(self.began.elapsed());
+        self.pacer.reset();
         self.heard(held);
     }
 
@@ -67,29 +61,16 @@ impl Announce {
 
     /// Waits until a status is due and returns it. Safe to cancel.
     pub(crate) async fn due(&mut self) -> String {
-        while !self.silent {
-            let mut registrator =
-                registrator(&self.status.borrow_and_update(), &self.since, self.revision);
-            registrator.settings.clone_from(&self.settings);
-            let said = said(registrator);
-            let due = self.pace.due(&said);
-            let wait = async {
-                match due {
-                    Some(due) => sleep_until(self.began + due).await,
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                // Both only wait.
-                () = wait => {
-                    self.pace.wrote(self.began.elapsed(), said.clone());
-                    return said.value;
-                }
-                changed = self.status.changed() => if changed.is_err() {
-                    // The agent's loop has ended; shutdown follows.
-                    break;
-                }
-            }
+        let summarize = |status: &Status| {
+            said(Registrator {
+                settings: self.settings.clone(),
+                ..registrator(status, &self.since, self.revision)
+            })
+        };
+        if !self.silent
+            && let Some(value) = self.pacer.due(summarize).await
+        {
+            return value;
         }
         std::future::pending().await
     }

@@ -324,13 +324,8 @@ fn not(text: &str, want: &str) -> String {
 fn unknown(key: &str) -> String {
     let last = key.rsplit_once("check.").map_or(key, |(_, last)| last);
     let known = OF_CONTAINER.iter().chain(&OF_PORT).chain(&OF_CHECK);
-    let near = known
-        .map(|name| (strsim::damerau_levenshtein(name, last), *name))
-        // Up to a third of the letters may differ in a typo.
-        .filter(|(distance, name)| *distance <= name.len().div_ceil(3))
-        .min();
-    match near {
-        Some((_, name)) => format!("is unknown; did you mean {name}?"),
+    match syntax::spelling::nearest(last, known.copied()) {
+        Some(name) => format!("is unknown; did you mean {name}?"),
         None => format!(
             "is unknown; expected one of {}, {}, meta.<key>, check.<key>, ports.<name>.<key>",
             OF_CONTAINER.join(", "),

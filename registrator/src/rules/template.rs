@@ -134,17 +134,9 @@ impl Filter {
 
 /// Formats a Tera error and its causes on one line, without the source excerpt.
 pub(crate) fn error_line(error: &tera::Error) -> String {
-    let text = error.to_string();
-    let mut line = text.lines().next().unwrap_or_default().trim().to_owned();
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source {
-        let text = cause.to_string();
-        let text = text.lines().next().unwrap_or_default().trim();
-        if !line.contains(text) {
-            line = format!("{line}: {text}");
-        }
-        source = cause.source();
-    }
+    let first_line = |text: String| text.lines().next().unwrap_or_default().trim().to_owned();
+    let causes = diagnostics::causes(error).map(|cause| first_line(cause.to_string()));
+    let line = diagnostics::join(first_line(error.to_string()), causes);
     line.trim_start_matches("error: ").to_owned()
 }
 

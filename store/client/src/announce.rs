@@ -1,5 +1,6 @@
-//! Publishes an agent's status key: rarely, and under a lease so that it expires with the agent. [`WriteSchedule`] is the pure
-//! write schedule; [`Announcer`] writes the key over a separate connection and lease. The value is opaque here.
+//! Publishes an agent's status key: rarely, and under a lease so that it expires with the agent. [`Pacer`] decides
+//! when to write. The registrator writes on its own lease; confd uses [`Announcer`], which has a separate connection
+//! and lease. The value is opaque here.
 
 use std::time::Duration;
 
@@ -42,14 +43,13 @@ pub struct StatusValue {
 
 /// Decides when to write a value. All times come from one monotonic clock.
 #[derive(Clone, Debug)]
-pub struct WriteSchedule {
+struct WriteSchedule {
     began: Duration,
     written: Option<(Duration, StatusValue)>,
 }
 
 impl WriteSchedule {
-    #[must_use]
-    pub fn new(now: Duration) -> Self {
+    fn new(now: Duration) -> Self {
         Self {
             began: now,
             written: None,
@@ -57,8 +57,7 @@ impl WriteSchedule {
     }
 
     /// When to write `status`; `None` if it is already stored.
-    #[must_use]
-    pub fn due(&self, status: &StatusValue) -> Option<Duration> {
+    fn due(&self, status: &StatusValue) -> Option<Duration> {
         match &self.written {
             None => Some(self.began + FIRST_DELAY),
             Some((_, written)) if written.value == status.value => None,
@@ -68,13 +67,53 @@ impl WriteSchedule {
     }
 
     /// Records a write that has completed or is in flight.
-    pub fn wrote(&mut self, now: Duration, status: StatusValue) {
+    fn wrote(&mut self, now: Duration, status: StatusValue) {
         self.written = Some((now, status));
     }
 
     /// Marks the stored value as unknown, because the lease may have expired.
-    pub fn forget(&mut self, now: Duration) {
+    fn forget(&mut self, now: Duration) {
         *self = Self::new(now);
+    }
+}
+
+/// Follows an agent's status and yields the values to write, at the times of the write schedule.
+#[derive(Debug)]
+pub struct Pacer<S> {
+    status: watch::Receiver<S>,
+    began: Instant,
+    schedule: WriteSchedule,
+}
+
+impl<S> Pacer<S> {
+    #[must_use]
+    pub fn new(status: watch::Receiver<S>) -> Self {
+        Self {
+            status,
+            began: Instant::now(),
+            schedule: WriteSchedule::new(Duration::ZERO),
+        }
+    }
+
+    /// Starts a new session, in which the stored value is unknown.
+    pub fn reset(&mut self) {
+        self.schedule.forget(self.began.elapsed());
+    }
+
+    /// Waits until a value is due and counts it as written. `None` once the agent has stopped. Safe to cancel.
+    pub async fn due(&mut self, summarize: impl Fn(&S) -> StatusValue) -> Option<String> {
+        loop {
+            let wanted = summarize(&self.status.borrow_and_update());
+            let due = self.schedule.due(&wanted);
+            tokio::select! {
+                // Both arms only wait.
+                () = sleep_until(self.began + due.unwrap_or_default()), if due.is_some() => {
+                    self.schedule.wrote(self.began.elapsed(), wanted.clone());
+                    return Some(wanted.value);
+                }
+                changed = self.status.changed() => changed.ok()?,
+            }
+        }
     }
 }
 
@@ -101,7 +140,7 @@ impl Announcer {
         let (stop, stopped) = oneshot::channel();
         Self {
             stop,
-            task: tokio::spawn(keep(options, status, stopped)),
+            task: tokio::spawn(keep(options, Pacer::new(status), stopped)),
         }
     }
 
@@ -120,11 +159,7 @@ enum SessionEnd {
     Finished,
 }
 
-async fn keep(
-    options: Options,
-    mut status: watch::Receiver<StatusValue>,
-    mut stopped: oneshot::Receiver<()>,
-) {
+async fn keep(options: Options, mut pacer: Pacer<StatusValue>, mut stopped: oneshot::Receiver<()>) {
     let lease = lease_id(&options.key, TTL_SECONDS);
     let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, options.seed);
     let mut connector = Connector::new(options.connect);
@@ -135,7 +170,7 @@ async fn keep(
             match connector.connect().await {
                 Ok(connection) => {
                     let client = client.insert(connection.client);
-                    let held = session(client, &options.key, lease, &mut status, &mut backoff);
+                    let held = session(client, &options.key, lease, &mut pacer, &mut backoff);
                     held.await.unwrap_or_else(|end| end)
                 }
                 Err(error) => SessionEnd::Broken(error.to_string()),
@@ -180,41 +215,27 @@ async fn session(
     client: &Client,
     key: &str,
     lease: i64,
-    status: &mut watch::Receiver<StatusValue>,
+    pacer: &mut Pacer<StatusValue>,
     backoff: &mut Backoff,
 ) -> Result<SessionEnd, SessionEnd> {
     let taken = Lease::take(client, lease, TTL_SECONDS).await;
     let lease = taken.map_err(|error| session_end(error.class(), error.to_string()))?;
-    let mut held = std::pin::pin!(lease.lease.hold(client, |_| {}));
-    let began = Instant::now();
-    let mut pace = WriteSchedule::new(Duration::ZERO);
-    loop {
-        let wanted = status.borrow_and_update().clone();
-        let due = pace.due(&wanted);
-        let write = async {
-            match due {
-                Some(due) => sleep_until(began + due).await,
-                None => std::future::pending().await,
-            }
-            put(client, key, lease.lease.id, &wanted.value).await
-        };
-        tokio::select! {
-            // A cancelled put may have been applied; the next put has the same or a newer value.
-            written = write => {
-                written?;
-                pace.wrote(began.elapsed(), wanted);
-                backoff.reset();
-            }
-            // The value stays in the channel.
-            changed = status.changed() => if changed.is_err() {
-                return Ok(SessionEnd::Finished);
-            },
-            // Safe to cancel: it is dropped with the session.
-            ended = &mut held => return Ok(SessionEnd::Broken(match ended {
-                Ended::Lost => "the lease expired".to_owned(),
-                Ended::Broken(why) => why,
-            })),
+    pacer.reset();
+    let write = async {
+        while let Some(value) = pacer.due(StatusValue::clone).await {
+            put(client, key, lease.lease.id, &value).await?;
+            backoff.reset();
         }
+        Ok(SessionEnd::Finished)
+    };
+    tokio::select! {
+        // A cancelled put may have been applied; the next session writes again.
+        end = write => end,
+        // Safe to cancel: it is dropped with the session.
+        ended = lease.lease.hold(client, |_| {}) => Ok(SessionEnd::Broken(match ended {
+            Ended::Lost => "the lease expired".to_owned(),
+            Ended::Broken(why) => why,
+        })),
     }
 }
 

@@ -67,18 +67,8 @@ pub fn describe(error: &Error) -> String {
 fn line(error: &Error) -> String {
     match error {
         Error::GRpcStatus(status) if !status.message().is_empty() => {
-            let mut line = status.message().to_owned();
             // The transport's cause ("connection refused") is in the sources.
-            let mut source = std::error::Error::source(status);
-            while let Some(inner) = source {
-                let text = inner.to_string();
-                if !line.contains(&text) {
-                    line.push_str(": ");
-                    line.push_str(&text);
-                }
-                source = inner.source();
-            }
-            line
+            diagnostics::join(status.message().to_owned(), diagnostics::causes(status))
         }
         other => other.to_string(),
     }

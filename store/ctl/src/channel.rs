@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use diagnostics::root_cause;
 use http_body_util::{BodyExt as _, Full};
 use store_client::backoff::Backoff;
 use store_client::retry::{Effect, FailureKind};
@@ -21,7 +22,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower::Service;
 
-use crate::connect::{DEADLINE_EXCEEDED, Target, root_cause};
+use crate::connect::{DEADLINE_EXCEEDED, Target};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::login::{AUTHENTICATE, Login};

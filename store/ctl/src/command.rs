@@ -21,8 +21,6 @@ mod txn;
 mod user;
 mod watch;
 
-pub(crate) use self::kv::after_prefix;
-
 use std::ffi::{OsStr, OsString};
 use std::future::Future;
 use std::os::unix::ffi::OsStrExt as _;

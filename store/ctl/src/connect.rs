@@ -1,11 +1,8 @@
 //! Parses endpoints and opens a connection to a single member, with or without TLS. `channel.rs` adds retries and
 //! failover.
 
-use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
 use store_transport::Stream;
 use store_transport::dial::{self, Place};
 use store_transport::tls::rustls::ClientConfig;
@@ -39,23 +36,7 @@ pub(crate) async fn stream(
 ) -> Result<Stream, Failure> {
     let mut globals = globals.clone();
     globals.insecure_skip_tls_verify |= skip_verify;
-    let target = Target::parse(endpoint, &globals)?;
-    let opened = async {
-        if target.secure {
-            let config = secure::config(&globals)?;
-            let stream = dial::secure(&target.place, None, config, None).await;
-            stream.map_err(|cause| Failure::error(cause.to_string()))
-        } else {
-            let socket = dial::plain(&target.place, None).await;
-            let socket = socket.map_err(|cause| Failure::error(cause.to_string()))?;
-            Ok(Stream::Plain(socket))
-        }
-    };
-    // Safe to cancel: the pending connection is dropped.
-    match tokio::time::timeout(globals.dial_timeout, opened).await {
-        Ok(opened) => opened,
-        Err(_) => Err(Failure::error("connection timed out")),
-    }
+    Target::parse(endpoint, &globals)?.open(&globals).await
 }
 
 /// A parsed endpoint.
@@ -114,7 +95,7 @@ impl Target {
         } else {
             None
         };
-        let opened = open(&self.place, config, globals.dial_timeout).await;
+        let opened = dial::open_timeout(&self.place, config, globals.dial_timeout).await;
         opened.map_err(|cause| Failure::error(cause.to_string()))
     }
 
@@ -126,39 +107,6 @@ impl Target {
     ) -> Result<Channel, tonic::transport::Error> {
         let place = self.place.clone();
         let config = tls.filter(|_| self.secure);
-        let dial_timeout = globals.dial_timeout;
-        let connector = tower::service_fn(move |_| {
-            let (place, config) = (place.clone(), config.clone());
-            async move {
-                let stream = open(&place, config, dial_timeout).await?;
-                Ok::<_, io::Error>(TokioIo::new(stream))
-            }
-        });
-        self.endpoint.connect_with_connector(connector).await
+        dial::channel(&self.endpoint, place, config, globals.dial_timeout).await
     }
-}
-
-async fn open(
-    place: &Place,
-    config: Option<Arc<ClientConfig>>,
-    dial_timeout: Duration,
-) -> io::Result<Stream> {
-    let opened = async {
-        match config {
-            Some(config) => dial::secure(place, None, config, None).await,
-            None => Ok(Stream::Plain(dial::plain(place, None).await?)),
-        }
-    };
-    // Safe to cancel: the pending connection is dropped.
-    let opened = tokio::time::timeout(dial_timeout, opened).await;
-    opened.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
-}
-
-/// Returns the message of the root cause, which is the most specific.
-pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut inner = error;
-    while let Some(cause) = inner.source() {
-        inner = cause;
-    }
-    inner.to_string()
 }

@@ -195,16 +195,16 @@ async fn check(args: &Args) -> Vec<Finding> {
 async fn this_machine(args: &Args) -> Vec<Finding> {
     let mut found = Vec::new();
     let folder = args.data_dir.clone();
-    let (host, named) = (args.docker_host.clone(), args.docker_host != ENGINE);
     // Run sequentially: the disk test stalls processes and would distort the clock check.
     let measured = tokio::task::spawn_blocking(move || {
         let disk = match &folder {
             Some(folder) => disk::check(folder),
             None => Finding::skipped("disk", "not measured: pass the store's --data-dir"),
         };
-        [disk, clock::check(), engine::check(&host, named)]
+        [disk, clock::check()]
     });
     found.extend(measured.await.into_iter().flatten());
+    found.push(engine::check(&args.docker_host, args.docker_host != ENGINE).await);
     let listen = args.listen_client_urls.iter().chain(&args.listen_peer_urls);
     let listen = listen.filter(|url| !url.is_empty());
     found.extend(listen.map(|url| addresses::listenable(url)));

@@ -1,7 +1,6 @@
 //! Command failures: an `Error:` line on stderr, an optional hint, and one of etcdctl's exit statuses, which scripts
 //! rely on.
 
-use std::error::Error;
 use std::process::ExitCode;
 
 use store_client::connect::clock_hint;
@@ -171,11 +170,7 @@ impl From<Status> for Failure {
             None => {}
         }
         // Only transport errors have a source. Their own message is vague, so use the root cause.
-        let mut last = status.source();
-        while let Some(deeper) = last.and_then(Error::source) {
-            last = Some(deeper);
-        }
-        match last.map(ToString::to_string) {
+        match diagnostics::causes(&status).last().map(ToString::to_string) {
             Some(cause) if tls_advice(&cause).is_some() => failure.hint(cause),
             Some(cause) => failure.hint(format!(
                 "{cause}: check that --endpoints points to a store and uses the right scheme (http:// or https://)"

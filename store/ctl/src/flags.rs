@@ -1,7 +1,6 @@
 //! The global flags and their `ETCDCTL_…` variables: endpoints, timeouts, credentials and output format.
 //! `doctor`, `upgrade`, `ui` and the overview commands take the same flags.
 
-use std::error::Error as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -220,10 +219,10 @@ impl Globals {
             service: self.discovery_srv_name.clone(),
             server: self.discovery_dns_server,
         };
-        let mut found = domain.find(Role::Client).await.map_err(|error| {
-            let cause = error.source().map(|cause| format!(": {cause}"));
-            Failure::error(format!("{error}{}", cause.unwrap_or_default())).hint(error.hint())
-        })?;
+        let mut found = domain
+            .find(Role::Client)
+            .await
+            .map_err(|error| Failure::error(diagnostics::chain(&error)).hint(error.hint()))?;
         if !self.insecure_discovery {
             found.retain(|one| one.secure);
         }

@@ -1,7 +1,6 @@
 //! Builds the TLS client configuration from the certificate flags.
 //! `store-transport` loads and validates the files.
 
-use std::error::Error as _;
 use std::sync::Arc;
 
 use store_transport::tls::rustls::ClientConfig;
@@ -20,10 +19,8 @@ pub(crate) fn config(globals: &Globals) -> Result<Arc<ClientConfig>, Failure> {
         dials: true,
         ..Settings::default()
     };
-    let material = Material::load(&settings).map_err(|error| {
-        let cause = error.source().map(|cause| format!(": {cause}"));
-        Failure::error(format!("{error}{}", cause.unwrap_or_default())).hint(error.hint())
-    })?;
+    let material = Material::load(&settings)
+        .map_err(|error| Failure::error(diagnostics::chain(&error)).hint(error.hint()))?;
     material
         .client
         .ok_or_else(|| Failure::error("no TLS client configuration is available"))

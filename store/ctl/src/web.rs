@@ -6,7 +6,6 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::HOST;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 
 use crate::connect::Target;
 use crate::failure::Failure;
@@ -25,13 +24,7 @@ pub(crate) async fn ask(
         .headers_mut()
         .insert(HOST, host.map_err(|cause| failed(&cause))?);
     let stream = target.open(globals).await.map_err(|cause| failed(&cause))?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|cause| failed(&cause))?;
-    // The task ends when the response body is fully read or dropped.
-    tokio::spawn(connection);
-    sender
-        .send_request(request)
+    http_client::send_once(stream, request)
         .await
         .map_err(|cause| failed(&cause))
 }

@@ -3,11 +3,10 @@
 //! ones by create revision form the cluster.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
+use diagnostics::root_cause;
 use store_proto::etcdserverpb::auth_client::AuthClient;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::watch_client::WatchClient;
@@ -15,7 +14,7 @@ use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{
     AuthenticateRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
 };
-use store_transport::Stream;
+use store_proto::range::prefix_end;
 use store_transport::dial::{self, BadUrl, Target};
 use store_transport::tls::rustls::ClientConfig;
 use thiserror::Error;
@@ -198,7 +197,7 @@ impl Registry {
     async fn wait(&self, calls: &Connection, start_revision: i64) -> Result<(), AttemptError> {
         let key = self.members_prefix();
         let create = WatchCreateRequest {
-            range_end: end_of(&key).into(),
+            range_end: prefix_end(key.as_bytes()),
             key: key.into(),
             start_revision,
             ..WatchCreateRequest::default()
@@ -238,7 +237,9 @@ impl Registry {
     /// Returns the members in registration order, and the store revision.
     async fn members(&self, calls: &Connection) -> Result<(Vec<Registration>, i64), AttemptError> {
         let prefix = self.members_prefix();
-        let answer = self.range(calls, prefix.clone(), end_of(&prefix)).await?;
+        let answer = self
+            .range(calls, prefix.clone(), prefix_end(prefix.as_bytes()).into())
+            .await?;
         let revision = answer.header.map_or(0, |header| header.revision);
         let mut by_revision = BTreeMap::new();
         for pair in answer.kvs {
@@ -323,20 +324,9 @@ impl Registry {
             Err(error) => return Ok(Err(error)),
         };
         let endpoint = endpoint
-            .connect_timeout(self.dial_timeout)
             .http2_keep_alive_interval(self.keep_alive.0)
             .keep_alive_timeout(self.keep_alive.1);
-        let connector = tower::service_fn(move |_| {
-            let (place, tls) = (target.place.clone(), tls.clone());
-            async move {
-                let stream = match tls {
-                    Some(config) => dial::secure(&place, None, config, None).await?,
-                    None => Stream::Plain(dial::plain(&place, None).await?),
-                };
-                Ok::<_, std::io::Error>(TokioIo::new(stream))
-            }
-        });
-        Ok(endpoint.connect_with_connector(connector).await)
+        Ok(dial::channel(&endpoint, target.place, tls, self.dial_timeout).await)
     }
 }
 
@@ -391,23 +381,6 @@ pub(crate) fn admitted(
     }
 }
 
-/// The range end for a prefix that ends in `/`.
-fn end_of(prefix: &str) -> Vec<u8> {
-    let mut end = prefix.as_bytes().to_vec();
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    end
-}
-
-fn root_cause(error: &dyn Error) -> String {
-    let mut inner = error;
-    while let Some(cause) = inner.source() {
-        inner = cause;
-    }
-    inner.to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -448,10 +421,5 @@ mod tests {
             let error = judge(size, &registration).unwrap_err().to_string();
             assert!(error.contains(said), "{error}");
         }
-    }
-
-    #[test]
-    fn a_prefix_ends_behind_its_last_key() {
-        assert_eq!(end_of("/a/"), b"/a0");
     }
 }

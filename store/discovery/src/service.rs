@@ -9,11 +9,10 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use store_transport::Stream;
 use store_transport::dial::{self, Target};
 use store_transport::tls::rustls::ClientConfig;
+use syntax::percent;
 use thiserror::Error;
 use tokio::time::timeout;
 
@@ -113,18 +112,10 @@ impl Service {
         if path.is_empty() {
             return Err(wrong("no token after the host"));
         }
-        let has_port = place
-            .rsplit(']')
-            .next()
-            .is_some_and(|end| end.contains(':'));
-        let place = match has_port {
-            true => place.to_owned(),
-            false => format!("{place}:{port}"),
-        };
-        let target = Target::parse(&format!("{scheme}://{place}"));
+        let target = http_client::target(place, scheme, port);
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
-            target: target.map_err(|error| wrong(&error.to_string()))?,
+            target: target.map_err(|error| wrong(&error.problem))?,
             path: format!("/{path}"),
             tls,
         })
@@ -227,7 +218,7 @@ impl Service {
     /// conflict that the next listing detects.
     async fn add(&self, registration: &Registration) -> Result<(), AttemptError> {
         let key = format!("/{:x}?prevExist=false", registration.id);
-        let form = format!("value={}", escaped(&registration.entry));
+        let form = format!("value={}", percent::component(&registration.entry));
         let (answer, _) = self.with_timeout(Method::PUT, &key, form).await?;
         if answer["action"] == "create" || answer["errorCode"] == ALREADY_EXISTS {
             Ok(())
@@ -277,12 +268,12 @@ impl Service {
         let failed = |cause: &dyn std::fmt::Display| {
             AttemptError::Transient(format!("{} cannot be reached: {cause}", self.url))
         };
-        let place = &self.target.place;
-        let stream = match (self.target.secure, &self.tls) {
-            (Some(true), Some(tls)) => dial::secure(place, None, Arc::clone(tls), None).await,
-            _ => dial::plain(place, None).await.map(Stream::Plain),
-        };
-        let stream = TokioIo::new(stream.map_err(|cause| failed(&cause))?);
+        let tls = self
+            .tls
+            .clone()
+            .filter(|_| self.target.secure == Some(true));
+        let stream = dial::open(&self.target.place, tls).await;
+        let stream = stream.map_err(|cause| failed(&cause))?;
         let request = Request::builder()
             .method(method)
             .uri(format!("{}{key}", self.path))
@@ -293,11 +284,7 @@ impl Service {
             url: self.url.clone(),
             reason: cause.to_string(),
         })?;
-        let shaken = hyper::client::conn::http1::handshake(stream).await;
-        let (mut sender, connection) = shaken.map_err(|cause| failed(&cause))?;
-        // The task ends when the response body is fully read or dropped.
-        tokio::spawn(connection);
-        let answer = sender.send_request(request).await;
+        let answer = http_client::send_once(stream, request).await;
         let answer = answer.map_err(|cause| failed(&cause))?;
         let status = answer.status();
         let index = answer.headers().get("x-etcd-index");
@@ -317,18 +304,6 @@ impl Service {
             .into()),
         }
     }
-}
-
-/// Percent-encodes a form value.
-fn escaped(text: &str) -> String {
-    text.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                char::from(byte).to_string()
-            }
-            byte => format!("%{byte:02X}"),
-        })
-        .collect()
 }
 
 #[cfg(test)]
@@ -363,13 +338,5 @@ mod tests {
                 "{url}: {error:?}"
             );
         }
-    }
-
-    #[test]
-    fn entries_are_escaped() {
-        assert_eq!(
-            escaped("a=http://h:1,a=é"),
-            "a%3Dhttp%3A%2F%2Fh%3A1%2Ca%3D%C3%A9"
-        );
     }
 }

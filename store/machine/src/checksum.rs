@@ -251,9 +251,20 @@ fn fold(digest: u64, event: &Event) -> u64 {
     mix(digest.wrapping_add(u64::from(crc) + 1))
 }
 
+/// The increment of `SplitMix64`: 2^64 divided by the golden ratio.
+const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// Advances a `SplitMix64` generator and returns its next number. Not for secrets.
+#[inline]
+pub const fn split_mix(state: &mut u64) -> u64 {
+    let number = mix(*state);
+    *state = state.wrapping_add(GAMMA);
+    number
+}
+
 /// The `SplitMix64` finalizer (Steele, Lea, Flood 2014). It is a bijection, so different digests stay different.
 pub(crate) const fn mix(number: u64) -> u64 {
-    let z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let z = number.wrapping_add(GAMMA);
     let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)

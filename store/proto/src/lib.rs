@@ -1,10 +1,11 @@
 //! The etcd v3 wire contract: messages, service stubs and their JSON form, one module per package.
 //!
-//! Everything here is generated from the `.proto` files in `proto/`, which are the documentation.
+//! The packages are generated from the `.proto` files in `proto/`, which are the documentation.
 //! `bytes` fields are [`bytes::Bytes`] that share the buffer they were decoded from. The JSON form
 //! keeps the field names of the proto, writes 64-bit integers as strings and bytes as base64, and
 //! leaves defaults out, as etcd's gateway does.
 
+pub mod range;
 pub mod release;
 
 /// Compiled descriptors of all files, for reflection.

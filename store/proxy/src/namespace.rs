@@ -5,6 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 use store_proto::etcdserverpb as pb;
 use store_proto::mvccpb::KeyValue;
+use store_proto::range::prefix_end;
 use store_proto::v3electionpb as election;
 use store_proto::v3lockpb as lock;
 
@@ -40,7 +41,7 @@ impl Namespace {
         *key = self.inside(key);
         *end = match end.as_ref() {
             b"" => Bytes::new(),
-            b"\0" => after(&self.0),
+            b"\0" => prefix_end(&self.0),
             _ => self.inside(end),
         };
     }
@@ -127,18 +128,6 @@ impl Namespace {
             _ => Ok(message.clone()),
         }
     }
-}
-
-/// Returns the range end for `prefix`, or one zero byte if no key follows it.
-fn after(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return end.into();
-        }
-    }
-    Bytes::from_static(b"\0")
 }
 
 impl Keys for pb::RangeRequest {
@@ -327,8 +316,8 @@ mod tests {
         assert_eq!(ends(b"a", b""), (b"n/a".to_vec(), b"".to_vec()));
         assert_eq!(ends(b"a", b"c"), (b"n/a".to_vec(), b"n/c".to_vec()));
         assert_eq!(ends(b"\0", b"\0"), (b"n/\0".to_vec(), b"n0".to_vec()));
-        assert_eq!(after(b"a\xff\xff").as_ref(), b"b");
-        assert_eq!(after(b"\xff").as_ref(), b"\0");
+        assert_eq!(prefix_end(b"a\xff\xff").as_ref(), b"b");
+        assert_eq!(prefix_end(b"\xff").as_ref(), b"\0");
     }
 
     #[test]

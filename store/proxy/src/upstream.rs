@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use hyper_util::rt::TokioIo;
 use store_discovery::srv::{Domain, Role, SrvError};
 use store_transport::dial::{self, BadUrl, Target};
 use store_transport::tls::rustls::ClientConfig;
@@ -167,15 +166,8 @@ impl UpstreamTls {
         target: &Target,
         config: Option<Arc<ClientConfig>>,
     ) -> std::io::Result<Stream> {
-        let opened = async {
-            match config.filter(|_| self.secures(target)) {
-                Some(config) => dial::secure(&target.place, None, config, None).await,
-                None => Ok(Stream::Plain(dial::plain(&target.place, None).await?)),
-            }
-        };
-        // Safe to cancel: the pending connection is dropped.
-        let opened = tokio::time::timeout(DIAL_TIMEOUT, opened).await;
-        opened.map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))?
+        let config = config.filter(|_| self.secures(target));
+        dial::open_timeout(&target.place, config, DIAL_TIMEOUT).await
     }
 
     /// Opens a gRPC channel for the proxy's own requests.
@@ -192,16 +184,7 @@ impl UpstreamTls {
         // Our connector handles TLS, so tonic always sees plain HTTP.
         let endpoint =
             Endpoint::from_shared(format!("http://{}", target.authority)).map_err(failed)?;
-        let trust = self.clone();
-        let connector = tower::service_fn(move |_| {
-            let (trust, target, config) = (trust.clone(), target.clone(), config.clone());
-            async move {
-                let stream = trust.open(&target, config).await?;
-                Ok::<_, std::io::Error>(TokioIo::new(stream))
-            }
-        });
-        let endpoint = endpoint.connect_timeout(DIAL_TIMEOUT);
-        let connecting = endpoint.connect_with_connector(connector);
+        let connecting = dial::channel(&endpoint, target.place, config, DIAL_TIMEOUT);
         connecting.await.map_err(failed)
     }
 }

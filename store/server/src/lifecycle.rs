@@ -6,4 +6,3 @@ pub(crate) mod discovery;
 pub mod program;
 pub mod reference;
 pub mod server;
-pub(crate) mod supervisor;

@@ -5,10 +5,13 @@ use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
+use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpSocket, UnixStream, lookup_host};
 use tokio_rustls::{TlsConnector, TlsStream, rustls};
+use tonic::transport::{Channel, Endpoint};
 
 use crate::stream::{Socket, Stream};
 
@@ -88,6 +91,37 @@ impl Target {
             authority: rest.to_owned(),
         })
     }
+}
+
+/// Opens a connection, with TLS if `tls` is set.
+pub async fn open(place: &Place, tls: Option<Arc<rustls::ClientConfig>>) -> io::Result<Stream> {
+    match tls {
+        Some(config) => secure(place, None, config, None).await,
+        None => plain(place, None).await.map(Stream::Plain),
+    }
+}
+
+/// Like [`open`], with a timeout that includes the TLS handshake.
+pub async fn open_timeout(
+    place: &Place,
+    tls: Option<Arc<rustls::ClientConfig>>,
+    timeout: Duration,
+) -> io::Result<Stream> {
+    tokio::time::timeout(timeout, open(place, tls)).await?
+}
+
+/// Opens a gRPC channel that connects with [`open_timeout`]. The scheme of `endpoint` must be `http`, even with TLS.
+pub async fn channel(
+    endpoint: &Endpoint,
+    place: Place,
+    tls: Option<Arc<rustls::ClientConfig>>,
+    timeout: Duration,
+) -> Result<Channel, tonic::transport::Error> {
+    let connector = tower::service_fn(move |_| {
+        let (place, tls) = (place.clone(), tls.clone());
+        async move { open_timeout(&place, tls, timeout).await.map(TokioIo::new) }
+    });
+    endpoint.connect_with_connector(connector).await
 }
 
 /// Opens a plaintext connection.

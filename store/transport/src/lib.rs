@@ -1,8 +1,8 @@
 //! TCP and Unix socket connections, with or without TLS. Independent of flags and of the store.
 //!
 //! `listener.rs` and `accept.rs` are the server side of a [`Stream`], and `dial.rs` is the client side. `tls/` loads,
-//! verifies and reloads certificates. `occupant.rs` finds the process that holds a port. `authority.rs`, the only
-//! HTTP-aware part, repairs an invalid header that Go clients send.
+//! verifies and reloads certificates. `occupant.rs` finds the process that holds a port. `authority.rs`
+//! repairs an invalid header that Go clients send.
 
 pub mod accept;
 pub mod authority;

@@ -4,6 +4,7 @@
 //! hashed counter, so the tree's shape is deterministic.
 
 use bytes::Bytes;
+use store_machine::checksum::split_mix;
 
 /// Exclusive end of a range; `Open` sorts above every key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +44,8 @@ pub(crate) struct Intervals {
     nodes: Vec<Node>,
     free: Vec<u32>,
     root: u32,
-    inserted: u64,
+    /// State of the generator of node priorities.
+    random: u64,
 }
 
 impl Default for Intervals {
@@ -52,7 +54,7 @@ impl Default for Intervals {
             nodes: Vec::new(),
             free: Vec::new(),
             root: NIL,
-            inserted: 0,
+            random: 0,
         }
     }
 }
@@ -74,9 +76,8 @@ impl Intervals {
 
     /// Inserts a range, which must not be present yet.
     pub(crate) fn insert(&mut self, start: Bytes, end: End, value: u32) {
-        self.inserted += 1;
         let (left, right) = self.split(self.root, &start, &end);
-        let priority = mix(self.inserted);
+        let priority = split_mix(&mut self.random);
         let node = Node {
             start,
             end_max: end.clone(),
@@ -206,14 +207,6 @@ impl Intervals {
             self.nodes[at as usize].end_max = end_max;
         }
     }
-}
-
-/// Spreads a counter over 64 bits (the finisher of splitmix64).
-const fn mix(counter: u64) -> u64 {
-    let mut z = counter.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
 
 #[cfg(test)]

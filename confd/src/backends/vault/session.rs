@@ -6,9 +6,9 @@ use bytes::Bytes;
 use http_client::{Client, TlsFiles};
 use hyper::Method;
 use hyper::header::{HeaderMap, HeaderValue};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
 use store_client::mirror::KeyRange;
+use syntax::percent;
 use tokio::time::Instant;
 
 use super::answers;
@@ -28,13 +28,6 @@ const REDIRECTS_MAX: usize = 2;
 /// The hint for a read that may be incomplete.
 const HINT: &str = "the last known keys stay in use. Grant the token's policy read and list on this path, or \
                     treat the visible keys as complete with --accept-partial";
-/// Characters to percent-encode in a path: all but the unreserved ones and `/`.
-const PATH: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'/')
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
 
 /// A path below which all secrets are read.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -67,10 +60,6 @@ pub(super) struct Session {
     pub(super) since: Instant,
     /// Whether a complete read has succeeded with this token.
     pub(super) proven: bool,
-}
-
-pub(super) fn quoted(path: &str) -> String {
-    utf8_percent_encode(path, PATH).to_string()
 }
 
 pub(super) fn is_denied(trouble: &SourceError) -> bool {
@@ -137,7 +126,7 @@ impl Session {
         if let Some(mount) = self.mounts.iter().find(|mount| mount.holds(path)) {
             return Ok(mount.clone());
         }
-        let asked = format!("sys/internal/ui/mounts/{}", quoted(path));
+        let asked = format!("sys/internal/ui/mounts/{}", percent::path(path));
         let mount = match self.get(&asked).await {
             Ok(answer) => answer.as_ref().and_then(Mount::read),
             Err(trouble) if is_denied(&trouble) => None,
@@ -255,7 +244,7 @@ impl Session {
     /// Names right below a folder; those of folders end with a slash
     /// (<https://developer.hashicorp.com/vault/api-docs/secret/kv/kv-v2>, "List secrets").
     async fn list(&mut self, mount: &Mount, folder: &str) -> Result<Vec<String>, SourceError> {
-        let at = quoted(&mount.list(folder));
+        let at = percent::path(&mount.list(folder));
         let list = self.request(method_list(), &at, &Value::Null).await?;
         let names = list
             .as_ref()
@@ -301,7 +290,7 @@ impl Session {
             // The mount itself holds no secret.
             return Ok(None);
         }
-        let Some(answer) = self.get(&quoted(&at)).await? else {
+        let Some(answer) = self.get(&percent::path(&at)).await? else {
             return Ok(None);
         };
         let data = if versioned { "/data/data" } else { "/data" };

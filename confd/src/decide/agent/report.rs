@@ -8,8 +8,7 @@ use super::{Durations, Fault};
 use crate::decide::reload::Driver;
 use crate::render::reads::RoutesRead;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Phase {
     /// The resource has never loaded successfully.
     Broken,
@@ -75,6 +74,12 @@ impl Phase {
             Self::Retrying => "retrying",
             Self::RolledBack => "rolled-back",
         }
+    }
+}
+
+impl serde::Serialize for Phase {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.word())
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use syntax::duration::NO_LIMIT;
+use syntax::spelling;
 
 use super::{
     Account, KEYS, Layer, MissingKeys, OnMissing, Resource, ResourceError, is_toml, original, stem,
@@ -14,7 +15,6 @@ use crate::decide::defaults::{Defaults, KeyOrigin};
 use crate::decide::each;
 use crate::decide::format::Format;
 use crate::render::engine::EngineName;
-use crate::render::spelling;
 
 /// Longest accepted duration. More than a day is most likely a wrong suffix.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);

@@ -2,11 +2,11 @@
 //! inherits the resource's other settings.
 
 use serde_json::{Map, Value};
+use syntax::spelling;
 
 use super::fields::Fields;
 use super::{KEYS, Resource, ResourceError};
 use crate::decide::defaults::Defaults;
-use crate::render::spelling;
 
 /// Keys that each file of a set may have.
 pub(super) const FILE_KEYS: &[&str] = &[

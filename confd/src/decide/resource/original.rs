@@ -2,9 +2,9 @@
 //! ignored. Each ignored key produces a warning.
 
 use serde_json::{Map, Value};
+use syntax::spelling;
 
 use super::KEYS;
-use crate::render::spelling;
 
 /// Known sections: the resource, and the per-resource backend of confd's fork.
 const SECTIONS: &[&str] = &["template", "backend"];

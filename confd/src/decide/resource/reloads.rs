@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
+use syntax::spelling;
 
 use super::ResourceError;
 use super::fields::Fields;
 use crate::decide::reload::{self, DockerAction, Driver, NginxSettings};
-use crate::render::spelling;
 
 /// Debian's default.
 const NGINX_PID: &str = "/run/nginx.pid";

@@ -8,6 +8,7 @@ use hyper::body::Bytes;
 use hyper::header::HeaderMap;
 use hyper::{Method, Uri};
 use store_transport::dial::{Place, Target};
+use syntax::percent;
 
 use super::{fault, hinted};
 use crate::decide::agent::Fault;
@@ -88,7 +89,7 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
     let filters = serde_json::json!({"label": [label], "status": ["running"]}).to_string();
     let list = call(
         "GET",
-        format!("/containers/json?filters={}", escaped(&filters)),
+        format!("/containers/json?filters={}", percent::component(&filters)),
     )
     .await?;
     let found: Vec<serde_json::Value> = serde_json::from_slice(&list.body)
@@ -113,18 +114,6 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
         }
     }
     Ok(())
-}
-
-/// Percent-encodes a query value (RFC 3986, 2.1).
-fn escaped(text: &str) -> String {
-    text.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                char::from(byte).to_string()
-            }
-            byte => format!("%{byte:02X}"),
-        })
-        .collect()
 }
 
 async fn send(client: &Client, method: &str, path: &str) -> Result<Response, String> {

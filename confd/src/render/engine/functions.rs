@@ -85,7 +85,7 @@ pub(super) fn check(what: &str, kwargs: &Kwargs, known: &[&str]) -> TeraResult<(
         if !known.contains(&name) {
             let message = format!("`{what}` has no argument `{name}`");
             return Err(
-                match crate::render::spelling::nearest(name, known.iter().copied()) {
+                match syntax::spelling::nearest(name, known.iter().copied()) {
                     Some(near) => hinted(message, format!("did you mean `{near}`?")),
                     None if known.is_empty() => {
                         hinted(message, format!("`{what}` takes no arguments"))

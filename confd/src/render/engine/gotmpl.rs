@@ -85,7 +85,7 @@ fn unparsed(fault: Fault) -> TemplateError {
     let near = fault
         .unknown_function
         .as_deref()
-        .and_then(|unknown| crate::render::spelling::nearest(unknown, names().into_iter()));
+        .and_then(|unknown| syntax::spelling::nearest(unknown, names().into_iter()));
     let error = located(fault);
     match near {
         Some(near) => error.with_hint(format!("did you mean {near:?}?")),

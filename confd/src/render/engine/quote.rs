@@ -7,15 +7,8 @@ use std::net::IpAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use regex::Regex;
-
-/// Characters to percent-encode in a URL component: all but the unreserved ones (RFC 3986, 2.3).
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
+use syntax::percent;
 
 /// Why a value cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -179,9 +172,9 @@ pub(crate) fn written(text: &str) -> BTreeSet<String> {
         let quotes = [("\"", double), ("'", single)];
         found.insert(replaced(text, &[&tags[..], &quotes].concat()));
     }
-    found.insert(percent_encode(text));
-    found.insert(percent_encode(text).replace("%20", "+"));
-    found.insert(percent_encode(text).replace("%2F", "/"));
+    found.insert(percent::component(text));
+    found.insert(percent::component(text).replace("%20", "+"));
+    found.insert(percent::component(text).replace("%2F", "/"));
     found.insert(replaced(
         text,
         &[
@@ -202,11 +195,6 @@ fn replaced(text: &str, pairs: &[(&str, &str)]) -> String {
     pairs
         .iter()
         .fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
-}
-
-/// Percent-encodes a URL component.
-fn percent_encode(text: &str) -> String {
-    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// Accepts an integer within the given bounds.

@@ -76,7 +76,7 @@ fn gather(
     let Some(source) = sources.get(name) else {
         let error = TemplateError::of_file(asked_by, format!("template {name:?} does not exist"));
         return Err(
-            match crate::render::spelling::nearest(name, sources.keys().map(String::as_str)) {
+            match syntax::spelling::nearest(name, sources.keys().map(String::as_str)) {
                 Some(near) => error.with_hint(format!("did you mean {near:?}?")),
                 None => error.with_hint("templates are looked up below the template directory"),
             },
@@ -209,7 +209,7 @@ fn unknown_name(name: &str, sources: &[(String, Trimmed)], text: &str) -> Templa
             text if text.contains("filter") => filters::NAMES,
             _ => &[],
         };
-        crate::render::spelling::nearest(unknown, known.iter().copied())
+        syntax::spelling::nearest(unknown, known.iter().copied())
     });
     let hint = meant.map(|near| format!("did you mean `{near}`?")).or(hint);
     TemplateError {

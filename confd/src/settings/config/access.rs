@@ -159,7 +159,7 @@ pub(super) fn refuse_unknown(name: &str) -> Result<(), ConfigError> {
     let known = || format!("known: {}", BACKENDS.join(", "));
     Err(match UNSUPPORTED.iter().find(|(other, _)| *other == name) {
         Some((_, instead)) => fault(name, "is not supported", instead),
-        None => match crate::render::spelling::nearest(name, BACKENDS.iter().copied()) {
+        None => match syntax::spelling::nearest(name, BACKENDS.iter().copied()) {
             Some(near) => fault(name, "is not known", &format!("did you mean {near:?}?")),
             None => fault(name, "is not known", &known()),
         },

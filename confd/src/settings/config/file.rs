@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use syntax::spelling;
+
 use super::ConfigError;
-use crate::render::spelling;
 use crate::settings::dialect::{self, Setting};
 
 /// The supported keys other than [`BACKEND_KEYS`]. `dialect.rs` handles the remaining keys of confd and its fork.

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use http_client::{Client, RequestError, TlsFiles};
 use hyper::header::{HeaderMap, HeaderValue};
 use hyper::{Method, StatusCode};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::{sleep, timeout};
 
 use super::{Options, RateLimit};
@@ -18,13 +17,6 @@ use crate::system::clock::rand_seed;
 const INDEX: &str = "x-consul-index";
 /// Header that marks a response as filtered (Consul API, "Filtered results by ACLs").
 const FILTERED: &str = "x-consul-results-filtered-by-acls";
-/// Characters to percent-encode in a path; slashes are kept.
-const PATH: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'/')
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
 
 /// A client for one Consul agent.
 pub(super) struct Api {
@@ -67,11 +59,6 @@ impl Response {
             Err(RegistryError::Failed(self.error_line(path)))
         }
     }
-}
-
-/// Percent-encodes `text` for use in a path.
-pub(super) fn quoted(text: &str) -> String {
-    utf8_percent_encode(text, PATH).to_string()
 }
 
 impl Api {

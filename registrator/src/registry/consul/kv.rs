@@ -14,9 +14,10 @@ use futures::future::BoxFuture;
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use syntax::percent;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::api::{Api, quoted};
+use super::api::Api;
 use super::override_store::ConsulOverrides;
 use super::{Options, RenewError, stay_alive};
 use crate::decide::agent::{Input, Token};
@@ -277,7 +278,7 @@ pub(super) fn key_of(key: &str) -> &str {
 }
 
 async fn read(api: &Api, key: &str) -> Result<Option<KvPair>, RegistryError> {
-    let path = format!("/v1/kv/{}", quoted(key));
+    let path = format!("/v1/kv/{}", percent::path(key));
     let response = api.get(&path).await?;
     if response.status == StatusCode::NOT_FOUND {
         return Ok(None);
@@ -292,7 +293,7 @@ async fn read(api: &Api, key: &str) -> Result<Option<KvPair>, RegistryError> {
 /// that (Consul API, "Filtered results by ACLs"). So read access is verified separately: a `check-index` transaction is
 /// denied without it, whether or not the key exists.
 pub(super) async fn below(api: &Api, prefix: &str) -> Result<(Vec<KvPair>, u64), RegistryError> {
-    let path = format!("/v1/kv/{}?recurse", quoted(key_of(prefix)));
+    let path = format!("/v1/kv/{}?recurse", percent::path(key_of(prefix)));
     let response = api.get(&path).await?;
     let (index, is_filtered) = (response.index, response.is_filtered);
     let found = match response.status {

@@ -9,8 +9,9 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
 use registrator_catalog::overrides::{self, Override};
+use syntax::percent;
 
-use super::api::{Api, quoted};
+use super::api::Api;
 use super::kv::{KvPair, below, key_of};
 use super::{Options, services};
 use crate::registry::RegistryError;
@@ -62,7 +63,7 @@ impl OverrideStore for ConsulOverrides {
         lasts: Option<Duration>,
     ) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
-            let path = format!("/v1/kv/{}", quoted(key_of(key)));
+            let path = format!("/v1/kv/{}", percent::path(key_of(key)));
             let value = ending(over, lasts).to_json();
             self.api
                 .put(&path, value)
@@ -75,7 +76,7 @@ impl OverrideStore for ConsulOverrides {
 
     fn erase<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), RegistryError>> {
         async move {
-            let path = format!("/v1/kv/{}", quoted(key_of(key)));
+            let path = format!("/v1/kv/{}", percent::path(key_of(key)));
             self.api
                 .delete(&path)
                 .await?
@@ -101,7 +102,7 @@ impl OverrideStore for ConsulOverrides {
     fn change(&self) -> BoxFuture<'_, Result<(), RegistryError>> {
         async {
             let index = self.index.load(Ordering::Relaxed).max(1);
-            let prefix = quoted(key_of(overrides::PREFIX));
+            let prefix = percent::path(key_of(overrides::PREFIX));
             let path = format!("/v1/kv/{prefix}?recurse&index={index}&wait={WAIT_SECONDS}s");
             // Consul adds up to a sixteenth of the wait as jitter.
             let limit = Duration::from_secs(WAIT_SECONDS + WAIT_SECONDS / 16 + 10);

@@ -14,9 +14,10 @@ use futures::future::BoxFuture;
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use syntax::percent;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::api::{Api, quoted};
+use super::api::Api;
 use super::override_store::ConsulOverrides;
 use super::{Options, RenewError, stay_alive};
 use crate::decide::agent::{Input, Token};
@@ -220,7 +221,7 @@ impl ConsulSession {
 
     /// Returns the service's pseudo-revision: 0 if absent, else [`OURS`] or [`FOREIGN`].
     async fn revision_of(&self, id: &str) -> Result<i64, RegistryError> {
-        let path = format!("/v1/agent/service/{}", quoted(id));
+        let path = format!("/v1/agent/service/{}", percent::path(id));
         let response = self.api.get(&path).await?;
         match response.status {
             StatusCode::NOT_FOUND => Ok(0),
@@ -238,7 +239,7 @@ impl ConsulSession {
         let Some(value) = &write.value else {
             lock(&self.known).remove(&write.key);
             lock(&self.hashes).remove(&write.key);
-            let path = format!("/v1/agent/service/deregister/{}", quoted(&write.key));
+            let path = format!("/v1/agent/service/deregister/{}", percent::path(&write.key));
             let response = self.api.put(&path, "").await?;
             return match response.status {
                 StatusCode::NOT_FOUND => Ok(()),
@@ -301,7 +302,7 @@ impl ConsulSession {
     async fn renew(&self) -> Result<(), RenewError> {
         let ids: Vec<String> = lock(&self.hashes).keys().cloned().collect();
         for id in ids {
-            let path = format!("/v1/agent/check/pass/{CHECK}{}", quoted(&id));
+            let path = format!("/v1/agent/check/pass/{CHECK}{}", percent::path(&id));
             let response = self.api.put(&path, "").await.map_err(RenewError::Retry)?;
             // Ignore a service that we have just deregistered. Any other failure means that Consul lost the service.
             if !response.status.is_success() && lock(&self.hashes).contains_key(&id) {
@@ -415,7 +416,7 @@ impl Session for ConsulSession {
                 return Ok(());
             }
             for id in self.ours().await?.0.into_keys() {
-                let path = format!("/v1/agent/service/deregister/{}", quoted(&id));
+                let path = format!("/v1/agent/service/deregister/{}", percent::path(&id));
                 self.api.put(&path, "").await?.error_for_status(&path)?;
             }
             Ok(())

@@ -164,7 +164,7 @@ pub(super) fn read_file(path: &Path) -> Result<File, ConfigError> {
         Some(name) => ConfigError::Unknown {
             path: path.to_owned(),
             line: line_of(&text, &name),
-            meant: meant(&name),
+            meant: syntax::spelling::nearest(&name, NAMES.into_iter()),
             name,
         },
         None => ConfigError::File {
@@ -198,15 +198,4 @@ fn line_of(text: &str, name: &str) -> usize {
         })
     };
     text.lines().position(sets).map_or(1, |index| index + 1)
-}
-
-/// The known name nearest to an unknown one.
-fn meant(unknown: &str) -> Option<&'static str> {
-    NAMES
-        .into_iter()
-        .map(|name| (strsim::damerau_levenshtein(name, unknown), name))
-        // Up to a third of the letters may differ in a typo.
-        .filter(|(distance, name)| *distance <= name.len() / 3)
-        .min()
-        .map(|(_, name)| name)
 }

@@ -4,6 +4,7 @@
 //! ordered stream.
 
 use bytes::Bytes;
+use store_proto::range;
 
 /// Keys from `start` (inclusive) to `end` (exclusive; `None` for unbounded).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -93,10 +94,7 @@ impl KeyRange {
 
 /// The first key after all keys with `prefix`; `None` if the prefix is empty or all 0xff.
 fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
-    let keep = prefix.iter().rposition(|byte| *byte < 0xff)?;
-    let mut end = prefix[..=keep].to_vec();
-    end[keep] += 1;
-    Some(end.into())
+    Some(range::prefix_end(prefix)).filter(|end| end != range::UNBOUNDED)
 }
 
 #[cfg(test)]

@@ -13,11 +13,11 @@ use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, PutRequest, RangeRequest,
 };
+use store_proto::range::prefix_end;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::bytes;
-use super::kv::after_prefix;
 use store_utl::progress::Progress;
 
 use crate::connect::{Connection, to};
@@ -135,7 +135,7 @@ impl Workload {
         };
         let request = RangeRequest {
             key: site.prefix.clone(),
-            range_end: after_prefix(&site.prefix),
+            range_end: prefix_end(&site.prefix),
             limit: 1,
             ..RangeRequest::default()
         };
@@ -202,7 +202,7 @@ impl Workload {
         let mut client = self.client(0);
         let request = DeleteRangeRequest {
             key: self.prefix.clone(),
-            range_end: after_prefix(&self.prefix),
+            range_end: prefix_end(&self.prefix),
             ..DeleteRangeRequest::default()
         };
         let deleted = client.delete_range(request).await?.into_inner();

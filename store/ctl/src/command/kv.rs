@@ -13,6 +13,7 @@ use store_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use store_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse,
 };
+use store_proto::range::prefix_end;
 use syntax::flags::integer;
 use tonic::Code;
 
@@ -392,36 +393,8 @@ pub(super) fn range(
         (true, true) => (ZERO, ZERO),
         (true, false) if from_key => (key, ZERO),
         (true, false) => {
-            let end = after_prefix(&key);
+            let end = prefix_end(&key);
             (key, end)
         }
     })
-}
-
-/// Returns the range end for `prefix`: increments the last byte below 0xff and drops the bytes after it.
-pub(crate) fn after_prefix(prefix: &[u8]) -> Bytes {
-    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
-        Some(at) => {
-            let mut end = prefix[..=at].to_vec();
-            end[at] += 1;
-            Bytes::from(end)
-        }
-        None => Bytes::from_static(b"\0"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_prefix_ends_before_its_successor() {
-        for (prefix, end) in [
-            (&b"a"[..], &b"b"[..]),
-            (b"a\xff", b"b"),
-            (b"\xff\xff", b"\0"),
-        ] {
-            assert_eq!(after_prefix(prefix), end);
-        }
-    }
 }

@@ -18,6 +18,7 @@ use store_proto::etcdserverpb::{
     WatchRequest, WatchResponse,
 };
 use store_proto::mvccpb::event::EventType;
+use store_proto::range::prefix_end;
 use syntax::flags::integer;
 use tokio_stream::StreamExt as _;
 
@@ -117,7 +118,7 @@ impl MakeMirror {
             (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))
         } else {
             let prefix = bytes(&self.prefix);
-            let end = kv::after_prefix(&prefix);
+            let end = prefix_end(&prefix);
             (prefix, end)
         }
     }

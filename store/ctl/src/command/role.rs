@@ -10,9 +10,9 @@ use store_proto::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest,
     AuthRoleListRequest, AuthRoleRevokePermissionRequest,
 };
+use store_proto::range::prefix_end;
 
 use super::auth::client;
-use super::kv::after_prefix;
 use super::{bytes, text, with_timeout};
 use crate::failure::Failure;
 use crate::flags::Globals;
@@ -74,7 +74,7 @@ impl RangeArgs {
             // The empty prefix covers all keys. The smallest key is one zero byte.
             (true, false, None) | (false, true, None) if key.is_empty() => Ok((OPEN_END, OPEN_END)),
             (true, false, None) => {
-                let end = after_prefix(&key);
+                let end = prefix_end(&key);
                 Ok((key, end))
             }
             (false, true, None) => Ok((key, OPEN_END)),

@@ -1,13 +1,14 @@
 //! Checks that this user can access the local container engine, and that it is recent enough for the registrator.
 //! `muster registrator doctor` checks more, using the registrator's settings.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use http_client::{Client, RequestError};
 use serde_json::Value;
+use store_transport::dial::{Place, Target};
 
 use super::finding::Finding;
 
@@ -17,26 +18,27 @@ const CHECK: &str = "engine";
 const API_MIN: (u32, u32) = (1, 41);
 /// 3 s: an engine normally responds within milliseconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// 64 KiB: many times the size of a version response.
-const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
-/// Checks the engine. Blocks. A missing socket is an error only if the user named it.
-pub(super) fn check(host: &str, named: bool) -> Finding {
+/// Checks the engine. A missing socket is an error only if the user named it.
+pub(super) async fn check(host: &str, named: bool) -> Finding {
     let Some(path) = host.strip_prefix("unix://").map(Path::new) else {
         return Finding::skipped(
             CHECK,
             format!("{host}: not checked; run `muster registrator doctor`"),
         );
     };
-    let stream = match UnixStream::connect(path) {
-        Ok(stream) => stream,
-        Err(cause) if cause.kind() == ErrorKind::NotFound && !named => {
-            return Finding::skipped(CHECK, format!("not found at {}", path.display()));
-        }
-        Err(cause) => return refused(path, &cause),
+    let target = Target {
+        secure: None,
+        place: Place::File(path.to_owned()),
+        authority: "docker".to_owned(),
     };
-    match fetch_version(stream) {
-        Ok(answer) => evaluate(path, &answer),
+    let client = Client::with_tls(target, None);
+    match client.get("/version", REQUEST_TIMEOUT).await {
+        Ok(response) => evaluate(path, response.status, &response.body),
+        Err(RequestError::Connect(cause)) if cause.kind() == ErrorKind::NotFound && !named => {
+            Finding::skipped(CHECK, format!("not found at {}", path.display()))
+        }
+        Err(RequestError::Connect(cause)) => refused(path, &cause),
         Err(cause) => Finding::wrong(
             CHECK,
             format!("{} does not answer: {cause}", path.display()),
@@ -61,23 +63,14 @@ fn refused(path: &Path, cause: &std::io::Error) -> Finding {
     Finding::wrong(CHECK, detail, advice)
 }
 
-/// Uses HTTP/1.0, so that the engine closes the connection after the response.
-fn fetch_version(mut stream: UnixStream) -> std::io::Result<String> {
-    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
-    stream.write_all(b"GET /version HTTP/1.0\r\nHost: docker\r\n\r\n")?;
-    let mut answer = Vec::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer)?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
-}
-
-fn evaluate(path: &Path, answer: &str) -> Finding {
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
-    let said: Value = serde_json::from_str(body).unwrap_or_default();
+fn evaluate(path: &Path, status: u16, body: &[u8]) -> Finding {
+    let said: Value = serde_json::from_slice(body).unwrap_or_default();
     let api = said["ApiVersion"].as_str().unwrap_or_default();
     let Some(version) = numbers(api) else {
-        let status = head.lines().next().unwrap_or_default();
-        let detail = format!("{} did not report its version: {status}", path.display());
+        let detail = format!(
+            "{} did not report its version: status {status}",
+            path.display()
+        );
         return Finding::skipped(CHECK, detail);
     };
     let release = said["Version"].as_str().unwrap_or_default();
@@ -103,9 +96,8 @@ mod tests {
     use crate::doctor::finding::Severity;
 
     fn state_of(api: &str) -> Severity {
-        let answer =
-            format!("HTTP/1.0 200 OK\r\n\r\n{{\"ApiVersion\":\"{api}\",\"Version\":\"1\"}}");
-        evaluate(Path::new("/s"), &answer).state
+        let answer = format!("{{\"ApiVersion\":\"{api}\",\"Version\":\"1\"}}");
+        evaluate(Path::new("/s"), 200, answer.as_bytes()).state
     }
 
     #[test]
@@ -114,26 +106,26 @@ mod tests {
         assert_eq!(state_of("1.51"), Severity::Fine);
         assert_eq!(state_of("1.40"), Severity::Warning);
         assert_eq!(state_of("new"), Severity::Skipped);
-        let forbidden = evaluate(Path::new("/s"), "HTTP/1.0 403 Forbidden\r\n\r\n<html>");
+        let forbidden = evaluate(Path::new("/s"), 403, b"<html>");
         assert!(forbidden.detail.contains("403"), "{forbidden}");
     }
 
-    #[test]
-    fn a_socket_nobody_listens_at_is_wrong_and_none_is_no_fault() {
+    #[tokio::test]
+    async fn a_socket_nobody_listens_at_is_wrong_and_none_is_no_fault() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("docker.sock");
         let host = format!("unix://{}", path.display());
-        assert_eq!(check(&host, false).state, Severity::Skipped);
-        assert_eq!(check(&host, true).state, Severity::Wrong);
+        assert_eq!(check(&host, false).await.state, Severity::Skipped);
+        assert_eq!(check(&host, true).await.state, Severity::Wrong);
         drop(UnixListener::bind(&path).unwrap());
-        let found = check(&host, false);
+        let found = check(&host, false).await;
         assert_eq!(found.state, Severity::Wrong, "{found}");
         assert!(found.advice.contains("start the engine"), "{found}");
-        assert_eq!(check("tcp://h:2375", true).state, Severity::Skipped);
+        assert_eq!(check("tcp://h:2375", true).await.state, Severity::Skipped);
     }
 
-    #[test]
-    fn a_socket_that_is_not_for_this_user_names_its_group() {
+    #[tokio::test]
+    async fn a_socket_that_is_not_for_this_user_names_its_group() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let group = file.as_file().metadata().unwrap().gid();
         let found = refused(file.path(), &ErrorKind::PermissionDenied.into());

@@ -4,8 +4,7 @@
 use std::time::SystemTime;
 
 use http::header::{DATE, HOST};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt as _, Full, Limited};
 
 use crate::connect;
 use crate::failure::Failure;
@@ -28,38 +27,27 @@ pub(crate) async fn get(endpoint: &str, path: &str, globals: &Globals) -> Result
     let failed = |cause: &dyn std::fmt::Display| Failure::error(format!("get {path}: {cause}"));
     let stream = connect::stream(endpoint, globals, false).await?;
     let asked_for = async {
-        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-        let (mut sender, connection) = handshake.await.map_err(|cause| failed(&cause))?;
         let request = http::Request::get(path)
             .header(HOST, host(endpoint))
-            .body(Empty::<bytes::Bytes>::new())
+            .body(Full::default())
             .map_err(|cause| failed(&cause))?;
-        let asking = async {
-            let asked = SystemTime::now();
-            let response = sender.send_request(request).await;
-            let response = response.map_err(|cause| failed(&cause))?;
-            let answered = SystemTime::now();
-            if !response.status().is_success() {
-                return Err(failed(&response.status()));
-            }
-            let date = response.headers().get(DATE);
-            let date = date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
-            let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect();
-            let body = body.await.map_err(|cause| failed(&cause))?.to_bytes();
-            Ok(Page {
-                text: String::from_utf8_lossy(&body).into_owned(),
-                date,
-                asked,
-                answered,
-            })
-        };
-        tokio::pin!(asking, connection);
-        tokio::select! {
-            // Safe to cancel: the future is pinned, and the other branch resumes it.
-            page = &mut asking => page,
-            // Safe to cancel: the connection is not reused. If it ends first, the response is already buffered.
-            _ = &mut connection => asking.await,
+        let asked = SystemTime::now();
+        let response = http_client::send_once(stream, request).await;
+        let response = response.map_err(|cause| failed(&cause))?;
+        let answered = SystemTime::now();
+        if !response.status().is_success() {
+            return Err(failed(&response.status()));
         }
+        let date = response.headers().get(DATE);
+        let date = date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
+        let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect();
+        let body = body.await.map_err(|cause| failed(&cause))?.to_bytes();
+        Ok(Page {
+            text: String::from_utf8_lossy(&body).into_owned(),
+            date,
+            asked,
+            answered,
+        })
     };
     // Safe to cancel: it only reads.
     match tokio::time::timeout(globals.command_timeout, asked_for).await {

@@ -6,8 +6,7 @@ use store_proto::etcdserverpb::{
     AlarmType, MemberAddResponse, ResponseHeader, ResponseOp, TxnResponse, response_op::Response,
 };
 use store_proto::mvccpb::KeyValue;
-
-use crate::command::after_prefix;
+use store_proto::range::prefix_end;
 
 use super::{CommandOutput, Health, quoted};
 
@@ -191,7 +190,7 @@ fn reach(key: &[u8], end: &[u8]) -> Vec<u8> {
         b"\0" => [b"\t[", key, b", <open ended>"].concat(),
         end => [b"\t[", key, b", ", end, b")"].concat(),
     };
-    if !key.is_empty() && after_prefix(key) == end {
+    if !key.is_empty() && prefix_end(key) == end {
         line.extend([b" (prefix ", key, b")"].concat());
     }
     line

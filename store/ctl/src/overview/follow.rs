@@ -9,6 +9,7 @@ use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use store_proto::mvccpb::event::EventType;
+use store_proto::range::prefix_end;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
@@ -16,7 +17,7 @@ use tonic::{Request, Streaming};
 
 use super::screen::Screen;
 use super::view::{Change, Listed, Rows, View, apply, replace};
-use crate::command::{after_prefix, with_timeout};
+use crate::command::with_timeout;
 use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
@@ -141,7 +142,7 @@ async fn readable<V: View>(view: &V, connection: &Connection, globals: &Globals)
     let mut prefixes = view.prefixes();
     for prefix in view.optional_prefixes() {
         let request = RangeRequest {
-            range_end: after_prefix(prefix.as_bytes()),
+            range_end: prefix_end(prefix.as_bytes()),
             key: Bytes::from(prefix.clone()),
             count_only: true,
             ..RangeRequest::default()
@@ -166,7 +167,7 @@ async fn list(
     let mut revision = 0;
     for prefix in prefixes {
         let mut request = RangeRequest {
-            range_end: after_prefix(prefix.as_bytes()),
+            range_end: prefix_end(prefix.as_bytes()),
             key: Bytes::from(prefix),
             limit: PAGE_KEYS,
             revision,
@@ -210,7 +211,7 @@ async fn watch(
     let (requests, receiver) = mpsc::unbounded_channel();
     for prefix in prefixes {
         let request = WatchCreateRequest {
-            range_end: after_prefix(prefix.as_bytes()),
+            range_end: prefix_end(prefix.as_bytes()),
             key: Bytes::from(prefix),
             start_revision,
             ..WatchCreateRequest::default()

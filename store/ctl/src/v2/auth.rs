@@ -4,8 +4,9 @@
 use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
+use syntax::percent;
 
-use super::client::{Client, escaped};
+use super::client::Client;
 use super::refused;
 use crate::failure::Failure;
 use crate::prompt;
@@ -120,7 +121,7 @@ async fn ask(client: &Client, method: Method, path: &str, body: &str) -> Result<
 }
 
 fn at(kind: &str, name: &str) -> String {
-    format!("{kind}/{}", escaped(name, b""))
+    format!("{kind}/{}", percent::component(name))
 }
 
 /// Extracts names from a list of strings, or from `field` in a list of objects.

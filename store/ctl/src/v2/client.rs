@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, Response};
 use serde_json::Value;
+use syntax::percent;
 
 use super::Flags;
 use crate::failure::Failure;
@@ -83,9 +84,9 @@ impl Client {
     ) -> Result<Response<Incoming>, Failure> {
         let form = fields
             .iter()
-            .map(|(name, value)| format!("{name}={}", escaped(value, b"")));
+            .map(|(name, value)| format!("{name}={}", percent::component(value)));
         let form = form.collect::<Vec<_>>().join("&");
-        let path = format!("/v2/keys/{}", escaped(key.trim_start_matches('/'), b"/"));
+        let path = format!("/v2/keys/{}", percent::path(key.trim_start_matches('/')));
         let in_body = [Method::PUT, Method::POST].contains(method);
         let (path, body) = match (in_body, form.is_empty()) {
             (true, _) => (path, form),
@@ -209,17 +210,4 @@ async fn text(answer: Response<Incoming>) -> Result<String, Failure> {
     let body = body
         .map_err(|cause| Failure::bad_feature(format!(" failed to read the response: {cause}")))?;
     Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
-}
-
-/// Percent-encodes `text`, except for the bytes in `kept`.
-pub(super) fn escaped(text: &str, kept: &[u8]) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
-    out
 }

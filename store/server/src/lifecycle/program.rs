@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use diagnostics::chain;
+use diagnostics::{chain, systemd};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::args::Args;
@@ -14,7 +14,6 @@ use crate::config::line::{LineError, ParsedSettings};
 use crate::config::{Config, help};
 use crate::lifecycle::discovery;
 use crate::lifecycle::server::Server;
-use crate::lifecycle::supervisor::Supervisor;
 use crate::process::version;
 
 /// Exit status after a second Ctrl-C: the shell's convention for SIGINT.
@@ -105,7 +104,6 @@ async fn serve(config: Config) -> ExitCode {
         Ok(signals) => signals,
         Err(error) => return report(&format!("failed to listen for signals: {error}"), None),
     };
-    let supervisor = Supervisor::of_environment(|name| std::env::var(name).ok());
     tracing::info!(
         version = version::PRODUCT_VERSION,
         etcd_version = version::ETCD_VERSION,
@@ -129,18 +127,20 @@ async fn serve(config: Config) -> ExitCode {
         ready = server.ready() => if ready.is_ok() {
             let addresses = server.client_addrs();
             tracing::info!(?addresses, "ready to serve client requests");
-            supervisor.ready();
+            systemd::ready("serving");
+            // The request goes through the driver, so a hung store stops the pings.
+            let answers = || async { server.handle().status().await.is_ok() };
             tokio::select! {
                 // Safe to cancel: a signal not returned stays pending.
                 () = signals.stop() => {}
                 // Safe to cancel: at most one watchdog ping is lost.
-                () = supervisor.watch(server.handle()) => {}
+                () = systemd::watchdog(answers) => {}
             }
         },
         // Safe to cancel: a signal not returned stays pending.
         () = signals.stop() => {}
     }
-    supervisor.stopping();
+    systemd::stopping();
     tracing::info!("stopping; send the signal again to force");
     tokio::select! {
         () = server.stop() => {

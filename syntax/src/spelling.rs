@@ -1,7 +1,8 @@
-//! Pure: "Did you mean": the known name nearest to a misspelt one.
+//! Finds the known name nearest to a misspelt one,
+//! for "did you mean" hints.
 
 /// Returns the closest known name, if it is close enough for `name` to be a typo.
-pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     known
         .map(|known| (strsim::damerau_levenshtein(name, known), known))
         // A third of the letters may differ: `defualt` means `default`, `dest` does not mean `mode`.
