@@ -51,9 +51,9 @@ pub enum StartError {
 
 impl StartError {
     #[must_use]
-    pub fn hint(&self) -> Option<String> {
+    pub fn hint(&self, listen_flag: &str) -> Option<String> {
         match self {
-            Self::Bind(error) => Some(error.hint()),
+            Self::Bind(error) => Some(error.hint(listen_flag)),
             Self::Host(_) => None,
             Self::Status { .. } => Some("choose another address with --status-listen".to_owned()),
         }
@@ -193,7 +193,7 @@ pub fn main(args: &Args) -> ExitCode {
     runtime.block_on(async {
         let agent = match Agent::start(config) {
             Ok(agent) => agent,
-            Err(error) => return fail(1, &error, error.hint()),
+            Err(error) => return fail(1, &error, error.hint("--listen ")),
         };
         if let Err(error) = asked_to_stop().await {
             return fail(1, &error, None);

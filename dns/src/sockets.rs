@@ -48,16 +48,16 @@ fn occupant(error: &BindError) -> String {
 }
 
 impl BindError {
+    /// `flag` precedes an address on the caller's command line, such as `--dns=`.
     #[must_use]
-    pub fn hint(&self) -> String {
+    pub fn hint(&self, flag: &str) -> String {
         match self.source.kind() {
-            ErrorKind::PermissionDenied => {
-                "ports below 1024 are privileged: run as root, grant CAP_NET_BIND_SERVICE, or use --listen 127.0.0.1:5353"
-                    .to_owned()
-            }
-            _ => "choose an address or port that is free with --listen, such as --listen 172.17.0.1 or --listen \
-                  127.0.0.1:5353"
-                .to_owned(),
+            ErrorKind::PermissionDenied => format!(
+                "ports below 1024 are privileged: run as root, grant CAP_NET_BIND_SERVICE, or use {flag}127.0.0.1:5353"
+            ),
+            _ => format!(
+                "choose an address or port that is free, such as {flag}172.17.0.1 or {flag}127.0.0.1:5353"
+            ),
         }
     }
 

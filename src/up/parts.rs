@@ -86,11 +86,8 @@ impl Parts {
             self.confd = Some((agent, status, place));
         }
         if let Some(config) = &settings.dns {
-            let agent = dns::Agent::start(config.clone()).map_err(|error| {
-                // `muster up` calls this flag `--dns`.
-                let hint = error.hint().map(|hint| hint.replace("--listen ", "--dns="));
-                Failure::of(&error).maybe_hint(hint)
-            })?;
+            let agent = dns::Agent::start(config.clone())
+                .map_err(|error| Failure::of(&error).maybe_hint(error.hint("--dns=")))?;
             let status = agent.status();
             self.dns = Some((agent, status));
         }

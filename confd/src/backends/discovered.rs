@@ -104,7 +104,7 @@ async fn follow(
                 }
                 status_tx.send_modify(|status| {
                     status.error = Some(message);
-                    status.reason = Some(Reason::Unreachable.word());
+                    status.reason = Some(Reason::Unreachable);
                     status.hint =
                         Some("check --srv-domain, --srv-record and the name server".to_owned());
                 });

@@ -2,45 +2,7 @@
 
 use std::time::Duration;
 
-/// The error categories that `/status` and the metrics report.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reason {
-    /// The connection failed, or closed before the response was complete.
-    Unreachable,
-    /// The client lacks read permission.
-    Refused,
-    /// The source leaves out keys that the client may not read.
-    Hidden,
-    /// The result is empty, and the source does not confirm that the client could see existing keys.
-    Unconfirmed,
-    /// The source is temporarily unavailable: sealed, on standby, without a leader, or rate limiting.
-    Busy,
-    /// The response violates the source's API, such as a proxy's error page or an undecodable value.
-    Invalid,
-}
-
-impl Reason {
-    pub(crate) const ALL: [Self; 6] = [
-        Self::Unreachable,
-        Self::Refused,
-        Self::Hidden,
-        Self::Unconfirmed,
-        Self::Busy,
-        Self::Invalid,
-    ];
-
-    /// The label in `/status` and the metrics.
-    pub(crate) fn word(self) -> &'static str {
-        match self {
-            Self::Unreachable => "unreachable",
-            Self::Refused => "refused",
-            Self::Hidden => "hidden",
-            Self::Unconfirmed => "unconfirmed",
-            Self::Busy => "busy",
-            Self::Invalid => "invalid",
-        }
-    }
-}
+pub(crate) use store_client::mirror::Reason;
 
 /// Why keys could not be read.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -151,7 +151,7 @@ async fn nothing_in_a_file_is_not_taken_for_no_keys() {
         &|| std::fs::remove_file(&path).unwrap(),
     ] {
         spoil();
-        let on_event = status.wait_for(|status| status.reason == Some("unconfirmed"));
+        let on_event = status.wait_for(|status| status.reason == Some(Reason::Unconfirmed));
         assert!(
             on_event
                 .await
@@ -180,7 +180,7 @@ async fn nothing_in_a_file_is_not_taken_for_no_keys() {
     let alone = files(&[&folder], "*");
     let source = alone.open(vec![KeyRange::tree("/")], 0);
     let mut status = source.status();
-    let on_event = status.wait_for(|status| status.reason == Some("unconfirmed"));
+    let on_event = status.wait_for(|status| status.reason == Some(Reason::Unconfirmed));
     assert!(on_event.await.is_ok());
     let accepts = Files {
         accept_partial: true,

@@ -211,7 +211,7 @@ impl<R: Reader> Follower<R> {
 fn set_error(status: &mut FeedStatus, trouble: &SourceError) {
     status.error = Some(trouble.message.clone());
     status.hint.clone_from(&trouble.hint);
-    status.reason = Some(trouble.reason.word());
+    status.reason = Some(trouble.reason);
 }
 
 /// Logs an error unless it equals the previous one.

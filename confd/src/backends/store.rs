@@ -191,7 +191,7 @@ impl Follower {
     /// Publishes the mirror's status, or the error of a denied range. Returns whether the mirror itself is being
     /// denied.
     fn publish_status(&self, status: &FeedStatus) -> bool {
-        let is_refused = status.reason == Some(Reason::Refused.word());
+        let is_refused = status.reason == Some(Reason::Refused);
         let mut status = status.clone();
         let mut without = self.refused.iter().zip(&self.ranges);
         if status.error.is_none()
@@ -200,13 +200,13 @@ impl Follower {
             let trouble = refusal(range);
             status.error = Some(trouble.message);
             status.hint = trouble.hint;
-            status.reason = Some(trouble.reason.word());
+            status.reason = Some(trouble.reason);
         }
         self.status_tx.send_if_modified(|published| {
             let changed = *published != status;
             if changed && published.error != status.error && self.refused.contains(&true) {
                 tracing::warn!(
-                    reason = status.reason,
+                    reason = status.reason.map(Reason::word),
                     "{}",
                     status.error.as_deref().unwrap_or_default()
                 );

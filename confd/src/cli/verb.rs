@@ -80,7 +80,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
 #[expect(clippy::print_stderr, reason = "errors go to the terminal")]
 fn print_error(config: &Config, fault: &Fault) {
     eprintln!("error: {}", fault.message);
-    if let Some(place) = excerpt::excerpt(&config.confdir, &fault.message) {
+    if let Some(place) = excerpt::excerpt(&config.confdir, fault.place.as_deref()) {
         eprint!("{place}");
     }
     if let Some(hint) = &fault.hint {
@@ -95,17 +95,13 @@ fn print_note(text: &str) {
 
 /// Loads the selected resources, including invalid ones with their errors.
 fn compiled_resources(config: &Config) -> Result<CompiledResources, Fault> {
-    let compiled_resources = run::load(config).map_err(|error| Fault {
-        message: chain(&error),
-        hint: error.hint(),
-    })?;
+    let compiled_resources =
+        run::load(config).map_err(|error| Fault::new(chain(&error)).maybe_hint(error.hint()))?;
     match &config.only {
-        Some(only) if compiled_resources.is_empty() => Err(Fault {
-            message: format!("there is no resource {only:?}"),
-            hint: Some(
-                "a resource's name is its file name in conf.d without the extension".to_owned(),
-            ),
-        }),
+        Some(only) if compiled_resources.is_empty() => {
+            Err(Fault::new(format!("there is no resource {only:?}"))
+                .with_hint("a resource's name is its file name in conf.d without the extension"))
+        }
         _ => Ok(compiled_resources),
     }
 }
@@ -176,7 +172,7 @@ pub(crate) async fn snapshot(
             print_note(&message);
             Ok(part)
         }
-        None => Err(Fault { message, hint }),
+        None => Err(Fault::new(message).maybe_hint(hint)),
     }
 }
 
@@ -198,13 +194,10 @@ fn scope(compiled: &CompiledResource) -> Scope {
 /// Renders a resource and redacts secrets in its error.
 fn rendered(compiled: &CompiledResource, snapshot: &Snapshot, globals: &Globals) -> Output {
     if !scope(compiled).may_render(snapshot) {
-        let fault = Fault {
-            message: format!(
-                "resource {}: its backends were not read",
-                compiled.resource.name
-            ),
-            hint: None,
-        };
+        let fault = Fault::new(format!(
+            "resource {}: its backends were not read",
+            compiled.resource.name
+        ));
         return Output {
             result: Err(fault),
             reads: Default::default(),

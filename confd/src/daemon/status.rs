@@ -61,7 +61,7 @@ impl Source {
             revision,
             error: feed.error,
             hint: feed.hint,
-            reason: feed.reason,
+            reason: feed.reason.map(Reason::word),
             listings: listings.values().sum(),
             listings_by_cause: by_cause.into(),
             resumes: feed.stats.resumes,

@@ -6,6 +6,7 @@
 
 mod durations;
 mod exec;
+mod fault;
 mod groups;
 mod reconciler;
 mod report;
@@ -19,6 +20,7 @@ use store_client::mirror::{Change, Event, KeyState, Snapshot};
 
 pub use self::durations::Durations;
 use self::exec::Exec;
+pub use self::fault::Fault;
 use self::groups::{Groups, Reload};
 use self::reconciler::{Next, Outcome, Peers, Reconciler};
 pub use self::report::{Phase, Report, Routing, Step};
@@ -53,15 +55,6 @@ pub struct Loaded {
     pub resource: Arc<Resource>,
     /// Hash of the resource file and its templates. A new version is rendered at once.
     pub version: ContentHash,
-}
-
-/// An error, formatted for the user.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
-    /// One line.
-    pub message: String,
-    /// A suggested fix.
-    pub hint: Option<String>,
 }
 
 /// The result of one render.

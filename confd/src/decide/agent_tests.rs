@@ -71,10 +71,7 @@ pub(super) fn loaded(name: &str, words: &[&str]) -> Loaded {
 }
 
 pub(super) fn fault(message: &str) -> Fault {
-    Fault {
-        message: message.to_owned(),
-        hint: None,
-    }
+    Fault::new(message)
 }
 
 pub(super) fn options() -> Options {

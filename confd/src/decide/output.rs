@@ -67,25 +67,18 @@ pub fn render(
     {
         // Retry like a render that depends on the host: the permission may be granted without any key changing.
         rendered.reads.machine();
-        result = Err(Fault {
-            message: format!(
-                "template {} reads below {path}, which may not be listed",
-                resource.src
-            ),
-            hint: Some(
-                "grant the token permission to list that path, or use --accept-partial".to_owned(),
-            ),
-        });
+        result = Err(Fault::new(format!(
+            "template {} reads below {path}, which may not be listed",
+            resource.src
+        ))
+        .with_hint("grant the token permission to list that path, or use --accept-partial"));
     }
     let result = result.and_then(|text| {
         match resource
             .output_format
             .map(|format| format.check_bytes(&text))
         {
-            Some(Err(message)) => Err(Fault {
-                message: format!("template {}: {message}", resource.src),
-                hint: None,
-            }),
+            Some(Err(message)) => Err(Fault::new(format!("template {}: {message}", resource.src))),
             _ => Ok(Arc::from(text)),
         }
     });

@@ -25,10 +25,8 @@ pub(crate) async fn reload(
     let limit = resource.reload_cmd_timeout;
     match tokio::time::timeout(limit, perform(resource, driver, running)).await {
         Ok(result) => result,
-        Err(_) => Err(Fault {
-            message: format!("the reload timed out after {limit:?}"),
-            hint: Some("check whether the service hangs, or raise reload_cmd_timeout".to_owned()),
-        }),
+        Err(_) => Err(Fault::new(format!("the reload timed out after {limit:?}"))
+            .with_hint("check whether the service hangs, or raise reload_cmd_timeout")),
     }
 }
 
@@ -118,15 +116,9 @@ const SHOWN_CHARS_MAX: usize = 80;
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 
 fn fault(message: impl Into<String>) -> Fault {
-    Fault {
-        message: message.into(),
-        hint: None,
-    }
+    Fault::new(message)
 }
 
 fn hinted(message: impl Into<String>, hint: &str) -> Fault {
-    Fault {
-        message: message.into(),
-        hint: Some(hint.to_owned()),
-    }
+    Fault::new(message).with_hint(hint)
 }

@@ -10,19 +10,13 @@ use crate::render::engine::TemplateError;
 
 impl From<FileError> for Fault {
     fn from(error: FileError) -> Self {
-        Self {
-            message: chain(&error),
-            hint: error.hint(),
-        }
+        Self::new(chain(&error)).maybe_hint(error.hint())
     }
 }
 
 impl From<CommandError> for Fault {
     fn from(error: CommandError) -> Self {
-        Self {
-            message: chain(&error),
-            hint: error.hint(),
-        }
+        Self::new(chain(&error)).maybe_hint(error.hint())
     }
 }
 
@@ -31,15 +25,13 @@ impl From<TemplateError> for Fault {
         Self {
             message: chain(&error),
             hint: error.hint(),
+            place: Some(Box::new(error.place)),
         }
     }
 }
 
 impl From<ResourceError> for Fault {
     fn from(error: ResourceError) -> Self {
-        Self {
-            message: chain(&error),
-            hint: error.hint(),
-        }
+        Self::new(chain(&error)).maybe_hint(error.hint())
     }
 }

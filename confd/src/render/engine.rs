@@ -128,12 +128,35 @@ impl Rendered {
     }
 }
 
+/// A location in a template.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Place {
+    pub file: String,
+    /// Line and column, both counted from 1.
+    pub position: Option<(usize, usize)>,
+}
+
+impl Place {
+    pub fn new(file: &str, position: Option<(usize, usize)>) -> Self {
+        let file = file.to_owned();
+        Self { file, position }
+    }
+}
+
+impl std::fmt::Display for Place {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.position {
+            Some((line, column)) => write!(f, "{}:{line}:{column}", self.file),
+            None => f.write_str(&self.file),
+        }
+    }
+}
+
 /// An error in a template or in its input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("template {place}: {message}")]
 pub struct TemplateError {
-    /// `name:line:column`, or only the name if the position is unknown. Lines and columns are 1-based.
-    pub place: String,
+    pub place: Place,
     pub message: String,
     /// How to fix the error.
     pub hint: Option<String>,
@@ -143,7 +166,7 @@ impl TemplateError {
     /// An error without a line and column.
     pub fn of_file(name: &str, message: impl Into<String>) -> Self {
         Self {
-            place: name.to_owned(),
+            place: Place::new(name, None),
             message: message.into(),
             hint: None,
         }

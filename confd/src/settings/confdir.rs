@@ -79,10 +79,7 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
             continue;
         }
         let parts = read(&path)
-            .map_err(|problem| Fault {
-                message: format!("resource {name}: {problem}"),
-                hint: None,
-            })
+            .map_err(|problem| Fault::new(format!("resource {name}: {problem}")))
             .and_then(|text| resource::parse_all(&name, &text, defaults).map_err(Fault::from));
         let stem = name
             .rsplit_once('.')
@@ -210,10 +207,7 @@ fn compiled(
     unreadable: &BTreeMap<String, String>,
 ) -> Result<CompiledResource, Fault> {
     if let Some(problem) = unreadable.get(&resource.src) {
-        return Err(Fault {
-            message: format!("template {}: {problem}", resource.src),
-            hint: None,
-        });
+        return Err(Fault::new(format!("template {}: {problem}", resource.src)));
     }
     let options = CompileOptions {
         trim_blocks: resource.trim_blocks,

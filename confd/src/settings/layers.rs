@@ -22,10 +22,10 @@ pub(crate) fn refuse(config: &Config, units: &mut CompiledResources) {
         }
         let fault = good.resource.layers.iter().find_map(|layer| {
             let error = config.layer(layer).err()?;
-            Some(Fault {
-                message: format!("resource {}: {error}", good.resource.name),
-                hint: error.hint(),
-            })
+            Some(
+                Fault::new(format!("resource {}: {error}", good.resource.name))
+                    .maybe_hint(error.hint()),
+            )
         });
         if let Some(fault) = fault {
             *unit = Err(fault);

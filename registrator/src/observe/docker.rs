@@ -376,11 +376,9 @@ impl Engine {
     }
 
     async fn connect(&self) -> Result<Docker, String> {
-        let client = transport::client(&self.host, self.tls.as_deref(), self.ssh_config.as_deref())
-            .map_err(|why| errors::explained(&self.host, why))?;
-        ping(&client)
-            .await
-            .map_err(|why| errors::explained(&self.host, why))?;
+        let client =
+            transport::client(&self.host, self.tls.as_deref(), self.ssh_config.as_deref())?;
+        ping(&self.host, &client).await?;
         Ok(client)
     }
 
@@ -438,7 +436,7 @@ impl Engine {
                     }
                 }
                 // Safe to cancel: it only waits.
-                () = sleep(IDLE), if pong.is_none() => pong.set(Some(ping(client))),
+                () = sleep(IDLE), if pong.is_none() => pong.set(Some(ping(&self.host, client))),
             }
         }
     }
@@ -485,11 +483,13 @@ async fn version(client: &Docker) -> Result<(String, String), String> {
     ))
 }
 
-async fn ping(client: &Docker) -> Result<(), String> {
+async fn ping(host: &str, client: &Docker) -> Result<(), String> {
     match timeout(PING_TIMEOUT, client.ping()).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(one_line(&error)),
-        Err(_) => Err(format!("no answer to a ping within {PING_TIMEOUT:?}")),
+        Ok(Err(error)) => Err(errors::explained(host, &error)),
+        Err(_) => Err(format!(
+            "{host}: no answer to a ping within {PING_TIMEOUT:?}"
+        )),
     }
 }
 

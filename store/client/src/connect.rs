@@ -10,7 +10,7 @@ use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 use tonic::transport::Channel;
 
 use crate::endpoint::Endpoint;
-use crate::failure::{self, Class};
+use crate::failure::{self, Class, TlsProblem};
 
 /// How to reach the store.
 #[derive(Clone)]
@@ -314,9 +314,7 @@ pub enum ConnectError {
 /// A hint for a certificate that has expired or is not valid yet: the local clock may be wrong.
 #[must_use]
 pub fn clock_hint(reason: &str) -> Option<&'static str> {
-    let is_validity_error =
-        reason.contains("not valid yet") || reason.contains("certificate expired");
-    is_validity_error
+    (TlsProblem::of(reason) == Some(TlsProblem::Validity))
         .then_some("check the clock of this machine (date), then the certificate's dates")
 }
 

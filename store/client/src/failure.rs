@@ -2,6 +2,7 @@
 //! Builds on the table of etcd errors in `retry.rs`.
 
 use etcd_client::Error;
+use store_proto::error::EtcdError;
 
 use crate::retry::FailureKind;
 
@@ -27,7 +28,9 @@ pub fn classify(error: &Error) -> Class {
     match error {
         Error::GRpcStatus(status) => FailureKind::of_status(status).into(),
         Error::InvalidArgs(_) | Error::InvalidUri(_) | Error::Utf8Error(_) => Class::Refused,
-        Error::LeaseKeepAliveError(text) if text.contains("not found") => Class::LeaseGone,
+        Error::LeaseKeepAliveError(text) if EtcdError::LeaseNotFound.matches(text) => {
+            Class::LeaseGone
+        }
         _ => Class::Unreachable,
     }
 }
@@ -51,6 +54,31 @@ impl From<FailureKind> for Class {
 /// Prefixes of rustls' certificate validity errors. The rest contains a number of seconds, which would make each
 /// repetition look like a new error.
 const VALIDITY_ERRORS: [&str; 2] = ["certificate not valid yet", "certificate expired"];
+
+/// A TLS error with a known fix. The libraries between rustls and us pass on only its text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsProblem {
+    /// The certificate has expired or is not valid yet.
+    Validity,
+    UnknownIssuer,
+    CertificateRequired,
+}
+
+impl TlsProblem {
+    #[must_use]
+    pub fn of(message: &str) -> Option<Self> {
+        if message.contains("UnknownIssuer") {
+            Some(Self::UnknownIssuer)
+        } else if message.contains("CertificateRequired") {
+            Some(Self::CertificateRequired)
+        } else {
+            VALIDITY_ERRORS
+                .iter()
+                .any(|text| message.contains(text))
+                .then_some(Self::Validity)
+        }
+    }
+}
 
 /// The store's error message as one line, without the client's wrappers.
 #[must_use]

@@ -13,6 +13,7 @@ mod feed;
 mod input;
 mod machine;
 mod ranges;
+mod reason;
 mod rights;
 mod snapshot;
 
@@ -21,5 +22,6 @@ pub use feed::{Feed, FeedOptions, FeedStatus, Update};
 pub use input::{Header, Input, KeyEvent};
 pub use machine::{Mirror, Stats};
 pub use ranges::KeyRange;
+pub use reason::Reason;
 pub use rights::may_read;
 pub use snapshot::{KeyState, Snapshot};

@@ -1,9 +1,10 @@
-//! [pure] Classifies failed requests and decides whether to retry. This is the only table of etcd's error codes and
-//! messages for `ctl`, the recipes and the agents. A read may always be retried. A write may be retried only if it was
+//! [pure] Classifies failed requests and decides whether to retry, for `ctl`, the recipes and the agents.
+//! A read may always be retried. A write may be retried only if it was
 //! certainly not executed; otherwise the caller must report its outcome as unknown.
 
 use std::error::Error;
 
+use store_proto::error::EtcdError;
 use tonic::{Code, ConnectError, Status};
 
 /// The kind of a request failure.
@@ -69,31 +70,6 @@ const REPEATABLE: [&str; 22] = [
     "Lease/LeaseKeepAlive",
 ];
 
-/// Messages that are more specific than their code. Matched as substrings, because a proxy may add a prefix.
-const TEXTS: [(&str, FailureKind); 11] = [
-    ("etcdserver: no leader", FailureKind::NotExecuted),
-    ("etcdserver: too many requests", FailureKind::Busy),
-    (
-        "etcdserver: rpc not supported for learner",
-        FailureKind::Elsewhere,
-    ),
-    (
-        "etcdserver: revision of auth store is old",
-        FailureKind::OldLogin,
-    ),
-    ("etcdserver: invalid auth token", FailureKind::NoLogin),
-    ("etcdserver: user name is empty", FailureKind::NoLogin),
-    ("authentication failed", FailureKind::Forbidden),
-    (
-        "etcdserver: requested lease not found",
-        FailureKind::LeaseGone,
-    ),
-    ("database space exceeded", FailureKind::Full),
-    ("etcdserver: request is too large", FailureKind::Refused),
-    // etcd's raft temporarily rejects proposals.
-    ("raft proposal dropped", FailureKind::NotExecuted),
-];
-
 impl Effect {
     /// Looks up a gRPC method by its path (`/etcdserverpb.KV/Put`).
     #[must_use]
@@ -111,9 +87,21 @@ impl FailureKind {
     /// Classifies a member's error response.
     #[must_use]
     pub fn of_answer(code: Code, text: &str) -> Self {
-        if let Some((_, meaning)) = TEXTS.iter().find(|(known, _)| text.contains(known)) {
-            return *meaning;
+        match EtcdError::of(text) {
+            Some(EtcdError::NoLeader | EtcdError::ProposalDropped) => Self::NotExecuted,
+            Some(EtcdError::TooManyRequests) => Self::Busy,
+            Some(EtcdError::NotSupportedForLearner) => Self::Elsewhere,
+            Some(EtcdError::AuthOldRevision) => Self::OldLogin,
+            Some(EtcdError::InvalidAuthToken | EtcdError::UserEmpty) => Self::NoLogin,
+            Some(EtcdError::AuthFailed) => Self::Forbidden,
+            Some(EtcdError::LeaseNotFound) => Self::LeaseGone,
+            Some(EtcdError::NoSpace) => Self::Full,
+            Some(EtcdError::RequestTooLarge) => Self::Refused,
+            _ => Self::of_code(code),
         }
+    }
+
+    fn of_code(code: Code) -> Self {
         match code {
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => Self::Unknown,
             Code::ResourceExhausted | Code::Aborted => Self::Full,

@@ -4,7 +4,9 @@
 use std::process::ExitCode;
 
 use store_client::connect::clock_hint;
+use store_client::failure::TlsProblem;
 use store_client::retry::FailureKind;
+use store_proto::error::EtcdError;
 use store_utl::Exit;
 use tonic::Status;
 
@@ -17,6 +19,8 @@ pub(crate) struct Failure {
     status: u8,
     /// Whether a retry may succeed.
     is_transient: bool,
+    /// The store's error, if it is a known one.
+    cause: Option<EtcdError>,
 }
 
 impl Failure {
@@ -26,6 +30,7 @@ impl Failure {
             hint: None,
             status: exit.status(),
             is_transient: false,
+            cause: None,
         }
     }
 
@@ -40,6 +45,7 @@ impl Failure {
             hint: None,
             status: Exit::Error.status(),
             is_transient: false,
+            cause: None,
         }
     }
 
@@ -88,6 +94,10 @@ impl Failure {
         self.is_transient
     }
 
+    pub(crate) fn is(&self, error: EtcdError) -> bool {
+        self.cause == Some(error)
+    }
+
     /// The failure of a child process, with the child's exit status.
     pub(crate) fn of_command(line: impl Into<String>, status: u8) -> Self {
         Self {
@@ -134,12 +144,14 @@ impl Failure {
 
 /// Returns advice for TLS errors with a known fix.
 fn tls_advice(reason: &str) -> Option<&'static str> {
-    if reason.contains("UnknownIssuer") {
-        Some("pass the CA that signed the store's certificate with --cacert")
-    } else if reason.contains("CertificateRequired") {
-        Some("the store requires a client certificate: set --cert and --key")
-    } else {
-        clock_hint(reason)
+    match TlsProblem::of(reason)? {
+        TlsProblem::UnknownIssuer => {
+            Some("pass the CA that signed the store's certificate with --cacert")
+        }
+        TlsProblem::CertificateRequired => {
+            Some("the store requires a client certificate: set --cert and --key")
+        }
+        TlsProblem::Validity => clock_hint(reason),
     }
 }
 
@@ -150,6 +162,7 @@ impl From<store_utl::Failure> for Failure {
             hint: failure.hint,
             status: failure.exit.status(),
             is_transient: false,
+            cause: None,
         }
     }
 }
@@ -157,6 +170,7 @@ impl From<store_utl::Failure> for Failure {
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         let mut failure = Self::error(status.message());
+        failure.cause = EtcdError::of(status.message());
         failure.is_transient = FailureKind::of_status(&status).may_resume();
         match Outcome::of(&status) {
             Some(Outcome::NotApplied(reason)) => return failure.hint(reason),
@@ -175,7 +189,7 @@ impl From<Status> for Failure {
             Some(cause) => failure.hint(format!(
                 "{cause}: check that --endpoints points to a store and uses the right scheme (http:// or https://)"
             )),
-            None if status.message().contains("user name is empty") => {
+            None if failure.is(EtcdError::UserEmpty) => {
                 failure.hint("authentication is enabled: log in with --user NAME")
             }
             None => failure,

@@ -3,6 +3,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::AuthenticateRequest;
 use store_proto::etcdserverpb::auth_client::AuthClient;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
@@ -14,8 +15,6 @@ use crate::flags::Globals;
 
 /// The login method, which is called without a token.
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
-/// The login error while authentication is disabled. etcd's clients then continue without a token.
-const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
 /// Credentials and the current token.
 pub(crate) struct Login {
@@ -86,7 +85,7 @@ impl Login {
             .await;
         let token = match answer {
             Ok(answer) => Some(answer.into_inner().token),
-            Err(status) if status.message() == NOT_ENABLED => None,
+            Err(status) if EtcdError::AuthNotEnabled.matches(status.message()) => None,
             Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
                 return Err(Failure::bad_connection(DEADLINE_EXCEEDED)
                     .hint("no member responded to the login request"));

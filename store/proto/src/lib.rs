@@ -5,6 +5,7 @@
 //! keeps the field names of the proto, writes 64-bit integers as strings and bytes as base64, and
 //! leaves defaults out, as etcd's gateway does.
 
+pub mod error;
 pub mod range;
 pub mod release;
 

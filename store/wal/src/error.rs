@@ -47,6 +47,8 @@ pub enum OpenError {
         offset: u64,
         reason: &'static str,
     },
+    #[error("create {}", .dir.display())]
+    CreateFolder { dir: PathBuf, source: io::Error },
     #[error("{operation} {}", .file.display())]
     Io {
         /// A verb for the message, such as "open".
@@ -102,7 +104,8 @@ impl OpenError {
                  restore a single-member store from a snapshot or backup"
                     .to_owned()
             }
-            Self::Io { operation, file, source } => return io_hint(operation, file, source),
+            Self::CreateFolder { dir, source } => return create_hint(dir, source),
+            Self::Io { file, source, .. } => return io_hint(file, source),
         })
     }
 }
@@ -162,29 +165,31 @@ impl WalError {
             Self::TooLarge { .. } => {
                 Some("lower the maximum request size or raise the segment size".to_owned())
             }
-            Self::Io {
-                operation,
-                file,
-                source,
-            } => io_hint(operation, file, source),
+            Self::Io { file, source, .. } => io_hint(file, source),
             Self::Poisoned => Some("restart the member; the log is checked at startup".to_owned()),
         }
     }
 }
 
+fn create_hint(dir: &Path, source: &io::Error) -> Option<String> {
+    if source.kind() != io::ErrorKind::PermissionDenied || dir.exists() {
+        return io_hint(dir, source);
+    }
+    // The parent folder belongs to another user, so do not suggest changing its owner.
+    let user = rustix::process::geteuid().as_raw();
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    Some(format!(
+        "create the folder for this user (install -d -o {user} {}), or choose another folder",
+        dir.display()
+    ))
+}
+
 /// Returns advice for an I/O error, based on its kind and path.
-pub(crate) fn io_hint(operation: &str, file: &Path, source: &io::Error) -> Option<String> {
+fn io_hint(file: &Path, source: &io::Error) -> Option<String> {
     match source.kind() {
         io::ErrorKind::PermissionDenied => {
             let user = rustix::process::geteuid().as_raw();
             let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-            // The parent folder belongs to another user, so do not suggest changing its owner.
-            if operation == "create" && !file.exists() {
-                let folder = file.display();
-                return Some(format!(
-                    "create the folder for this user (install -d -o {user} {folder}), or choose another folder"
-                ));
-            }
             let folder = file.parent().unwrap_or(&file).display();
             Some(format!(
                 "run as the owner of {folder}, or change its owner (chown -R {user} {folder})"
@@ -203,5 +208,23 @@ pub(crate) fn io_hint(operation: &str, file: &Path, source: &io::Error) -> Optio
                 .to_owned(),
         ),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_folder_is_to_be_created_by_hand() {
+        let denied = || io::ErrorKind::PermissionDenied.into();
+        let dir = PathBuf::from("/nowhere/data");
+        let file = WalError::io("create", &dir.join("1.wal"), denied());
+        assert!(file.hint().unwrap().contains("chown"));
+        let folder = OpenError::CreateFolder {
+            dir,
+            source: denied(),
+        };
+        assert!(folder.hint().unwrap().contains("install -d"));
     }
 }

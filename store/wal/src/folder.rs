@@ -85,7 +85,10 @@ impl Folder {
             .into_iter()
             .map(|dir| {
                 disk.create_dir(&dir)
-                    .map_err(|e| OpenError::io("create", &dir, e))?;
+                    .map_err(|source| OpenError::CreateFolder {
+                        dir: dir.clone(),
+                        source,
+                    })?;
                 let lock = dir.join(LOCK);
                 disk.lock(&lock)
                     .map_err(|e| OpenError::io("lock", &lock, e))?

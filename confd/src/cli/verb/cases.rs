@@ -58,12 +58,10 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     let mut out = String::new();
     for (file, text) in files(config)? {
         let cases: Vec<Case> = serde_yaml::from_str(&syntax::textfile::json_as_yaml(&text))
-            .map_err(|error| Fault {
-                message: format!("tests/{file}: {error}"),
-                hint: Some(
-                    "the file must be a list of fixtures, each with resource, keys and expect"
-                        .to_owned(),
-                ),
+            .map_err(|error| {
+                Fault::new(format!("tests/{file}: {error}")).with_hint(
+                    "the file must be a list of fixtures, each with resource, keys and expect",
+                )
             })?;
         for case in cases {
             let other = config
@@ -75,13 +73,13 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
             }
             match case.outcome(&compiled_resources) {
                 Ok(()) => passed += 1,
-                Err(difference) => {
+                Err(Fault { message, place, .. }) => {
                     failed += 1;
-                    let place = excerpt(&config.confdir, &difference).unwrap_or_default();
+                    let place = excerpt(&config.confdir, place.as_deref()).unwrap_or_default();
                     // Writing to a string does not fail.
                     let _ = write!(
                         out,
-                        "tests/{file}: {} {:?} failed: {difference}\n{place}",
+                        "tests/{file}: {} {:?} failed: {message}\n{place}",
                         case.resource, case.name
                     );
                 }
@@ -102,9 +100,9 @@ fn is_of(resource: &str, name: &str) -> bool {
 /// Reads the fixture files, by name.
 fn files(config: &Config) -> Result<BTreeMap<String, String>, Fault> {
     let folder = config.confdir.join("tests");
-    let failed = |error: std::io::Error| Fault {
-        message: format!("read {}: {error}", folder.display()),
-        hint: Some("put fixtures in tests/*.yaml below --confdir".to_owned()),
+    let failed = |error: std::io::Error| {
+        Fault::new(format!("read {}: {error}", folder.display()))
+            .with_hint("put fixtures in tests/*.yaml below --confdir")
     };
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(&folder).map_err(failed)? {
@@ -121,7 +119,7 @@ fn files(config: &Config) -> Result<BTreeMap<String, String>, Fault> {
 
 impl Case {
     /// Runs the fixture; the error describes the mismatch.
-    fn outcome(&self, compiled_resources: &CompiledResources) -> Result<(), String> {
+    fn outcome(&self, compiled_resources: &CompiledResources) -> Result<(), Fault> {
         let entries = self.keys.iter().map(|(key, value)| {
             let entry = KeyState {
                 value: Bytes::from(value.clone()),
@@ -134,10 +132,12 @@ impl Case {
         let made = super::expanded(compiled_resources.clone(), &snapshot, &Manifest::default());
         let compiled = match made.get(&self.resource) {
             None if compiled_resources.contains_key(&self.resource) => {
-                return Err("this resource uses for_each: add the name, like sites/a".to_owned());
+                return Err(Fault::new(
+                    "this resource uses for_each: add the name, like sites/a",
+                ));
             }
-            None => return Err("there is no such resource".to_owned()),
-            Some(Err(fault)) => return Err(fault.message.clone()),
+            None => return Err(Fault::new("there is no such resource")),
+            Some(Err(fault)) => return Err(fault.clone()),
             Some(Ok(compiled)) => compiled,
         };
         let globals = Globals {
@@ -149,11 +149,11 @@ impl Case {
         let result = result.map(|text| String::from_utf8_lossy(&text).into_owned());
         let text = match (result, &self.fails) {
             (Err(fault), Some(part)) if fault.message.contains(part.as_str()) => return Ok(()),
-            (Err(fault), _) => return Err(fault.message),
+            (Err(fault), _) => return Err(fault),
             (Ok(text), Some(part)) => {
-                return Err(format!(
+                return Err(Fault::new(format!(
                     "expected an error containing {part:?}, but the template rendered:\n{text}"
-                ));
+                )));
             }
             (Ok(text), None) => text,
         };
@@ -162,13 +162,13 @@ impl Case {
                 .unified_diff()
                 .header("expected", "rendered")
                 .to_string();
-            return Err(format!("the output differs:\n{difference}"));
+            return Err(Fault::new(format!("the output differs:\n{difference}")));
         }
         if let Some(part) = self.contains.iter().find(|part| !text.contains(*part)) {
-            return Err(format!("{part:?} is not in the text:\n{text}"));
+            return Err(Fault::new(format!("{part:?} is not in the text:\n{text}")));
         }
         match self.lacks.iter().find(|part| text.contains(*part)) {
-            Some(part) => Err(format!("{part:?} is in the text:\n{text}")),
+            Some(part) => Err(Fault::new(format!("{part:?} is in the text:\n{text}"))),
             None => Ok(()),
         }
     }

@@ -14,6 +14,7 @@ use crate::deliver::disk::OsDisk;
 use crate::deliver::files;
 use crate::deliver::state::StateFile;
 use crate::render::engine::Globals;
+use crate::render::engine::Place;
 use crate::settings::confdir::CompiledResource;
 use crate::settings::config::Config;
 
@@ -31,6 +32,8 @@ pub(super) enum Outcome {
     Fault {
         message: String,
         hint: Option<String>,
+        #[serde(skip)]
+        place: Option<Box<Place>>,
     },
 }
 
@@ -92,7 +95,15 @@ pub(super) async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault>
             .ok()
             .map(|compiled| compiled.resource.dest.clone());
         let outcome = compiled.and_then(|compiled| of(&compiled, &snapshot, &globals));
-        let fault = |Fault { message, hint }| Outcome::Fault { message, hint };
+        let fault = |Fault {
+                         message,
+                         hint,
+                         place,
+                     }| Outcome::Fault {
+            message,
+            hint,
+            place,
+        };
         (name, dest, outcome.unwrap_or_else(fault))
     });
     Ok(found.collect())
@@ -139,11 +150,16 @@ fn show(config: &Config, name: &str, outcome: &Outcome) {
                 "{name} waits: key {key} does not exist, the file stays as it is"
             ));
         }
-        Outcome::Fault { message, hint } => super::print_error(
+        Outcome::Fault {
+            message,
+            hint,
+            place,
+        } => super::print_error(
             config,
             &Fault {
                 message: format!("{name}: {message}"),
                 hint: hint.clone(),
+                place: place.clone(),
             },
         ),
     }

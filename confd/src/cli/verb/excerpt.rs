@@ -1,18 +1,14 @@
 //! Shows the template line that an error refers to, with a caret under the column.
-//! The position is read from the `file:line:column` in the message.
+//! The template is read again from its file.
 
 use std::path::Path;
 
-/// The text before the position in a [`crate::render::engine::TemplateError`].
-const BEGINNING: &str = "template ";
+use crate::render::engine::Place;
 
-/// Returns `None` unless the message has a position in a readable template.
-pub(super) fn excerpt(confdir: &Path, message: &str) -> Option<String> {
-    let (_, place) = message.split_once(BEGINNING)?;
-    let mut parts = place.splitn(4, ':');
-    let file = parts.next()?;
-    let mut number = || parts.next()?.parse::<usize>().ok();
-    let (line, column) = (number()?, number()?);
+/// Returns `None` unless the place is a position in a readable template.
+pub(super) fn excerpt(confdir: &Path, place: Option<&Place>) -> Option<String> {
+    let Place { file, position } = place?;
+    let (line, column) = (*position)?;
     let text = std::fs::read_to_string(confdir.join("templates").join(file)).ok()?;
     marked(&text, line, column)
 }
@@ -45,17 +41,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_message_with_a_place_has_one() {
+    fn only_a_fault_with_a_place_has_one() {
         let home = tempfile::tempdir().unwrap();
         std::fs::create_dir(home.path().join("templates")).unwrap();
         std::fs::write(home.path().join("templates/a.tera"), "{{ x\n").unwrap();
-        for (message, found) in [
-            ("template a.tera:1:4: x is not known", true),
-            ("template b.tera:1:4: x is not known", false),
-            ("template a.tera: x is not known", false),
-            ("check_cmd failed", false),
+        for (place, found) in [
+            (Some(Place::new("a.tera", Some((1, 4)))), true),
+            (Some(Place::new("b.tera", Some((1, 4)))), false),
+            (Some(Place::new("a.tera", None)), false),
+            (None, false),
         ] {
-            assert_eq!(excerpt(home.path(), message).is_some(), found, "{message}");
+            assert_eq!(
+                excerpt(home.path(), place.as_ref()).is_some(),
+                found,
+                "{place:?}"
+            );
         }
     }
 }

@@ -125,9 +125,9 @@ fn short(hash: ContentHash) -> String {
 }
 
 fn open(config: &Config) -> Result<(StateFile, Manifest, Generations), Fault> {
-    let failed = |error: std::io::Error| Fault {
-        message: format!("open the state directory: {}", chain(&error)),
-        hint: Some("set the directory with --state-dir".to_owned()),
+    let failed = |error: std::io::Error| {
+        Fault::new(format!("open the state directory: {}", chain(&error)))
+            .with_hint("set the directory with --state-dir")
     };
     let (state, manifest) = StateFile::open(config.state_dir.clone()).map_err(failed)?;
     let generations = Generations::open(config.state_dir.clone()).map_err(failed)?;
@@ -148,13 +148,7 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
         .next()
         .filter(|_| compiled_resources.len() == 1);
     let Some(name) = exact.or(whole.and(only)).cloned() else {
-        return Err(Fault {
-            message: "rollback needs exactly one resource".to_owned(),
-            hint: Some(
-                "run confd rollback RESOURCE [--to GENERATION]; with for_each add the name, like sites/a"
-                    .to_owned(),
-            ),
-        });
+        return Err(Fault::new("rollback needs exactly one resource").with_hint("run confd rollback RESOURCE [--to GENERATION]; with for_each add the name, like sites/a"));
     };
     let request = RollbackRequest {
         name: name.clone(),
@@ -165,17 +159,13 @@ pub(super) async fn roll_back(config: &Config, to: Option<u64>) -> Result<u8, Fa
         None => None,
     };
     let answer = match answer {
-        Some(answer) => answer.map_err(|message| Fault {
-            message,
-            hint: Some("`confd history` lists the available generations".to_owned()),
+        Some(answer) => answer.map_err(|message| {
+            Fault::new(message).with_hint("`confd history` lists the available generations")
         })?,
         None => {
-            let compiled = compiled_resources.remove(&name).unwrap_or_else(|| {
-                Err(Fault {
-                    message: "rollback needs exactly one resource".to_owned(),
-                    hint: None,
-                })
-            })?;
+            let compiled = compiled_resources
+                .remove(&name)
+                .unwrap_or_else(|| Err(Fault::new("rollback needs exactly one resource")))?;
             roll_back_offline(config, &compiled, to).await?
         }
     };
@@ -191,15 +181,13 @@ async fn roll_back_offline(
 ) -> Result<String, Fault> {
     let (state, mut manifest, generations) = open(config)?;
     let dest = &compiled.resource.dest;
-    let (bad, good) = manifest.plan_rollback(dest, to).map_err(|message| Fault {
-        message,
-        hint: Some("`confd history` lists the available generations".to_owned()),
+    let (bad, good) = manifest.plan_rollback(dest, to).map_err(|message| {
+        Fault::new(message).with_hint("`confd history` lists the available generations")
     })?;
     let save = |manifest: &Manifest| {
-        state.save(manifest).map_err(|error| Fault {
-            message: format!("save the state: {error}"),
-            hint: None,
-        })
+        state
+            .save(manifest)
+            .map_err(|error| Fault::new(format!("save the state: {error}")))
     };
     manifest.mark_unconfirmed(dest);
     save(&manifest)?;

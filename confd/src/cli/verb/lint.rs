@@ -23,15 +23,16 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     let mut line = |name: &str, fault: bool, text: &str| {
         let word = if fault { "fault" } else { "doubt" };
         *(if fault { &mut faults } else { &mut doubts }) += 1;
-        let place = excerpt(&config.confdir, text).filter(|_| fault);
         // Writing to a string does not fail.
-        let _ = write!(out, "{name}: {word}: {text}\n{}", place.unwrap_or_default());
+        let _ = writeln!(out, "{name}: {word}: {text}");
     };
     for (name, compiled) in &compiled_resources {
         let compiled = match compiled {
             Ok(compiled) => compiled,
             Err(fault) => {
-                line(name, true, &fault.message);
+                let place = excerpt(&config.confdir, fault.place.as_deref());
+                let text = format!("{}\n{}", fault.message, place.unwrap_or_default());
+                line(name, true, text.trim_end());
                 if let Some(hint) = &fault.hint {
                     line(name, false, hint);
                 }

@@ -56,7 +56,7 @@ fn columns(outcome: &Outcome, exists: bool) -> (&'static str, Option<String>) {
         Outcome::Changes { .. } if !exists => ("new", Some("there is no such file yet".to_owned())),
         Outcome::Changes { difference } => ("changes", Some(summary(difference))),
         Outcome::Waits { key } => ("stays", Some(format!("key {key} does not exist"))),
-        Outcome::Fault { message, hint } => {
+        Outcome::Fault { message, hint, .. } => {
             let hint = hint
                 .as_ref()
                 .map_or_else(String::new, |hint| format!(" ({hint})"));

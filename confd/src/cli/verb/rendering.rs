@@ -27,10 +27,8 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
     let globals = run::globals(config);
     let status = match config.listen.filter(|_| explained) {
         Some(address) => drivers::fetch(&format!("http://{address}/status")).await,
-        None => Err(Fault {
-            message: "no agent address given".to_owned(),
-            hint: Some("pass the running agent's address with --listen ADDRESS".to_owned()),
-        }),
+        None => Err(Fault::new("no agent address given")
+            .with_hint("pass the running agent's address with --listen ADDRESS")),
     };
     let mut faults = 0;
     for (name, compiled) in &compiled_resources {
@@ -221,10 +219,7 @@ mod tests {
             agent_status("x", &Ok("{}".to_owned())),
             "  agent: has no resource x"
         );
-        let fault = Fault {
-            message: "no answer".to_owned(),
-            hint: None,
-        };
+        let fault = Fault::new("no answer");
         assert!(agent_status("web", &Err(fault)).contains("not known, no answer"));
     }
 }

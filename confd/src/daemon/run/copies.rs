@@ -27,12 +27,11 @@ pub(super) fn guarded(
     let name = owner.map_or(&resource.name, |owner| &owner.resource);
     match objection.and_then(|(guard, old)| guard.objection(&old, &String::from_utf8_lossy(text))) {
         None => Ok(()),
-        Some(objection) => Err(Fault {
-            message: format!("guard: {objection}; keeping the old file"),
-            hint: Some(format!(
+        Some(objection) => Err(
+            Fault::new(format!("guard: {objection}; keeping the old file")).with_hint(format!(
                 "if this is intended, run: confd --onetime --accept-loss --resource {name}"
             )),
-        }),
+        ),
     }
 }
 
@@ -103,9 +102,10 @@ pub(crate) fn restore(
     content: ContentHash,
     before: impl FnOnce(),
 ) -> Result<bool, Fault> {
-    let content = generations.content(content).map_err(|error| Fault {
-        message: format!("the copy of the last good content cannot be read: {error}"),
-        hint: None,
+    let content = generations.content(content).map_err(|error| {
+        Fault::new(format!(
+            "the copy of the last good content cannot be read: {error}"
+        ))
     })?;
     staging::restore(disk, resource, &content, before)
 }

@@ -69,10 +69,7 @@ pub(super) fn add_front(compiled_resources: &mut CompiledResources, config: &Con
         Ok(certificates) => certificates,
         Err(error) => {
             let message = format!("read the certificates of --proxy-certs: {error}");
-            let fault = Fault {
-                message,
-                hint: None,
-            };
+            let fault = Fault::new(message);
             compiled_resources.insert(NAME.to_owned(), Err(fault));
             return;
         }

@@ -40,10 +40,7 @@ pub(crate) async fn check(resource: &Resource, staged: &[Staged]) -> Outcome {
     let outcome = match lay_out(resource, staged, &folder) {
         Ok(()) => check_set(resource, staged, &folder).await,
         Err(error) => {
-            let fault = Fault {
-                message: format!("lay out the set in {}: {error}", folder.display()),
-                hint: None,
-            };
+            let fault = Fault::new(format!("lay out the set in {}: {error}", folder.display()));
             (Err(fault), String::new())
         }
     };
@@ -101,10 +98,10 @@ fn wrap(dest: &Path, text: &str) -> Result<Wrap, Fault> {
         .and_then(|mut file| file.write_all(text.as_bytes()));
     match written {
         Ok(()) => Ok(Wrap(path)),
-        Err(error) => Err(Fault {
-            message: format!("write check_wrap to {}: {error}", path.display()),
-            hint: None,
-        }),
+        Err(error) => Err(Fault::new(format!(
+            "write check_wrap to {}: {error}",
+            path.display()
+        ))),
     }
 }
 
@@ -166,13 +163,11 @@ pub(crate) async fn notify_exec(supervisor: mpsc::Sender<Change>, limit: Duratio
         Ok(Ok(Ok(()))) => DONE,
         Ok(Ok(Err(message))) => {
             let hint = Some("check the --exec-env file".to_owned());
-            (Err(Fault { message, hint }), String::new())
+            (Err(Fault::new(message).maybe_hint(hint)), String::new())
         }
         _ => {
-            let fault = Fault {
-                message: "the --exec service is not running".to_owned(),
-                hint: Some("check the service's output to see why it exits".to_owned()),
-            };
+            let fault = Fault::new("the --exec service is not running")
+                .with_hint("check the service's output to see why it exits");
             (Err(fault), String::new())
         }
     }

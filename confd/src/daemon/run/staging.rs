@@ -98,10 +98,7 @@ pub(super) fn recover(disk: &dyn Disk, resource: &Resource) {
 }
 
 fn no_content() -> Fault {
-    Fault {
-        message: "the content does not match the files of this set".to_owned(),
-        hint: None,
-    }
+    Fault::new("the content does not match the files of this set")
 }
 
 /// Stages all outdated files, or none if one fails. If `is_guarded`, applies each file's guard first.

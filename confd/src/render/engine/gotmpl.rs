@@ -17,7 +17,7 @@ use confd_gotemplate::{Failure, Fault, Function, Functions, Type, Value};
 
 use self::arguments::{Arguments, outside};
 use super::frame::Slot;
-use super::{CompileOptions, Engine, Globals, Rendered, Sources, Template, TemplateError};
+use super::{CompileOptions, Engine, Globals, Place, Rendered, Sources, Template, TemplateError};
 use crate::render::tree::Reader;
 
 /// Maximum depth of `include`, as in confd's fork.
@@ -75,7 +75,7 @@ impl Engine for GoTemplates {
 /// Converts an error and makes its column 1-based.
 fn located(fault: Fault) -> TemplateError {
     TemplateError {
-        place: format!("{}:{}:{}", fault.file, fault.line, fault.column + 1),
+        place: Place::new(&fault.file, Some((fault.line, fault.column + 1))),
         message: fault.message,
         hint: fault.hint,
     }

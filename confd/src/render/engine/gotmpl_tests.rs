@@ -679,7 +679,7 @@ fn includes_take_data_and_know_their_own_places() {
     let error = render_with(EngineName::GoTemplates, &sources)
         .result
         .unwrap_err();
-    assert_eq!(error.place, "part.tmpl:3:4");
+    assert_eq!(error.place.to_string(), "part.tmpl:3:4");
     assert_eq!(
         error.message,
         "executing \"part.tmpl\" at <getv \"/no\">: error calling getv: key does not exist: /no"

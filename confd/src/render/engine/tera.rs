@@ -8,7 +8,8 @@ use tera::{Context, ErrorKind, Value};
 use super::frame::{self, Frame, Slot};
 use super::lines::Trimmed;
 use super::{
-    CompileOptions, Engine, Globals, Rendered, Sources, Template, TemplateError, filters, functions,
+    CompileOptions, Engine, Globals, Place, Rendered, Sources, Template, TemplateError, filters,
+    functions,
 };
 use crate::render::tree::Reader;
 
@@ -166,20 +167,14 @@ fn fault(name: &str, sources: &[(String, Trimmed)], error: &tera::Error) -> Temp
     }
 }
 
-/// Formats `file:line:column` with the position in the original source.
+/// Finds the position in the original source.
 fn placed(
     sources: &[(String, Trimmed)],
     file: &str,
     find: impl FnOnce(&Trimmed) -> Option<(usize, usize)>,
-) -> String {
-    match sources
-        .iter()
-        .find(|(name, _)| name == file)
-        .and_then(|(_, source)| find(source))
-    {
-        Some((line, column)) => format!("{file}:{line}:{column}"),
-        None => file.to_owned(),
-    }
+) -> Place {
+    let source = sources.iter().find(|(name, _)| name == file);
+    Place::new(file, source.and_then(|(_, source)| find(source)))
 }
 
 /// Parses an error about an unknown name. Tera detects these when it links the templates, and returns only formatted
@@ -213,7 +208,7 @@ fn unknown_name(name: &str, sources: &[(String, Trimmed)], text: &str) -> Templa
     });
     let hint = meant.map(|near| format!("did you mean `{near}`?")).or(hint);
     TemplateError {
-        place: place.unwrap_or_else(|| name.to_owned()),
+        place: place.unwrap_or_else(|| Place::new(name, None)),
         message,
         hint,
     }

@@ -1,42 +1,52 @@
 //! Classifies the engine's errors,
 //! and adds a remedy to those about its socket.
 
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 
 use bollard::errors::Error;
+
+use super::one_line;
 
 /// 1.41: Docker 20.10, the oldest engine that is tested.
 const API_MIN: (u32, u32) = (1, 41);
 
 /// Returns the connection error with a remedy, if one is known.
-pub(super) fn explained(host: &str, why: String) -> String {
-    // Drop the client library's wrapping.
-    let reason = why
-        .rsplit("client error (Connect): ")
-        .next()
-        .unwrap_or_default();
+pub(super) fn explained(host: &str, error: &Error) -> String {
+    let kind = match error {
+        Error::SocketNotFoundError(_) => Some(ErrorKind::NotFound),
+        Error::IOError { err } => Some(err.kind()),
+        _ => diagnostics::causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind)),
+    };
+    let reason = match error {
+        // Drop the client library's wrapping.
+        Error::HyperLegacyError { err } if err.is_connect() => {
+            one_line(diagnostics::causes(err).next().unwrap_or(err))
+        }
+        _ => one_line(error),
+    };
     let Some(path) = host.strip_prefix("unix://") else {
         return format!("{host}: {reason}");
     };
-    if why.contains("Permission denied") {
+    if kind == Some(ErrorKind::PermissionDenied) {
         let group = std::fs::metadata(path).map(|file| file.gid());
         let group = group.map_or_else(|_| "GROUP".to_owned(), |group| group.to_string());
         format!(
             "{path}: {reason}; the socket belongs to group {group}: add this user to it (usermod -aG, SupplementaryGroups=, \
              docker run --group-add {group})"
         )
-    } else if why.contains("not found") || why.contains("No such file") {
+    } else if kind == Some(ErrorKind::NotFound) {
         format!(
             "{path}: there is no such socket; start the engine, mount its socket there, or set --docker-host"
         )
-    } else if why.contains("onnection refused") && was_replaced(path) {
+    } else if kind == Some(ErrorKind::ConnectionRefused) && was_replaced(path) {
         format!(
             "{path}: the engine has recreated its socket, and this container still has the old one: restart this container; \
              mount the socket's folder instead of the socket to avoid it (-v /run:/host/run, \
              --docker-host unix:///host/run/docker.sock)"
         )
     } else {
-        why
+        one_line(error)
     }
 }
 
@@ -87,14 +97,31 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let gid = file.as_file().metadata().unwrap().gid();
         let host = format!("unix://{}", file.path().display());
-        let told = explained(&host, "Permission denied (os error 13)".to_owned());
+        let told = explained(&host, &io::Error::from(ErrorKind::PermissionDenied).into());
         assert!(told.contains(&format!("--group-add {gid}")), "{told}");
-        let told = explained("unix:///nowhere", "Socket not found: /nowhere".to_owned());
+        let told = explained(
+            "unix:///nowhere",
+            &Error::SocketNotFoundError("/nowhere".to_owned()),
+        );
         assert!(told.contains("--docker-host"), "{told}");
-        assert_eq!(explained(&host, "busy".to_owned()), "busy");
-        let why = "Error in the hyper legacy client: client error (Connect): refused";
-        let told = explained("tcp://h:1", why.to_owned());
-        assert_eq!(told, "tcp://h:1: refused");
+        assert_eq!(explained(&host, &io::Error::other("busy").into()), "busy");
+    }
+
+    #[tokio::test]
+    async fn the_cause_is_found_below_the_client_library_s_errors() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let host = format!("unix://{}", file.path().display());
+        let client = bollard::Docker::connect_with_host(&host).unwrap();
+        drop(file);
+        let error = client.ping().await.unwrap_err();
+        assert!(
+            explained(&host, &error).contains("no such socket"),
+            "{error}"
+        );
+        assert_eq!(
+            explained("tcp://h:1", &error),
+            "tcp://h:1: No such file or directory (os error 2)"
+        );
     }
 
     #[test]

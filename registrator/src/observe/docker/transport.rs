@@ -43,20 +43,22 @@ pub(super) fn client(
     tls: Option<&EngineTls>,
     ssh_config: Option<&Path>,
 ) -> Result<Docker, String> {
+    let invalid = |why| format!("{host}: {why}");
     let transport = if let Some(destination) = host.strip_prefix("ssh://") {
         Transport::Shell {
             program: "ssh",
-            args: ssh(destination, ssh_config)?,
+            args: ssh(destination, ssh_config).map_err(invalid)?,
         }
     } else if host.starts_with("https://") || (tls.is_some() && host.starts_with("tcp://")) {
         let (_, place) = host.split_once("://").unwrap_or(("", host));
         let target = Target::parse(place).map_err(|error| format!("{host}: {error}"))?;
         Transport::Tls {
             target,
-            config: material(tls)?,
+            config: material(tls).map_err(invalid)?,
         }
     } else {
-        return Docker::connect_with_host(host).map_err(|error| super::one_line(&error));
+        return Docker::connect_with_host(host)
+            .map_err(|error| super::errors::explained(host, &error));
     };
     over(transport)
 }

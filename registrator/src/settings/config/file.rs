@@ -160,7 +160,7 @@ pub(super) fn read_file(path: &Path) -> Result<File, ConfigError> {
     if text.trim().is_empty() {
         return Ok(File::default());
     }
-    serde_yaml::from_str(&text).map_err(|source| match unknown_name(&source.to_string()) {
+    serde_yaml::from_str(&text).map_err(|source| match unknown_name(&text) {
         Some(name) => ConfigError::Unknown {
             path: path.to_owned(),
             line: line_of(&text, &name),
@@ -178,10 +178,11 @@ pub(super) fn read_file(path: &Path) -> Result<File, ConfigError> {
     })
 }
 
-/// The name in serde's "unknown field `x`, expected ...".
-fn unknown_name(error: &str) -> Option<String> {
-    let rest = error.split_once("unknown field `")?.1;
-    rest.split('`').next().map(str::to_owned)
+/// The first key of the file that is not an option.
+fn unknown_name(text: &str) -> Option<String> {
+    let options: serde_yaml::Mapping = serde_yaml::from_str(text).ok()?;
+    let mut names = options.keys().filter_map(serde_yaml::Value::as_str);
+    names.find(|name| !NAMES.contains(name)).map(str::to_owned)
 }
 
 /// The line, counted from 1, on which an option is set; 1 when it is written in another style.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{Client, GetOptions, ResponseHeader, WatchOptions, WatchResponse, WatchStream};
+use store_proto::error::EtcdError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -16,10 +17,11 @@ use super::effect::{Effect, Event};
 use super::input::{Header, Input, KeyEvent};
 use super::machine::{Mirror, Stats};
 use super::ranges::KeyRange;
+use super::reason::Reason;
 use super::snapshot::KeyState;
 use crate::backoff::Backoff;
 use crate::connect::{self, Connector};
-use crate::failure::{self, Class};
+use crate::failure;
 
 /// 16 queued events: a rendering consumer lags by a few. Beyond that the stream waits, because the store buffers and
 /// batches better.
@@ -61,7 +63,7 @@ pub struct FeedStatus {
     pub error: Option<String>,
     pub hint: Option<String>,
     /// The machine-readable error category.
-    pub reason: Option<&'static str>,
+    pub reason: Option<Reason>,
     /// The revision up to which the mirror is complete; 0 before the first listing. A change of only this field does
     /// not notify status subscribers, because the event carries it.
     pub revision: i64,
@@ -149,25 +151,15 @@ impl std::fmt::Display for Lost {
 
 impl Lost {
     /// The category for [`FeedStatus::reason`].
-    fn reason(&self) -> &'static str {
+    fn reason(&self) -> Reason {
         match self {
-            Self::Call(error) => reason_of(failure::classify(error)),
+            Self::Call(error) => Reason::from(failure::classify(error)),
             // etcd's message when the user has lost permission for the range.
-            Self::Refused(reason) if reason.contains("permission denied") => "refused",
+            Self::Refused(reason) if EtcdError::PermissionDenied.matches(reason) => Reason::Refused,
             Self::Refused(_) | Self::TimedOut(_) | Self::Ended | Self::ConsumerGone => {
-                "unreachable"
+                Reason::Unreachable
             }
         }
-    }
-}
-
-/// The category for [`FeedStatus::reason`].
-fn reason_of(class: Class) -> &'static str {
-    match class {
-        Class::Forbidden => "refused",
-        Class::Busy => "busy",
-        Class::Refused | Class::LeaseGone => "invalid",
-        Class::Unreachable => "unreachable",
     }
 }
 
@@ -211,7 +203,7 @@ impl Runner {
                     self.disconnected(lost.to_string(), None, lost.reason());
                 }
                 Err(error) => {
-                    let reason = reason_of(error.class());
+                    let reason = Reason::from(error.class());
                     self.disconnected(error.to_string(), error.hint(), reason);
                 }
             }
@@ -224,7 +216,7 @@ impl Runner {
         }
     }
 
-    fn disconnected(&self, error: String, hint: Option<String>, reason: &'static str) {
+    fn disconnected(&self, error: String, hint: Option<String>, reason: Reason) {
         let repeated = self.report.borrow().error.as_ref() == Some(&error);
         if !repeated {
             tracing::warn!(%error, hint = hint.as_deref(), "store not reachable");
@@ -381,12 +373,13 @@ impl Runner {
                     });
                 }
                 Err(Lost::Call(error))
-                    if failure::describe(&error).contains("has been compacted") =>
+                    if EtcdError::Compacted.matches(&failure::describe(&error)) =>
                 {
                     return Ok(Input::PageCompacted);
                 }
                 Err(Lost::Call(error))
-                    if limit > 1 && failure::describe(&error).contains("length too large") =>
+                    if limit > 1
+                        && EtcdError::ResponseTooLarge.matches(&failure::describe(&error)) =>
                 {
                     self.page_keys_max = limit / 2;
                 }

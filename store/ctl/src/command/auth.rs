@@ -2,6 +2,7 @@
 //! Also provides the auth client for `user.rs` and `role.rs`.
 
 use clap::Subcommand;
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::auth_client::AuthClient;
 use store_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
@@ -13,9 +14,6 @@ use crate::connect::{Connection, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::{CommandOutput, Printer};
-
-/// The error returned while the user root lacks the role root.
-const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
 
 /// Authentication subcommands.
 #[derive(Debug, Subcommand)]
@@ -50,7 +48,7 @@ impl Auth {
                 let enabled = with_timeout(globals, client.auth_enable(AuthEnableRequest {})).await;
                 match enabled {
                     // Like etcdctl, create the root role and grant it to the root user.
-                    Err(failure) if failure.to_string() == NO_ROOT_ROLE => {
+                    Err(failure) if failure.is(EtcdError::RootRoleMissing) => {
                         let (name, user) = ("root".to_owned(), "root".to_owned());
                         let role = AuthRoleAddRequest { name };
                         with_timeout(globals, client.role_add(role)).await?;

@@ -4,6 +4,7 @@
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -237,7 +238,7 @@ async fn check_health(endpoint: &str, globals: &Globals) -> Result<(), Unhealthy
     let read = with_timeout(globals, KvClient::new(connection.clone()).range(request)).await;
     // "Permission denied" also proves that the store works.
     if let Err(failure) = read
-        && failure.to_string() != "etcdserver: permission denied"
+        && !failure.is(EtcdError::PermissionDenied)
     {
         return Err(failure.into());
     }

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::{Member, RangeRequest, StatusRequest, StatusResponse};
@@ -123,7 +124,7 @@ async fn read(endpoint: &str, globals: &Globals) -> Result<Duration, Failure> {
     let began = Instant::now();
     match with_timeout(globals, KvClient::new(connection).range(request)).await {
         // The store confirms the read with a quorum before it checks permissions.
-        Err(failure) if failure.to_string().contains("permission denied") => Ok(began.elapsed()),
+        Err(failure) if failure.is(EtcdError::PermissionDenied) => Ok(began.elapsed()),
         Err(failure) => Err(failure),
         Ok(_) => Ok(began.elapsed()),
     }

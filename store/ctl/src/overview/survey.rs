@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::alarm_request::AlarmAction;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use store_proto::etcdserverpb::kv_client::KvClient;
@@ -194,9 +195,9 @@ async fn compacted(connection: &Connection, globals: &Globals) -> Result<i64, St
     };
     match with_timeout(globals, KvClient::new(connection.clone()).range(read)).await {
         Ok(_) => return Ok(0),
-        Err(failure) if failure.to_string().contains("compacted") => {}
+        Err(failure) if failure.is(EtcdError::Compacted) => {}
         // etcd returns this if nothing has been written yet.
-        Err(failure) if failure.to_string().contains("future revision") => return Ok(0),
+        Err(failure) if failure.is(EtcdError::FutureRevision) => return Ok(0),
         Err(failure) => return Err(failure.to_string()),
     }
     let create = WatchCreateRequest {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use store_client::mirror::{Effect, Event, Header, Input, KeyEvent, KeyRange, KeyState, Mirror};
 use store_client::retry::FailureKind;
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
@@ -217,7 +218,7 @@ impl Runner {
                             more: page.more,
                         }))
                     }
-                    Err(status) if status.message().contains("has been compacted") => {
+                    Err(status) if EtcdError::Compacted.matches(status.message()) => {
                         Ok(Some(Input::PageCompacted))
                     }
                     Err(status) => Err(status.into()),
@@ -328,7 +329,7 @@ fn translated(message: WatchResponse) -> Result<Option<Input>, StreamEnd> {
     let revision = message.header.unwrap_or_default().revision;
     if message.canceled {
         return match message.compact_revision {
-            0 if message.cancel_reason.contains("permission denied") => {
+            0 if EtcdError::PermissionDenied.matches(&message.cancel_reason) => {
                 Err(StreamEnd::Refused(Failure::error(message.cancel_reason)))
             }
             0 => Err(StreamEnd::Transient),

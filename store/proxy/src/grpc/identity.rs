@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use prost::Message as _;
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::lease_client::LeaseClient;
 use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
@@ -427,7 +428,8 @@ impl Streams {
     fn is_permanent(&self, status: &Status) -> bool {
         match status.code() {
             Code::Unavailable => {
-                self.metadata.contains_key("hasleader") && status.message().contains("no leader")
+                self.metadata.contains_key("hasleader")
+                    && EtcdError::NoLeader.matches(status.message())
             }
             Code::Unauthenticated
             | Code::PermissionDenied

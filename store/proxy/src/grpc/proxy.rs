@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::stream;
 use http::{HeaderMap, Request, Response};
 use prost::Message as _;
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{
@@ -433,7 +434,7 @@ impl Proxy {
         match tokio::time::timeout(HEALTH_TIMEOUT, client.range(request)).await {
             Ok(Ok(_)) => Ok(()),
             // An authentication error also proves that the cluster works.
-            Ok(Err(status)) if status.message().contains("user name is empty") => Ok(()),
+            Ok(Err(status)) if EtcdError::UserEmpty.matches(status.message()) => Ok(()),
             Ok(Err(status)) if status.code() == tonic::Code::PermissionDenied => Ok(()),
             Ok(Err(status)) => Err(status.message().to_owned()),
             Err(_) => Err("health check timed out".to_owned()),

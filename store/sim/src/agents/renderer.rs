@@ -562,10 +562,7 @@ fn fresh(world: &World, unit: &CompiledResource, revision: i64) -> String {
 }
 
 fn reason(message: &str) -> Reason {
-    Reason {
-        message: message.to_owned(),
-        hint: None,
-    }
+    Reason::new(message)
 }
 
 /// A command that fails now and then while anything may.

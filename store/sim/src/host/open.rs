@@ -52,7 +52,7 @@ impl From<String> for Refused {
 impl From<OpenError> for Refused {
     fn from(error: OpenError) -> Self {
         match error {
-            OpenError::Io { .. } => Self::Io,
+            OpenError::Io { .. } | OpenError::CreateFolder { .. } => Self::Io,
             error => Self::Damage(chain(&error)),
         }
     }

@@ -208,10 +208,9 @@ impl Jobs {
         pass: u64,
         done: fn(Result<T, Fault>) -> Done,
     ) {
-        let done = done(Err(Fault {
-            message: "internal error: step requested without a pass in progress".to_owned(),
-            hint: None,
-        }));
+        let done = done(Err(Fault::new(
+            "internal error: step requested without a pass in progress",
+        )));
         self.spawn_blocking(name, pass, || (done, Vec::new()));
     }
 }

@@ -270,14 +270,10 @@ impl Reconciler {
         self.end_with_failure();
         self.exec.file_ready = true;
         self.status.stale.get_or_insert_with(|| {
-            let fault = Fault {
-                message:
-                    "this content was rolled back earlier; the service runs on an older generation"
-                        .to_owned(),
-                hint: Some(
-                    "change the keys, the template or the resource to apply new content".to_owned(),
-                ),
-            };
+            let fault = Fault::new(
+                "this content was rolled back earlier; the service runs on an older generation",
+            )
+            .with_hint("change the keys, the template or the resource to apply new content");
             (Step::Reload, fault, now)
         });
         self.schedule.plan_resync(now, &self.options);
@@ -286,8 +282,5 @@ impl Reconciler {
 
 /// The reason that the status shows for a manual rollback.
 fn manual_fault() -> Fault {
-    Fault {
-        message: "manual rollback".to_owned(),
-        hint: None,
-    }
+    Fault::new("manual rollback")
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::{
     MemberListRequest, MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest,
@@ -65,7 +66,7 @@ pub(super) async fn promote_when_ready(
             Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument => {
                 return Err(refused.into());
             }
-            Code::FailedPrecondition if !refused.message().ends_with("in sync with leader") => {
+            Code::FailedPrecondition if !EtcdError::LearnerNotReady.matches(refused.message()) => {
                 Some(Stage::Ready)
             }
             _ => query_stage(globals, id).await,
@@ -111,7 +112,7 @@ async fn promote(globals: &Globals, id: u64) -> Result<MemberPromoteResponse, St
     // Safe to cancel: the retry detects a promotion that already happened.
     match tokio::time::timeout(globals.command_timeout, client.member_promote(request)).await {
         Ok(Ok(promoted)) => Ok(promoted.into_inner()),
-        Ok(Err(status)) if status.message().ends_with("promote a learner member") => {
+        Ok(Err(status)) if EtcdError::MemberNotLearner.matches(status.message()) => {
             // An earlier attempt succeeded, but its response was lost.
             Ok(MemberPromoteResponse::default())
         }

@@ -1,6 +1,7 @@
 //! Adds a hint to a membership change that was refused because too few members are active. The server returns only
 //! etcd's error text, which clients compare; the hint gives the voter counts and the next step.
 
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::MemberListRequest;
 
 use super::super::with_timeout;
@@ -9,11 +10,6 @@ use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::overview::status::Member;
 use crate::overview::survey;
-
-/// etcd's error when too few members have started.
-const UNSTARTED: &str = "re-configuration failed due to not enough started members";
-/// etcd's error when too few members are in contact.
-const UNHEALTHY: &str = "unhealthy cluster";
 
 /// The requested membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +20,7 @@ pub(super) enum Change {
     Promote(u64),
 }
 
-/// Passes a result through. If it is one of the two errors above, adds a hint based on the member list.
+/// Passes a result through. If too few members are active, adds a hint based on the member list.
 pub(super) async fn with_quorum_hint<T>(
     asked: Result<T, Failure>,
     globals: &Globals,
@@ -34,8 +30,7 @@ pub(super) async fn with_quorum_hint<T>(
         Ok(answer) => return Ok(answer),
         Err(failure) => failure,
     };
-    let line = failure.to_string();
-    if !line.ends_with(UNSTARTED) && !line.ends_with(UNHEALTHY) {
+    if !failure.is(EtcdError::NotEnoughStarted) && !failure.is(EtcdError::Unhealthy) {
         return Err(failure);
     }
     let listed = async {

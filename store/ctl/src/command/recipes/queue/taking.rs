@@ -8,6 +8,7 @@ use crate::coordination::condition::Condition;
 use crate::coordination::queue::{self, Queue as Keys};
 use bytes::Bytes;
 use store_client::mirror::{Event, KeyRange, Snapshot};
+use store_proto::error::EtcdError;
 use store_proto::mvccpb::KeyValue;
 
 use super::{ConsumerArgs, QueueArgs, key_suffix};
@@ -220,7 +221,7 @@ impl Consumer {
             look(),
         );
         let answer = match self.link.txn(Retry::Endless, request).await {
-            Err(failure) if failure.to_string().contains("lease not found") => return Ok(None),
+            Err(failure) if failure.is(EtcdError::LeaseNotFound) => return Ok(None),
             answer => answer?,
         };
         let at = usize::from(answer.succeeded);

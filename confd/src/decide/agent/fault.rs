@@ -1,0 +1,34 @@
+//! An error, formatted for the user.
+//! `deliver/faults.rs` converts the typed errors into it.
+
+use crate::render::engine::Place;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fault {
+    /// One line.
+    pub message: String,
+    /// A suggested fix.
+    pub hint: Option<String>,
+    /// Set for an error in a template.
+    pub place: Option<Box<Place>>,
+}
+
+impl Fault {
+    pub fn new(message: impl Into<String>) -> Self {
+        Self {
+            message: message.into(),
+            hint: None,
+            place: None,
+        }
+    }
+
+    #[must_use]
+    pub fn with_hint(self, hint: impl Into<String>) -> Self {
+        self.maybe_hint(Some(hint.into()))
+    }
+
+    #[must_use]
+    pub fn maybe_hint(self, hint: Option<String>) -> Self {
+        Self { hint, ..self }
+    }
+}
