@@ -2,12 +2,12 @@
 //! The rest of the crate uses only [`Config`].
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use hickory_proto::rr::Name;
 use ipnet::IpNet;
-use store_client::connect::{Files, Options, login};
+use store_client::access::{Access, AccessError};
+use store_client::connect::Options;
 use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint, EndpointError};
 
 use crate::args::{Args, RegistryArgs};
@@ -48,6 +48,8 @@ pub struct Config {
 pub enum ConfigError {
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
     #[error("--{name} {text}: expected {want}")]
     Value {
         /// Name of the flag.
@@ -56,11 +58,6 @@ pub enum ConfigError {
         text: String,
         want: &'static str,
     },
-    #[error("read {path}: {source}", path = path.display())]
-    Read {
-        path: PathBuf,
-        source: std::io::Error,
-    },
 }
 
 impl ConfigError {
@@ -68,8 +65,8 @@ impl ConfigError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Endpoint(error) => error.hint(),
+            Self::Access(error) => error.hint(),
             Self::Value { .. } => Some("`muster dns --help` explains every flag".to_owned()),
-            Self::Read { .. } => Some("check the path and that this user may read it".to_owned()),
         }
     }
 }
@@ -211,18 +208,14 @@ fn host_name() -> String {
 
 fn store(args: &RegistryArgs) -> Result<Options, ConfigError> {
     let endpoints = args.endpoints.as_deref().unwrap_or(ENDPOINTS_DEFAULT);
-    let mut store = Options::new(Endpoint::parse_list(endpoints)?);
-    // A password without a user is ignored: the environment may set it for another program.
-    if let Some(user) = &args.user {
-        let missing = || invalid("user", user, "NAME:PASSWORD, or a separate --password");
-        store.user = Some(login(user, args.password.as_deref()).ok_or_else(missing)?);
-    }
-    let files = Files {
-        ca: args.cacert.clone(),
-        identity: args.cert.clone().zip(args.key.clone()),
+    let access = Access {
+        user: args.user.clone(),
+        password: args.password.clone(),
+        cacert: args.cacert.clone(),
+        cert: args.cert.clone(),
+        key: args.key.clone(),
     };
-    store.tls = files.load(|path, source| ConfigError::Read { path, source })?;
-    Ok(store)
+    Ok(access.load(Endpoint::parse_list(endpoints)?)?)
 }
 
 #[cfg(test)]

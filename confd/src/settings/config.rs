@@ -499,20 +499,18 @@ impl Args {
             let nodes: Vec<String> = endpoints.split(',').map(with_scheme).collect();
             endpoints = nodes.join(",");
         }
-        let mut options = connect::Options::new(Endpoint::parse_list(&endpoints)?);
-        let user = or(&self.user, file.text("username")?).filter(|user| !user.is_empty());
-        options.user = user.map(|user| {
-            let password =
-                or(&self.password, file.text("password").ok().flatten()).unwrap_or_default();
-            // Here a password in NAME:PASSWORD wins over the separate setting.
-            connect::login(&user, None).unwrap_or((user, password))
-        });
-        let files = connect::Files {
-            ca: self.file_of(&self.cacert, file, "client_cakeys")?,
-            identity: self.identity(file)?,
+        let endpoints = Endpoint::parse_list(&endpoints)?;
+        let (user, password) = self.user(file)?.unzip();
+        let (cert, key) = self.identity(file)?.unzip();
+        let cacert = self.file_of(&self.cacert, file, "client_cakeys")?;
+        let access = store_client::access::Access {
+            user,
+            password,
+            cacert,
+            cert,
+            key,
         };
-        options.tls = files.load(|path, source| ConfigError::Unreadable { path, source })?;
-        Ok(options)
+        Ok(access.load(endpoints)?)
     }
 }
 

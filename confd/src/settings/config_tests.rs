@@ -69,6 +69,22 @@ fn the_file_of_the_original_is_read_and_the_command_line_wins() {
 }
 
 #[test]
+fn a_name_may_contain_a_colon_if_the_password_is_separate() {
+    let home = tempfile::tempdir().unwrap();
+    for (password, login) in [("c", ("a:b", "c")), ("", ("a", "b"))] {
+        let given = Args {
+            user: Some("a:b".to_owned()),
+            password: Some(password.to_owned()),
+            ..args(home.path())
+        };
+        let BackendKind::Store(options) = given.resolve().unwrap().backend else {
+            panic!()
+        };
+        assert_eq!(options.user, Some((login.0.to_owned(), login.1.to_owned())));
+    }
+}
+
+#[test]
 fn the_file_of_the_fork_is_read() {
     let home = tempfile::tempdir().unwrap();
     let file = "backend = \"etcd\"\nfailure_mode = \"fail-fast\"\nsync_only = true\nkeep_stage_file = true\nlog_level = \"debug\"\n\

@@ -18,10 +18,9 @@ use std::time::Duration;
 
 use registrator_catalog::layout::{Kind, Layout};
 use store_client::connect::Options;
-use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint};
+use store_client::endpoint::Endpoint;
 use store_transport::dial::Target;
 
-use access::{credentials, tls};
 pub use args::Args;
 pub(crate) use deciding::apply;
 pub use engine::{DOCKER_HOST_DEFAULT, EngineAt, EngineTls};
@@ -166,26 +165,20 @@ impl Config {
 
     /// Merges flags and configuration file, validates them, and loads the certificates. Returns the first error.
     pub fn resolve(flags: &Args) -> Result<Self, ConfigError> {
-        let merged = match &flags.config {
+        let args = match &flags.config {
             Some(path) => read_file(path)?.merge_into(flags.clone()),
             None => flags.clone(),
         };
-        let args = merged.clone();
-        let deciding = deciding::of(&args);
         let registry = args.registry.as_deref().map(uri::parse).transpose()?;
-        let endpoints = match (args.endpoints, &registry) {
-            (Some(text), _) => Endpoint::parse_list(&text)?,
-            (
-                None,
-                Some(uri::Registry {
-                    at: Location::Etcd(endpoints),
-                    ..
-                }),
-            ) => fork::members(endpoints, &merged)?,
-            (None, _) => Endpoint::parse_list(ENDPOINTS_DEFAULT)?,
+        let location = registry.as_ref().map(|registry| &registry.at);
+        let mut config = Self {
+            store: access::store(&args, location)?,
+            deciding: deciding::of(&args),
+            ..Self::new(Vec::new())
         };
-        let mut config = Self::new(endpoints);
-        config.deciding = deciding;
+        if let Some(location) = location {
+            config.registry = other_registry(location, &args, config.store.user.as_ref())?;
+        }
         config.rules.upstream_names = registry.is_some();
         let mut first_node = None;
         if let Some(text) = args.docker_host {
@@ -209,29 +202,9 @@ impl Config {
             config.docker_tls = Some(EngineTls::in_folder(&folder));
         }
         config.docker_ssh_config = args.docker_ssh_config;
-        config.store.user = credentials(args.user, args.password)?;
-        let of_etcd = match &registry {
-            Some(registry) if matches!(registry.at, Location::Etcd(_)) => {
-                Some(fork::Certificates::of(&merged))
-            }
-            _ => None,
-        };
-        let of_etcd = of_etcd.as_ref();
-        let cert = args.cert.as_ref();
-        let key = args.key.as_ref();
-        let (cert, key) = match (cert, key, of_etcd) {
-            (None, None, Some(theirs)) => (theirs.own.as_ref(), theirs.key.as_ref()),
-            _ => (cert, key),
-        };
-        let cacert = args.cacert.as_ref();
-        let cacert = cacert.or(of_etcd.and_then(|theirs| theirs.authorities.as_ref()));
-        config.store.tls = tls(cacert, cert, key)?;
-        if let Some(registry) = &registry {
-            config.registry = other_registry(&registry.at, &merged, config.store.user.as_ref())?;
-        }
         // For gliderlabs registrator 0 means "not set", and existing command lines spell it out.
         let is_set = |text: &String| registry.is_none() || text != "0";
-        if let Some(text) = args.ttl.filter(is_set) {
+        if let Some(text) = args.ttl.clone().filter(is_set) {
             let ttl = syntax::duration::setting(&text).filter(|ttl| *ttl >= Duration::from_secs(1));
             let seconds = ttl
                 .map(|ttl| ttl.as_secs())
@@ -242,7 +215,7 @@ impl Config {
         }
         if let Some(text) = args.ttl_refresh.as_ref().filter(|text| is_set(text)) {
             let refresh = syntax::duration::setting(text).filter(|refresh| refresh.as_secs() > 0);
-            let fits = merged.ttl.is_some()
+            let fits = args.ttl.is_some()
                 && refresh.is_some_and(|r| {
                     i64::try_from(r.as_secs()).is_ok_and(|r| r < config.ttl_seconds)
                 });

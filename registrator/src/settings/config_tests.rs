@@ -1,3 +1,5 @@
+use store_client::endpoint::ENDPOINTS_DEFAULT;
+
 use super::*;
 use crate::rules::gate::Gate;
 
@@ -84,8 +86,8 @@ fn errors_say_where_and_what_was_meant() {
             "",
         ),
         ("endpoints: ftp://x\n", "ftp://x", "write it as"),
-        ("user: me\n", "option user", ""),
-        ("cert: /nowhere\n", "option cert", ""),
+        ("user: me\n", "--user me: expected NAME:PASSWORD", ""),
+        ("cert: /nowhere\n", "--cert and --key", ""),
         ("cacert: /nowhere\n", "/nowhere", "check the path"),
         ("listen: 80\n", "listen", ""),
         ("ttl: {a: b}\n", "ttl", ""),

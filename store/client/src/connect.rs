@@ -48,39 +48,6 @@ pub struct Files {
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
-impl Files {
-    /// Reads the files; `None` if no file is set. `unreadable` builds the caller's error.
-    pub fn load<E>(
-        self,
-        unreadable: impl Fn(PathBuf, std::io::Error) -> E,
-    ) -> Result<Option<Tls>, E> {
-        if self == Self::default() {
-            return Ok(None);
-        }
-        let read =
-            |path: &PathBuf| std::fs::read(path).map_err(|error| unreadable(path.clone(), error));
-        Ok(Some(Tls {
-            ca_pem: self.ca.as_ref().map(read).transpose()?,
-            identity_pem: match &self.identity {
-                Some((certificate, key)) => Some((read(certificate)?, read(key)?)),
-                None => None,
-            },
-            server_name: None,
-            files: self,
-        }))
-    }
-}
-
-/// User name and password, from separate settings or from etcdctl's `NAME:PASSWORD`. `None` if the password is missing.
-#[must_use]
-pub fn login(user: &str, password: Option<&str>) -> Option<(String, String)> {
-    let (name, password) = match password {
-        Some(password) => (user, password),
-        None => user.split_once(':')?,
-    };
-    Some((name.to_owned(), password.to_owned()))
-}
-
 impl Tls {
     /// Reloads the files. Keeps the old content of an unreadable file.
     #[must_use]

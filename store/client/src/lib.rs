@@ -2,6 +2,7 @@
 //! leases that survive a restart, status keys, and a live copy of key ranges ([`mirror`]). Keys and values are opaque
 //! here; the registrator's catalog and confd's templates interpret them.
 
+pub mod access;
 pub mod announce;
 pub mod backoff;
 pub mod connect;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http_client::TlsFiles;
-use store_client::connect;
+use store_client::access::login;
 use store_transport::dial::Target;
 
 use super::{Args, BackendKind, Config, ConfigError, File, or, redis_address};
@@ -366,12 +366,14 @@ impl Args {
     }
 
     /// The user and password, from two settings or from `NAME:PASSWORD`.
-    fn user(&self, file: &File) -> Result<Option<(String, String)>, ConfigError> {
+    pub(super) fn user(&self, file: &File) -> Result<Option<(String, String)>, ConfigError> {
         let user = or(&self.user, file.text("username")?).filter(|user| !user.is_empty());
-        let password = or(&self.password, file.text("password")?);
-        Ok(user.map(|user| {
-            connect::login(&user, password.as_deref()).unwrap_or((user, String::new()))
-        }))
+        // `--user NAME:PASSWORD` wins over the file, like every flag.
+        let password = match &self.user {
+            Some(user) if user.contains(':') => self.password.clone(),
+            _ => or(&self.password, file.text("password")?),
+        };
+        Ok(user.map(|user| login(&user, password.as_deref()).unwrap_or((user, String::new()))))
     }
 
     fn targets(&self, file: &File, backend: &str, port: u16) -> Result<Vec<Target>, ConfigError> {

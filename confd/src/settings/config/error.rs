@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use store_client::access::AccessError;
 use store_client::endpoint::EndpointError;
 
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +39,8 @@ pub enum ConfigError {
     /// A store endpoint is malformed.
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
 }
 
 impl ConfigError {
@@ -79,6 +82,7 @@ impl ConfigError {
             ),
             Self::Value { .. } => None,
             Self::Endpoint(error) => error.hint(),
+            Self::Access(error) => error.hint(),
         }
     }
 }

@@ -1,36 +1,35 @@
-//! Validates the credentials and TLS options for the store.
-//! `store_client::connect` loads the files.
+//! Collects the settings of the store connection from the flags, the registry URI and the fork's variables.
+//! `store_client::access` validates and loads them.
 
-use std::path::PathBuf;
+use store_client::access::Access;
+use store_client::connect::Options;
+use store_client::endpoint::{ENDPOINTS_DEFAULT, Endpoint};
 
-use store_client::connect::{Files, Tls, login};
+use super::uri::Location;
+use super::{Args, ConfigError, fork, invalid};
 
-use super::{ConfigError, invalid};
-
-pub(super) fn credentials(
-    user: Option<String>,
-    password: Option<String>,
-) -> Result<Option<(String, String)>, ConfigError> {
-    match (user, password) {
-        (None, None) => Ok(None),
-        (None, Some(_)) => Err(invalid("password", "(hidden)", "allowed without --user")),
-        (Some(user), password) => login(&user, password.as_deref())
-            .map(Some)
-            .ok_or_else(|| invalid("user", &user, "NAME:PASSWORD, and --password is missing")),
-    }
-}
-
-pub(super) fn tls(
-    cacert: Option<&PathBuf>,
-    cert: Option<&PathBuf>,
-    key: Option<&PathBuf>,
-) -> Result<Option<Tls>, ConfigError> {
-    let identity = match (cert, key) {
-        (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
-        (None, None) => None,
-        (Some(_), None) => return Err(invalid("cert", "a certificate", "allowed without --key")),
-        (None, Some(_)) => return Err(invalid("key", "a key", "allowed without --cert")),
+pub(super) fn store(args: &Args, registry: Option<&Location>) -> Result<Options, ConfigError> {
+    let endpoints = match (&args.endpoints, registry) {
+        (Some(text), _) => Endpoint::parse_list(text)?,
+        (None, Some(Location::Etcd(endpoints))) => fork::members(endpoints, args)?,
+        (None, _) => Endpoint::parse_list(ENDPOINTS_DEFAULT)?,
     };
-    let ca = cacert.cloned();
-    Files { ca, identity }.load(|path, source| ConfigError::Read { path, source })
+    if args.user.is_none() && args.password.is_some() {
+        return Err(invalid("password", "(hidden)", "allowed without --user"));
+    }
+    let mut access = Access {
+        user: args.user.clone(),
+        password: args.password.clone(),
+        cacert: args.cacert.clone(),
+        cert: args.cert.clone(),
+        key: args.key.clone(),
+    };
+    if let Some(Location::Etcd(_)) = registry {
+        let variables = fork::Certificates::of(args);
+        access.cacert = access.cacert.or(variables.authorities);
+        if access.cert.is_none() && access.key.is_none() {
+            (access.cert, access.key) = (variables.own, variables.key);
+        }
+    }
+    Ok(access.load(endpoints)?)
 }

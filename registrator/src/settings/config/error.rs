@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use registrator_catalog::layout::LayoutError;
+use store_client::access::AccessError;
 use store_client::endpoint::EndpointError;
 
 use super::file::NAMES;
@@ -12,6 +13,8 @@ use super::file::NAMES;
 pub enum ConfigError {
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
     #[error("option layout: {0}")]
     Layout(#[from] LayoutError),
     #[error("option {name}: {text:?} is not {want}")]
@@ -56,6 +59,7 @@ impl ConfigError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Endpoint(error) => error.hint(),
+            Self::Access(error) => error.hint(),
             Self::Layout(_) => Some(
                 "example with all layouts: --layout native,registrator=/compat,skydns=cluster.local,grpc,traefik"
                     .to_owned(),
