@@ -347,6 +347,32 @@ fn vault(shared: &Shared<VaultSays>, active: &str, request: &Request) -> Reply {
 }
 
 #[test]
+fn a_vault_mount_is_followed_through_its_upgrade_to_kv_2() {
+    let version = Arc::new(Mutex::new("1"));
+    let held = version.clone();
+    let server = MockHttp::start(move |request| {
+        let data = match (*held.lock().unwrap(), &*request.method, &*request.path) {
+            (version, _, "/v1/sys/internal/ui/mounts/kv/app") => {
+                json!({"path": "kv/", "options": {"version": version}})
+            }
+            ("1", "LIST", "/v1/kv/app") | ("2", "LIST", "/v1/kv/metadata/app") => {
+                json!({"keys": ["a"]})
+            }
+            ("1", "GET", "/v1/kv/app/a") => json!({"value": "one"}),
+            ("2", "GET", "/v1/kv/data/app/a") => json!({"data": {"value": "two"}}),
+            _ => return page(404, r#"{"errors":[]}"#),
+        };
+        page(200, &json!({"data": data}).to_string())
+    });
+    let node = server.address();
+    let flags = format!("--backend vault --node http://{node} --auth-token t --poll-interval 50ms");
+    let scene = Scene::start(&flags, "/kv/app", "old");
+    scene.confdir.becomes("out", "one ");
+    *version.lock().unwrap() = "2";
+    scene.confdir.becomes("out", "two ");
+}
+
+#[test]
 fn vault_s_answers_and_a_good_file() {
     use VaultSays::*;
     let shared = Shared::new((

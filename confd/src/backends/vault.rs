@@ -278,6 +278,9 @@ impl VaultReader {
     async fn walk(&mut self) -> Result<Vec<Part>, SourceError> {
         let mut parts = Vec::new();
         if let Some(open) = &mut self.open {
+            for (_, is_current) in &mut open.mounts {
+                *is_current = false;
+            }
             for root in &self.roots {
                 let answer = match open.walk(root).await {
                     Err(trouble) if is_denied(&trouble) => ReadResult::Refused(trouble),

@@ -72,6 +72,40 @@ impl Default for Defaults {
 }
 
 impl Defaults {
+    /// The input for a resource's version hash. The state file stores that hash, and a different one makes confd retry
+    /// content that was rolled back. So this text must not change, and a new field appears only when it is set.
+    pub(crate) fn fingerprint(&self) -> String {
+        let Self {
+            origin,
+            prefix,
+            prefix_rule,
+            quiet_first,
+            quiet_min,
+            quiet_max,
+            splay,
+            check_cmd_timeout,
+            reload_cmd_timeout,
+        } = self;
+        let rule = match prefix_rule {
+            PrefixRule::Replace => "Replace",
+            PrefixRule::Join => "Join",
+        };
+        let origin = match origin {
+            KeyOrigin::Store => "",
+            KeyOrigin::Environment => " env",
+            KeyOrigin::Files => " file",
+        };
+        let first = match quiet_first.is_zero() {
+            true => String::new(),
+            false => format!(" {quiet_first:?}"),
+        };
+        format!(
+            "Defaults {{ prefix: {prefix:?}, prefix_rule: {rule}, quiet_min: {quiet_min:?}, quiet_max: {quiet_max:?}, \
+             splay: {splay:?}, check_cmd_timeout: {check_cmd_timeout:?}, reload_cmd_timeout: {reload_cmd_timeout:?} }}\
+             {origin}{first}"
+        )
+    }
+
     /// Combines the global prefix with a resource's `own` prefix.
     pub fn prefix_of(&self, own: &str) -> String {
         match (self.prefix.as_str(), self.prefix_rule) {
@@ -100,6 +134,15 @@ impl Defaults {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_fingerprint_is_that_of_the_first_release() {
+        assert_eq!(
+            Defaults::default().fingerprint(),
+            "Defaults { prefix: \"\", prefix_rule: Replace, quiet_min: 50ms, quiet_max: None, splay: 0ns, \
+             check_cmd_timeout: 30s, reload_cmd_timeout: 60s }"
+        );
+    }
 
     #[test]
     fn prefixes() {

@@ -92,7 +92,7 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
                         if resource.lenient {
                             settle(&mut resource, &templates, &mut sources, &mut unreadable);
                         }
-                        let said = format!("{defaults:?}\0{}", part.source);
+                        let said = format!("{}\0{}", defaults.fingerprint(), part.source);
                         compiled(resource, &said, &sources, &unreadable)
                     });
                     (part.name, made)

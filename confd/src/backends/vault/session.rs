@@ -54,8 +54,8 @@ pub(super) struct Session {
     pub(super) granted: Option<IssuedToken>,
     /// When to renew or replace the token; `None` for never.
     pub(super) renew_at: Option<Instant>,
-    /// Cache of mount lookups.
-    pub(super) mounts: Vec<Mount>,
+    /// Known mounts, and whether the current read has looked each up. An engine can be upgraded to KV 2 at any time.
+    pub(super) mounts: Vec<(Mount, bool)>,
     /// When the token was obtained.
     pub(super) since: Instant,
     /// Whether a complete read has succeeded with this token.
@@ -121,10 +121,15 @@ impl Session {
         self.request(Method::GET, path, &Value::Null).await
     }
 
-    /// Looks up the mount of a path. Assumes KV 1 if the token may not look it up.
+    /// Looks up the mount of a path. If the token may not look it up, uses the last known mount, or assumes KV 1.
     async fn mount(&mut self, path: &str) -> Result<Mount, SourceError> {
-        if let Some(mount) = self.mounts.iter().find(|mount| mount.holds(path)) {
-            return Ok(mount.clone());
+        let known = self
+            .mounts
+            .iter()
+            .find(|(mount, _)| mount.holds(path))
+            .cloned();
+        if let Some((mount, true)) = known {
+            return Ok(mount);
         }
         let asked = format!("sys/internal/ui/mounts/{}", percent::path(path));
         let mount = match self.get(&asked).await {
@@ -133,8 +138,11 @@ impl Session {
             Err(other) => return Err(other),
         };
         if let Some(mount) = &mount {
-            self.mounts.push(mount.clone());
+            self.mounts
+                .retain(|(old, _)| !old.holds(path) && old.path != mount.path);
+            self.mounts.push((mount.clone(), true));
         }
+        let mount = mount.or(known.map(|(mount, _)| mount));
         Ok(mount.unwrap_or_else(|| Mount {
             path: format!("{path}/"),
             versioned: false,

@@ -346,6 +346,12 @@ fn interface_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("interface_ip", &kwargs, &["name", "version"])?;
     let name: &str = kwargs.must_get("name")?;
     let version: u64 = kwargs.get("version")?.unwrap_or(4);
+    if !matches!(version, 4 | 6) {
+        return Err(hinted(
+            format!("there is no IP version {version}"),
+            "use version=4 or version=6",
+        ));
+    }
     let found = with_frame(|frame| Ok(frame.outside().interface(name)))?;
     let mut wanted = found.iter().filter(|ip| ip.is_ipv4() == (version == 4));
     match wanted.next() {

@@ -159,6 +159,10 @@ fn faults_while_rendering_have_their_place_and_a_hint() {
             "t.tera:1:4: `getv` has no argument `defualt` | did you mean `default`?",
         ),
         (
+            "{{ interface_ip(name='eth0', version=5) }}",
+            "t.tera:1:4: there is no IP version 5 | use version=4 or version=6",
+        ),
+        (
             "{{ hostname(x=1) }}",
             "t.tera:1:4: `hostname` has no argument `x` | `hostname` takes no arguments",
         ),
