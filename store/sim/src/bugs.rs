@@ -1,7 +1,7 @@
 //! Known bugs, to be put back on purpose: the net is only as good as what it has been seen to catch.
 //!
 //! Each is a mistake of the shell around the member (`host.rs`), so that the member, the machine, the
-//! hub and the log stay as they are. `README.md` says which was found how fast.
+//! hub and the log stay as they are. `simulate --hunt` says which is found how fast.
 
 /// A bug put back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use store_sim::{BUGS, Bug, Options, run};
 
-/// Worlds with a bug put back, at most, until it is found. The table in README.md has the seeds; this is
+/// Worlds with a bug put back, at most, until it is found. `simulate --hunt` prints the seeds; this is
 /// room for the worlds to change.
 const SEEDS_TO_FIND: u64 = 100;
 

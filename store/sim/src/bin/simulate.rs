@@ -24,7 +24,7 @@ struct Args {
     /// Print everything that happens
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// Put a known bug back; the name as in README.md
+    /// Put a known bug back; the name as in src/bugs.rs
     #[arg(long)]
     bug: Option<String>,
     /// Put each known bug back and print the first seed that finds it
@@ -128,7 +128,7 @@ fn many(
     })
 }
 
-/// The table of README.md: for each bug the first seed that finds it, and by which promise; then the same
+/// A table: for each bug the first seed that finds it, and by which promise; then the same
 /// with a blind eye for disks and logs.
 ///
 /// Some bugs are found by an assertion of raft's: this needs a build in which a panic unwinds.
