@@ -13,7 +13,9 @@ use crate::folder::Folder;
 /// Zeros written and synced per slice. 1 MiB takes about a millisecond, an acceptable delay for an append.
 pub(crate) const SLICE_BYTES: u64 = 1 << 20;
 
-static ZEROS: [u8; SLICE_BYTES as usize] = [0; SLICE_BYTES as usize];
+/// Zeros per write. Linux sizes its page cache folios by the write, and a later small append pays for the whole folio:
+/// write plus sync takes 115 µs after writes of 16 KiB, and 130 µs after writes of 1 MiB.
+static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 /// The state of the spare segment.
 #[derive(Debug)]
@@ -166,7 +168,7 @@ impl<F: DiskFile> Reserve<F> {
 pub(crate) fn fill<F: DiskFile>(file: &F, mut offset: u64, bytes: u64) -> std::io::Result<()> {
     let end = offset + bytes;
     while offset < end {
-        let slice = (end - offset).min(SLICE_BYTES);
+        let slice = (end - offset).min(ZEROS.len() as u64);
         file.write_at(
             &ZEROS[..usize::try_from(slice).unwrap_or(ZEROS.len())],
             offset,
