@@ -20,7 +20,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use store_server::lifecycle::program::InvokedAs;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::failure::{Failure, STATUSES};
 use crate::logging::Logging;
@@ -201,7 +201,7 @@ fn run(
         // The store sets up logging from its own flags.
         Command::Store(store) => {
             let flags = logging.words.iter().cloned().chain(store.flags);
-            Ok(runtime()?.block_on(store_server::lifecycle::program::run(flags, invoked_as)))
+            Ok(store_runtime()?.block_on(store_server::lifecycle::program::run(flags, invoked_as)))
         }
         Command::Registrator(args) => {
             logging.start("info");
@@ -271,7 +271,19 @@ fn run(
 }
 
 fn runtime() -> Result<Runtime, Failure> {
-    Runtime::new().map_err(|cause| {
+    build_runtime(Builder::new_multi_thread())
+}
+
+/// On a single core, the work-stealing scheduler only adds overhead.
+fn store_runtime() -> Result<Runtime, Failure> {
+    match std::thread::available_parallelism().map(usize::from) {
+        Ok(1) => build_runtime(Builder::new_current_thread()),
+        _ => runtime(),
+    }
+}
+
+fn build_runtime(mut builder: Builder) -> Result<Runtime, Failure> {
+    builder.enable_all().build().map_err(|cause| {
         Failure::new(format!("start worker threads: {cause}"))
             .hint("raise the limit on processes and threads")
     })

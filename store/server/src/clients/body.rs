@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use hyper::body::{Frame, SizeHint};
 
 use crate::clients::grpc::large::ChunkEncoder;
@@ -75,7 +75,10 @@ impl hyper::body::Body for Body {
             Self::Ok => {
                 *self = Self::Empty;
                 let mut trailers = HeaderMap::with_capacity(1);
-                trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
+                trailers.insert(
+                    const { HeaderName::from_static(GRPC_STATUS) },
+                    HeaderValue::from_static("0"),
+                );
                 Poll::Ready(Some(Ok(Frame::trailers(trailers))))
             }
             Self::Uncounted(body) => Pin::new(body).poll_frame(cx),

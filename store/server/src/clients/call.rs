@@ -60,6 +60,10 @@ impl Call {
     /// Authenticates a stream message, since the user who opened the stream may have been deleted. Returns `None` if
     /// this call can be used unchanged.
     pub(crate) async fn message(&self) -> Result<Option<Self>, ApiError> {
+        let view = self.api.handle.auth_view();
+        if !view.enabled() && view.settled() {
+            return Ok(None);
+        }
         match self.principal.as_deref() {
             Some(Principal::Stream(credentials)) => {
                 // Boxed so that this rare path does not enlarge every stream.

@@ -3,21 +3,21 @@
 //! Routing uses the content type, never the HTTP version, because plain requests may use HTTP/2 too. Routing by version
 //! broke v2 keys over TLS in etcd 3.5.26.
 
-mod coalesce;
+mod executor;
 mod stats;
 
-use std::future::{Future, ready};
+use std::future::ready;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, Either};
+use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use store_transport::accept::{self, Preamble, Rejected};
@@ -29,7 +29,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::coalesce::Coalescing;
+use self::executor::StreamExecutor;
 pub(crate) use self::stats::ConnectionStats;
 use crate::clients::api::Api;
 use crate::clients::body::{Body, ServiceResult};
@@ -83,7 +83,9 @@ pub(crate) struct ClientListener {
 
 #[derive(Clone)]
 pub(crate) struct Settings {
-    builder: auto::Builder<TokioExecutor>,
+    concurrent_streams_max: u32,
+    keepalive_interval: Duration,
+    keepalive_timeout: Duration,
     /// One permit per allowed connection, shared by all listeners.
     permits: Arc<Semaphore>,
     /// Timeout for the first bytes and the TLS handshake, and again for protocol detection. Prevents silent connections
@@ -93,7 +95,17 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn new(config: &Config) -> Self {
-        let mut builder = auto::Builder::new(TokioExecutor::new());
+        Self {
+            concurrent_streams_max: config.concurrent_streams_max,
+            keepalive_interval: config.keepalive_interval,
+            keepalive_timeout: config.keepalive_timeout,
+            permits: Arc::new(Semaphore::new(config.connections_max)),
+            handshake_timeout: config.client_timeout,
+        }
+    }
+
+    fn builder(&self, executor: StreamExecutor) -> auto::Builder<StreamExecutor> {
+        let mut builder = auto::Builder::new(executor);
         builder
             .http2()
             .timer(TokioTimer::new())
@@ -101,23 +113,19 @@ impl Settings {
             .auto_date_header(false)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_concurrent_streams(config.concurrent_streams_max)
+            .max_concurrent_streams(self.concurrent_streams_max)
             .max_send_buf_size(SEND_BUFFER_BYTES)
             .keep_alive_interval(
-                Some(config.keepalive_interval).filter(|interval| !interval.is_zero()),
+                Some(self.keepalive_interval).filter(|interval| !interval.is_zero()),
             )
-            .keep_alive_timeout(config.keepalive_timeout);
+            .keep_alive_timeout(self.keepalive_timeout);
         builder
             .http1()
             .timer(TokioTimer::new())
             // Same case as etcd: scripts search curl's output for "X-Etcd-Index".
             .title_case_headers(true)
-            .header_read_timeout(config.client_timeout);
-        Self {
-            builder,
-            permits: Arc::new(Semaphore::new(config.connections_max)),
-            handshake_timeout: config.client_timeout,
-        }
+            .header_read_timeout(self.handshake_timeout);
+        builder
     }
 }
 
@@ -218,6 +226,7 @@ impl Connection {
             serves,
             secure: matches!(stream, Stream::Tls(_)),
         };
+        let handle = api.handle.clone();
         let service = service_fn(move |mut request: Request<Incoming>| {
             if let Some(caller) = &caller {
                 request.extensions_mut().insert(Arc::clone(caller));
@@ -225,16 +234,21 @@ impl Connection {
             if plain::websocket::is_wanted(&request) {
                 request.extensions_mut().insert(permit.clone());
             }
-            route(Arc::clone(&api), info, request)
+            route(Arc::clone(&api), info, request).map(ServiceResult::Ok)
         });
-        let stream = AuthorityFilter::new(Coalescing::new(stream), settings.handshake_timeout);
-        let connection = settings
-            .builder
-            .serve_connection_with_upgrades(TokioIo::new(stream), service);
-        if let Err(error) = Box::pin(watcher.watch(connection)).await {
-            // Client disconnects and protocol errors are routine.
-            tracing::debug!(%error, "connection ended");
-        }
+        let stream = AuthorityFilter::new(stream, settings.handshake_timeout);
+        let executor = StreamExecutor::default();
+        let builder = settings.builder(executor.clone());
+        let connection = builder
+            .serve_connection_with_upgrades(TokioIo::new(stream), service)
+            .into_owned();
+        let connection = watcher.watch(connection).map(|result| {
+            if let Err(error) = result {
+                // Client disconnects and protocol errors are routine.
+                tracing::debug!(%error, "connection ended");
+            }
+        });
+        executor.run(connection, || handle.batch()).await;
     }
 
     /// Waits for the first bytes and performs the TLS handshake, if any. Returns early on shutdown.
@@ -304,25 +318,24 @@ pub(crate) struct ConnectionInfo {
     pub(crate) secure: bool,
 }
 
+/// The future is boxed, so that a long-lived stream does not keep its memory.
 fn route(
     api: Arc<Api>,
     info: ConnectionInfo,
     request: Request<Incoming>,
-) -> impl Future<Output = ServiceResult> {
+) -> BoxFuture<'static, Response<Body>> {
     if !is_grpc(&request) || matches!(info.serves, Serves::Http | Serves::Metrics) {
-        let plain: BoxFuture<'static, _> = Box::pin(plain::serve(api, info, request));
-        return Either::Left(Either::Left(plain.map(Ok)));
+        return plain::serve(api, info, request).boxed();
     }
     if request.version() < Version::HTTP_2 {
         let mut response = Response::new(Body::from("gRPC requires HTTP/2\n"));
         *response.status_mut() = StatusCode::HTTP_VERSION_NOT_SUPPORTED;
-        return Either::Left(Either::Right(ready(Ok(response))));
+        return ready(response).boxed();
     }
     if api.spans.is_some() {
-        let traced: BoxFuture<'static, _> = Box::pin(spans::serve(api, request));
-        return Either::Left(Either::Left(traced.map(Ok)));
+        return spans::serve(api, request).boxed();
     }
-    Either::Right(grpc::serve(api, request).map(Ok))
+    grpc::serve(api, request)
 }
 
 fn is_grpc<B>(request: &Request<B>) -> bool {
@@ -352,14 +365,5 @@ mod tests {
                 assert_eq!(is_grpc(&request.body(()).unwrap()), wanted, "{kind:?}");
             }
         }
-    }
-
-    /// Each call's future is moved into a task. At 2.5 KiB, that copy showed up in profiles.
-    #[test]
-    fn the_future_of_a_call_stays_small() {
-        fn bytes<F>(_: impl FnOnce(Arc<Api>, ConnectionInfo, Request<Incoming>) -> F) -> usize {
-            size_of::<F>()
-        }
-        assert!(bytes(route) <= 1168, "{} bytes", bytes(route));
     }
 }

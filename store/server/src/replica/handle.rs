@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
+use futures::StreamExt as _;
 use futures::channel::mpsc;
-use futures::{StreamExt as _, TryFutureExt as _};
 use store_machine::auth::{Actor, Auth};
 use store_machine::command::Command;
 use store_machine::reply::{RangeReply, Reply, TxnReply};
@@ -27,7 +27,7 @@ pub use store_member::answer::{Consistency, Failure, Header, LeaseLife, MemberIn
 use crate::process::counters::Counters;
 use crate::replica::auth_view::AuthView;
 use crate::replica::driver::inbox::{DriverMessage, Inbox, Outcome, Request};
-use crate::replica::driver::lock::DriverLock;
+use crate::replica::driver::lock::{DriverLock, RequestBatch};
 
 /// Maximum unread responses per watch stream. Enough to refill a busy stream before it runs empty, while a stalled
 /// client costs little memory.
@@ -115,6 +115,11 @@ impl Handle {
         &self.counters
     }
 
+    /// See [`RequestBatch`].
+    pub(crate) fn batch(&self) -> RequestBatch<'_> {
+        self.driver_lock.batch()
+    }
+
     /// Replicates a command and waits until it is applied.
     ///
     /// # Errors
@@ -196,18 +201,16 @@ impl Handle {
 
     /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
     pub async fn lease_keep_alive(&self, id: LeaseId) -> Result<WithHeader<i64>, Failure> {
-        self.renewal(id).await?.await
+        self.renewal(id)?.await
     }
 
     /// Submits a renewal and returns a future for its result, so that a stream can pipeline renewals in order.
-    pub(crate) async fn renewal(&self, id: LeaseId) -> Result<Renewal, Failure> {
-        let read = Read::KeepAlive(id).by(self.actor.clone());
-        let ask = Request::Read(read, Consistency::Linearizable);
+    pub(crate) fn renewal(&self, id: LeaseId) -> Result<Renewal, Failure> {
         let seconds: fn(Body) -> Option<i64> = |body| match body {
             Body::KeepAlive(seconds) => Some(seconds),
             _ => None,
         };
-        self.submit(ask, 0, seconds).await
+        self.submit_read(Read::KeepAlive(id), Consistency::Linearizable, seconds)
     }
 
     /// The body is `None` if the lease does not exist.
@@ -308,36 +311,42 @@ impl Handle {
         consistency: Consistency,
         pick: impl Fn(Body) -> Option<T> + Unpin,
     ) -> Result<WithHeader<T>, Failure> {
-        let read = read.by(self.actor.clone());
-        self.ask(Request::Read(read, consistency), 0, pick).await
+        self.submit_read(read, consistency, pick)?.await
     }
 
-    /// Submits a request and waits for the response. Dropping the future discards the response, but rarely the request.
-    /// Not an `async fn`, whose future would store the request twice.
+    fn submit_read<P>(
+        &self,
+        read: Read,
+        consistency: Consistency,
+        pick: P,
+    ) -> Result<PendingResponse<P>, Failure> {
+        let (sender, outcome) = oneshot::channel();
+        let request = Request::Read(read.by(self.actor.clone()), consistency);
+        self.count_refusal(self.inbox.ask(request, 0, sender))?;
+        Ok(PendingResponse { outcome, pick })
+    }
+
+    /// Submits a write and waits for the response. Dropping the future discards the response, but rarely the request.
+    /// Not an `async fn`, whose future would store the request.
     fn ask<T>(
         &self,
         ask: Request,
         bytes: u64,
         pick: impl Fn(Body) -> Option<T> + Unpin,
     ) -> impl Future<Output = Result<WithHeader<T>, Failure>> {
-        self.submit(ask, bytes, pick).and_then(|answer| answer)
+        let (sender, outcome) = oneshot::channel();
+        let submission = self.driver_lock.ask(ask, bytes, sender);
+        async move {
+            self.count_refusal(submission.await)?;
+            PendingResponse { outcome, pick }.await
+        }
     }
 
-    /// Submits a request to the driver. All requests pass through here.
-    async fn submit<P>(
-        &self,
-        ask: Request,
-        bytes: u64,
-        pick: P,
-    ) -> Result<PendingResponse<P>, Failure> {
-        let (sender, outcome) = oneshot::channel::<Outcome>();
-        if let Err(failure) = self.driver_lock.ask(ask, bytes, sender).await {
-            if failure == Failure::TooManyRequests {
-                self.counters.refused_busy.add(1);
-            }
-            return Err(failure);
+    fn count_refusal(&self, result: Result<(), Failure>) -> Result<(), Failure> {
+        if result == Err(Failure::TooManyRequests) {
+            self.counters.refused_busy.add(1);
         }
-        Ok(PendingResponse { outcome, pick })
+        result
     }
 }
 

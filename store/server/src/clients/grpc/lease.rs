@@ -104,15 +104,6 @@ impl Renewals {
             let listens = self.requests_ended.is_none() && self.in_flight.len() < RENEWALS_MAX;
             tokio::select! {
                 biased;
-                // Safe to cancel: it stays cancelled.
-                () = &mut self.closing => return Some(Err(ApiError::Stopped.into())),
-                // Safe to cancel: a partly read request stays in the request stream.
-                request = self.requests.next(), if listens => {
-                    self.requests_ended = match request {
-                        Some(request) => self.ask(request).await.err().map(Err),
-                        None => Some(Ok(())),
-                    };
-                }
                 // Safe to cancel: a renewal stays in the queue until it completes.
                 (id, answer) = first(&mut self.in_flight) => {
                     return Some(answer.map_err(status).map(|answer| pb::LeaseKeepAliveResponse {
@@ -122,6 +113,15 @@ impl Renewals {
                         ttl: answer.body,
                     }));
                 }
+                // Safe to cancel: a partly read request stays in the request stream.
+                request = self.requests.next(), if listens => {
+                    self.requests_ended = match request {
+                        Some(request) => self.ask(request).await.err().map(Err),
+                        None => Some(Ok(())),
+                    };
+                }
+                // Safe to cancel: it stays cancelled.
+                () = &mut self.closing => return Some(Err(ApiError::Stopped.into())),
             }
         }
     }
@@ -134,7 +134,7 @@ impl Renewals {
         let id = request?.id;
         let of_message = self.call.message().await?;
         let call = of_message.as_ref().unwrap_or(&self.call);
-        let in_flight = call.handle().renewal(LeaseId(id)).await.map_err(status)?;
+        let in_flight = call.handle().renewal(LeaseId(id)).map_err(status)?;
         self.in_flight.push_back((id, in_flight));
         Ok(())
     }

@@ -39,6 +39,7 @@ impl Precondition {
     pub(crate) async fn check(self, api: &Arc<Api>) -> Result<(), Status> {
         match self {
             Self::Nothing => Ok(()),
+            Self::Leader if api.handle.counters().leader.get() != 0 => Ok(()),
             // Boxed so that this rare path does not enlarge the future of every call.
             Self::Leader => Box::pin(leader(Arc::clone(api))).await,
         }

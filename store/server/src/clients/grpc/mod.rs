@@ -32,8 +32,8 @@ mod watch;
 use std::future::{Future, ready};
 use std::sync::Arc;
 
-use futures::Stream;
-use futures::future::{BoxFuture, Either};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, Stream};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use prost::Message;
@@ -53,27 +53,22 @@ use crate::clients::call::Call;
 
 /// Serves one gRPC request.
 ///
-/// Range, Put and Txn run inline. The other methods are boxed to keep this future small.
+/// Range, Put and Txn bypass `services::serve`, whose future is as large as that of the largest method.
 pub(crate) fn serve(
     api: Arc<Api>,
     request: Request<Incoming>,
-) -> impl Future<Output = Response<Body>> {
+) -> BoxFuture<'static, Response<Body>> {
     match Method::of(request.uri().path()) {
         Some(method) if api.handle.learns() && !method.is_for_learners() => {
             let status = errors::ApiError::NotSupportedForLearner.into();
-            let refused = refuse(&api, method, &status);
-            Either::Right(Either::Right(Either::Left(ready(refused))))
+            ready(refuse(&api, method, &status)).boxed()
         }
         Some(method @ Method::Range) => {
-            let served = unary_with_encoder(api, method, request, large::range, range_body);
-            Either::Left(Either::Left(served))
+            unary_with_encoder(api, method, request, large::range, range_body).boxed()
         }
-        Some(method @ Method::Put) => {
-            Either::Left(Either::Right(unary(api, method, request, kv::put)))
-        }
+        Some(method @ Method::Put) => unary(api, method, request, kv::put).boxed(),
         Some(method @ Method::Txn) => {
-            let served = unary_with_encoder(api, method, request, kv::txn, Budgeted::written);
-            Either::Right(Either::Left(served))
+            unary_with_encoder(api, method, request, kv::txn, Budgeted::written).boxed()
         }
         Some(method) => {
             let transport = GrpcCall {
@@ -81,23 +76,19 @@ pub(crate) fn serve(
                 method,
                 request,
             };
-            let other: BoxFuture<'static, Response<Body>> =
-                Box::pin(services::serve(transport, method));
-            Either::Right(Either::Right(Either::Right(other)))
+            services::serve(transport, method).boxed()
         }
         None if api.reflection.is_some() && Reflection::serves(request.uri().path()) => {
-            let reflected: BoxFuture<'static, Response<Body>> = Box::pin(async move {
+            Box::pin(async move {
                 match &api.reflection {
                     Some(reflection) => reflection.serve(request).await,
                     None => Status::unimplemented("no reflection").into_http(),
                 }
-            });
-            Either::Right(Either::Right(Either::Right(reflected)))
+            })
         }
         None => {
             let path = request.uri().path();
-            let unknown = Status::unimplemented(format!("unknown method {path}")).into_http();
-            Either::Right(Either::Right(Either::Left(ready(unknown))))
+            ready(Status::unimplemented(format!("unknown method {path}")).into_http()).boxed()
         }
     }
 }

@@ -3,6 +3,7 @@
 //! The driver drains it in one step. Senders wake the driver only if it sleeps, so there is no system call per message
 //! under load. Requests are bounded by count and size. Disk reports and stream events are always accepted.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Instant;
@@ -48,6 +49,21 @@ pub(crate) enum Request {
     TransferLeadership(Option<u64>),
 }
 
+thread_local! {
+    /// Set while this thread defers wake-ups of the driver; true once one is due.
+    static DEFERRED_WAKE: Cell<Option<bool>> = const { Cell::new(None) };
+}
+
+/// From now on, messages from this thread do not wake the driver.
+pub(super) fn defer_wakes() {
+    DEFERRED_WAKE.set(Some(false));
+}
+
+/// Ends [`defer_wakes`]. If it returns true, the caller must run a turn or call [`Inbox::wake`].
+pub(super) fn resume_wakes() -> bool {
+    DEFERRED_WAKE.take() == Some(true)
+}
+
 #[derive(Debug)]
 pub(crate) enum DriverMessage {
     Request {
@@ -76,6 +92,19 @@ pub(crate) enum DriverMessage {
     DiskFull,
     DiskFree,
     Stop,
+}
+
+impl DriverMessage {
+    const fn is_read(&self) -> bool {
+        matches!(
+            self,
+            Self::Request {
+                ask: Request::Read(..),
+                ..
+            } | Self::OpenStream { .. }
+                | Self::Stream { .. }
+        )
+    }
 }
 
 #[derive(Debug, Default)]
@@ -171,7 +200,15 @@ impl Inbox {
         }
     }
 
+    pub(super) fn wake(&self) {
+        self.wake_driver(self.state.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
     fn wake_driver(&self, mut state: std::sync::MutexGuard<'_, InboxState>) {
+        if state.asleep && DEFERRED_WAKE.get().is_some() {
+            DEFERRED_WAKE.set(Some(true));
+            return;
+        }
         let asleep = std::mem::take(&mut state.asleep);
         drop(state);
         if asleep {
@@ -218,6 +255,16 @@ impl Inbox {
         if peers_wait {
             self.peer_capacity.notify_waiters();
         }
+    }
+
+    /// Takes all queued messages if the driver thread sleeps and they are only reads and stream events.
+    pub(super) fn take_reads(&self) -> Option<Vec<DriverMessage>> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if !state.asleep || !state.queue.iter().all(DriverMessage::is_read) {
+            return None;
+        }
+        state.requests = 0;
+        Some(state.queue.split_off(0))
     }
 
     /// Whether the driver thread is asleep and recent messages have arrived one at a time.

@@ -1,8 +1,7 @@
-//! Decides where a turn runs: on the driver thread or, when the store is idle, in the requesting task.
+//! Decides where a turn runs: on the driver thread or, while that sleeps, in the requesting task.
 //!
-//! Waking the thread and being woken by it costs a lone client as much as its sync (about 30 µs each on a virtual
-//! machine). If the driver sleeps and requests arrive one at a time, the task therefore takes the lock and runs the
-//! turn itself. Otherwise requests go to the inbox, where the thread handles them in batches.
+//! Waking the thread and being woken by it costs about 30 µs each on a virtual machine. A connection therefore runs the
+//! turn for its reads itself, and so does a lone writer. Concurrent writes go to the thread, where they share a sync.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
@@ -13,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::process::fatal::ExitOnPanic;
 use crate::replica::driver::Driver;
-use crate::replica::driver::inbox::{DriverMessage, Inbox, Outcome, Request};
+use crate::replica::driver::inbox::{self, DriverMessage, Inbox, Outcome, Request};
 
 /// Completes immediately, or after yielding to other tasks.
 pub(crate) type Submission<'a> =
@@ -28,6 +27,25 @@ pub(crate) struct DriverLock {
     asked: AtomicU64,
 }
 
+/// Holds back this thread's messages for the driver until it is dropped. Must not be held across an `await`.
+pub(crate) struct RequestBatch<'a>(&'a DriverLock);
+
+impl Drop for RequestBatch<'_> {
+    fn drop(&mut self) {
+        if !inbox::resume_wakes() {
+            return;
+        }
+        let lock = self.0;
+        if let Some(driver) = lock.free()
+            && let Some(reads) = lock.inbox.take_reads()
+        {
+            lock.turn_inline(driver, reads);
+        } else {
+            lock.inbox.wake();
+        }
+    }
+}
+
 impl DriverLock {
     pub(crate) fn new(inbox: Arc<Inbox>, driver: Driver) -> Self {
         Self {
@@ -35,6 +53,11 @@ impl DriverLock {
             driver: Mutex::new(Some(driver)),
             asked: AtomicU64::new(0),
         }
+    }
+
+    pub(crate) fn batch(&self) -> RequestBatch<'_> {
+        inbox::defer_wakes();
+        RequestBatch(self)
     }
 
     /// Body of the driver thread. Runs turns until `Stop`, then fails all pending requests.
@@ -58,7 +81,7 @@ impl DriverLock {
         }
     }
 
-    /// Queues a request of approximately `bytes`, or runs its turn inline. Dropping the future early may discard the
+    /// Queues a write of approximately `bytes`, or runs its turn inline. Dropping the future early may discard the
     /// request.
     pub(crate) fn ask(
         &self,
@@ -81,21 +104,30 @@ impl DriverLock {
         answer: oneshot::Sender<Outcome>,
     ) -> Result<(), Failure> {
         if self.is_alone().await
-            && let Some(mut driver_lock) = self.free()
+            && let Some(driver_lock) = self.free()
         {
-            let Some(driver) = driver_lock.as_mut() else {
-                return Err(Failure::Stopped);
-            };
-            // The runtime would catch a panic and continue with a half-finished turn.
-            let guard = ExitOnPanic("driver");
-            driver.turns(&mut vec![DriverMessage::Request { ask, answer }]);
-            drop(guard);
-            let until = driver.wake_at();
-            drop(driver_lock);
-            self.inbox.wake_by(until);
+            self.turn_inline(driver_lock, vec![DriverMessage::Request { ask, answer }]);
             return Ok(());
         }
         self.inbox.ask(ask, bytes, answer)
+    }
+
+    /// If the driver has stopped, drops the messages, which fails their requests with `Stopped`.
+    fn turn_inline(
+        &self,
+        mut driver_lock: MutexGuard<'_, Option<Driver>>,
+        mut messages: Vec<DriverMessage>,
+    ) {
+        let Some(driver) = driver_lock.as_mut() else {
+            return;
+        };
+        // The runtime would catch a panic and continue with a half-finished turn.
+        let guard = ExitOnPanic("driver");
+        driver.turns(&mut messages);
+        drop(guard);
+        let until = driver.wake_at();
+        drop(driver_lock);
+        self.inbox.wake_by(until);
     }
 
     /// Yields, then checks that no other request has arrived. A worker that blocks on the disk reads no requests, so

@@ -38,7 +38,9 @@ impl Replies {
 
     pub(crate) fn send(&self, deliveries: impl ExactSizeIterator<Item = Option<Delivery>>) {
         match &self.dispatcher {
-            Some(dispatcher) if deliveries.len() >= DISPATCH_REPLIES_MIN => {
+            Some(dispatcher)
+                if deliveries.len() >= DISPATCH_REPLIES_MIN && Handle::try_current().is_err() =>
+            {
                 // In an abrupt shutdown, the runtime may stop before the driver.
                 if let Err(unsent) = dispatcher.send(deliveries.flatten().collect()) {
                     deliver(unsent.0);

@@ -17,6 +17,9 @@ use crate::clients::grpc::unary::PREFIX_BYTES;
 /// Target size of a body frame: two HTTP/2 frames, small enough to stay in the CPU cache while it is copied.
 const FRAME_BYTES: usize = 32 * 1024;
 
+/// Fits a response without events, so that its buffer is allocated once.
+const SMALL_RESPONSE_BYTES: usize = 64;
+
 /// A type-erased stream of responses.
 trait Writes: Send {
     /// Appends the next response with its prefix.
@@ -41,6 +44,7 @@ impl<A: StreamMessage, S: Stream<Item = Result<A, Status>> + Send> Writes for S 
 /// Appends a response with its prefix. The quota and the request limits keep it far below gRPC's 4 GiB maximum.
 fn write(answer: &impl StreamMessage, out: &mut BytesMut) {
     let start = out.len();
+    out.reserve(SMALL_RESPONSE_BYTES);
     out.put_bytes(0, PREFIX_BYTES);
     answer.write(out);
     let bytes = out.len() - start - PREFIX_BYTES;

@@ -133,3 +133,25 @@ fn a_sleep_is_disturbed_only_when_it_is_too_long() {
     inbox.wake_by(Some(until));
     driver.join().unwrap();
 }
+
+#[test]
+fn deferred_reads_are_taken_without_waking_the_driver() {
+    let inbox = Arc::new(Inbox::default());
+    take_now(&inbox);
+    let driver = sleeps(&inbox, None);
+    defer_wakes();
+    ask(&inbox, 0).unwrap();
+    ask(&inbox, 0).unwrap();
+    assert!(resume_wakes());
+    assert_eq!(inbox.take_reads().unwrap().len(), 2);
+    assert!(inbox.is_quiet());
+
+    defer_wakes();
+    ask(&inbox, 0).unwrap();
+    inbox.push(DriverMessage::Stop);
+    assert!(resume_wakes());
+    assert!(inbox.take_reads().is_none());
+    inbox.wake();
+    driver.join().unwrap();
+    assert_eq!(take_now(&inbox).len(), 2);
+}
