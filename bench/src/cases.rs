@@ -75,10 +75,10 @@ pub(crate) const CASES: &[Case] = &[
     },
     Case {
         name: "watch-create",
-        about: "watchers created on 100 streams",
+        about: "watchers created on 1,000 streams",
         headline: Metric::PerSecond,
         by_default: true,
-        run: |run| Box::pin(streams::watch_create(run)),
+        run: |run| Box::pin(streams::watch_create(run, CLIENTS)),
     },
     Case {
         name: "watch-streams",
@@ -121,6 +121,13 @@ pub(crate) const CASES: &[Case] = &[
         headline: Metric::StartMs,
         by_default: true,
         run: |run| Box::pin(agents::registrator(run)),
+    },
+    Case {
+        name: "watch-create-sparse",
+        about: "watchers created on 100 streams, each on its own connection",
+        headline: Metric::PerSecond,
+        by_default: false,
+        run: |run| Box::pin(streams::watch_create(run, CONNECTIONS)),
     },
     Case {
         name: "routes",

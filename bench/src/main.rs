@@ -22,6 +22,10 @@ use crate::report::{Figures, Measurement, Report};
 /// Any failure ends the benchmark, so callers never need to tell errors apart.
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
+/// With the system allocator, the generator can become the bottleneck.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     match measure(&Args::parse()) {
         Ok(()) => ExitCode::SUCCESS,

@@ -27,6 +27,8 @@ pub(crate) enum Metric {
     StartMs,
     /// The lower bound of a durable put: one round trip plus one sync.
     FloorMs,
+    /// Latency of a minimal server that syncs before it responds.
+    EchoMs,
     /// Near 1, the generator limited the rate, and only `CpuUs` describes the server.
     GeneratorCores,
 }
@@ -35,7 +37,7 @@ impl Metric {
     fn format(self, value: f64) -> String {
         let unit = match self {
             Self::PerSecond => "/s",
-            Self::MedianMs | Self::P99Ms | Self::StartMs | Self::FloorMs => " ms",
+            Self::MedianMs | Self::P99Ms | Self::StartMs | Self::FloorMs | Self::EchoMs => " ms",
             Self::CpuUs => " µs",
             Self::ResidentMib => " MiB",
             Self::GeneratorCores => " cores",

@@ -17,7 +17,7 @@ use crate::{Result, load};
 const TTL_SECONDS: i64 = 600;
 
 /// A fixed number, so that both stores end with equally many.
-const WATCHERS_PER_STREAM: usize = 1_000;
+const WATCHERS: usize = 100_000;
 
 pub(super) async fn keep_alive(run: Run<'_>) -> Result<Figures> {
     let cluster = Cluster::pinned(run).await?;
@@ -50,20 +50,20 @@ pub(super) async fn keep_alive(run: Run<'_>) -> Result<Figures> {
     load::timed(run, cluster.process(), clients).await
 }
 
-pub(super) async fn watch_create(run: Run<'_>) -> Result<Figures> {
+pub(super) async fn watch_create(run: Run<'_>, streams: usize) -> Result<Figures> {
     let cluster = Cluster::pinned(run).await?;
     let mut clients = Vec::new();
     for (mut number, mut client) in
-        (0..).zip(Client::pool(cluster.address(), CONNECTIONS, CONNECTIONS).await?)
+        (0..).zip(Client::pool(cluster.address(), CONNECTIONS, streams).await?)
     {
         let mut stream = watch(&mut client, key(number), "").await?;
         clients.push(async move || {
-            number += CONNECTIONS;
+            number += streams;
             stream.send(&create(key(number), ""))?;
             created(&mut stream).await
         });
     }
-    load::counted(run.scaled(WATCHERS_PER_STREAM), cluster.process(), clients).await
+    load::counted(run.scaled(WATCHERS) / streams, cluster.process(), clients).await
 }
 
 /// Each stream watches its own key. One operation is a put and its event.
