@@ -177,7 +177,7 @@ impl Reader {
             return Step::Torn;
         };
         let bytes = self.content.slice(begin..begin + length);
-        let fault = |what| match never_written(&bytes, begin) {
+        let fault = |what| match never_written(&self.content, begin, length) {
             true => Step::Torn,
             false => Step::Damaged(what),
         };
@@ -200,8 +200,11 @@ impl Reader {
     }
 }
 
-/// Whether the record's part of any sector is all zeros.
-fn never_written(bytes: &[u8], offset: usize) -> bool {
+/// Whether one of the record's sectors is zero from the record on. The whole last sector counts, because an intact
+/// record may end in zeros.
+pub(super) fn never_written(file: &[u8], offset: usize, length: usize) -> bool {
+    let end = (offset + length).next_multiple_of(SECTOR_BYTES);
+    let bytes = &file[offset..end.min(file.len())];
     let first = SECTOR_BYTES - offset % SECTOR_BYTES;
     let (head, rest) = bytes.split_at(first.min(bytes.len()));
     let mut sectors = std::iter::once(head).chain(rest.chunks(SECTOR_BYTES));

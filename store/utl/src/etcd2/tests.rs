@@ -168,3 +168,12 @@ fn no_byte_that_is_another_goes_unseen() {
         assert!(read(folder.path(), None).is_err(), "byte {at}");
     }
 }
+
+#[test]
+fn a_record_that_ends_in_a_zero_is_not_torn_if_its_sector_goes_on() {
+    let mut file = [1; 1024];
+    file[512..520].fill(0);
+    assert!(!super::log::never_written(&file, 480, 33));
+    file[512..].fill(0);
+    assert!(super::log::never_written(&file, 480, 33));
+}
