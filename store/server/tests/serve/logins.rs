@@ -1,5 +1,7 @@
 //! What a login is good for, and until when.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use store_proto::authpb;
 use store_proto::etcdserverpb as pb;
 use store_proto::etcdserverpb::auth_client::AuthClient;
@@ -155,4 +157,28 @@ async fn a_watcher_outlives_the_one_it_began_with() {
     };
     store.kv().put(with(&new, put)).await.unwrap();
     assert_eq!(events.message().await.unwrap().unwrap().events.len(), 1);
+}
+
+#[tokio::test]
+async fn a_hash_from_the_client_is_used_if_the_password_is_empty() {
+    let store = start().await;
+    let url = format!("http://{}", store.server.client_addrs()[0]);
+    let mut auth = AuthClient::connect(url).await.unwrap();
+    shut(&mut auth, "first").await;
+    let mut token = login(&mut auth, "first").await;
+    let change = |password: &str, hash: &str| pb::AuthUserChangePasswordRequest {
+        name: ROOT.into(),
+        password: password.into(),
+        hashed_password: hash.into(),
+    };
+    let hash = STANDARD.encode(bcrypt::hash("hashed", 4).unwrap());
+    for (password, valid) in [("", "hashed"), ("plain", "plain")] {
+        let request = with(&token, change(password, &hash));
+        auth.user_change_password(request).await.unwrap();
+        token = login(&mut auth, valid).await;
+    }
+    let request = with(&token, change("", "not base64"));
+    let refused = refusal(auth.user_change_password(request).await);
+    assert!(refused.contains("no password user"), "{refused}");
+    login(&mut auth, "plain").await;
 }

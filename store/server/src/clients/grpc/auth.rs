@@ -1,6 +1,8 @@
 //! The `Auth` service: users, roles and tokens. Passwords are hashed here, before the proposal, so the log holds only
 //! hashes and applying an entry stays fast.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use store_machine::auth::{Auth, AuthChange, Need, Permission, PermissionKind, ROOT};
 use store_machine::command::Command;
 use store_machine::reply::Reply;
@@ -182,14 +184,22 @@ pub(crate) async fn user_change_password(
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
     let name = request.name;
-    // An empty password matches nothing, as in etcd.
     let password = if request.password.is_empty() {
-        String::new()
+        decode_hash(&request.hashed_password)?
     } else {
         hash(&call, request.password).await?
     };
     let header = change(&call, AuthChange::UserPassword { name, password }).await?;
     Ok(pb::AuthUserChangePasswordResponse { header })
+}
+
+/// Decodes a hash that the client computed. As in etcd, anything but a bcrypt hash is accepted and matches no password.
+fn decode_hash(encoded: &str) -> Result<String, ApiError> {
+    let hash = STANDARD
+        .decode(encoded)
+        .map_err(|_| ApiError::NoPasswordUser)?;
+    let hash = String::from_utf8(hash).ok().filter(|hash| hash.is_ascii());
+    Ok(hash.unwrap_or_default())
 }
 
 pub(crate) async fn user_grant_role(
