@@ -161,7 +161,7 @@ impl Cache {
     }
 
     /// Counts a write, so that responses in flight are not cached.
-    pub(crate) fn wrote(&mut self) {
+    fn wrote(&mut self) {
         self.writes += 1;
     }
 

@@ -290,7 +290,8 @@ impl Proxy {
     async fn write(&self, path: &str, request: Request<Body>) -> Result<Response<Body>, Status> {
         if self.with_cache(|cache| cache.len()) == 0 {
             let answer = self.forward(path, request).await;
-            self.with_cache(Cache::wrote);
+            // Reads may have been cached meanwhile. The request was not decoded, so any key may have changed.
+            self.unfollow(&self.with_cache(|cache| cache.written(b"", b"\0")));
             return answer;
         }
         let (parts, body) = request.into_parts();
@@ -486,5 +487,52 @@ fn of_txn(txn: TxnRequest, all: &mut Vec<(Bytes, Bytes)>) {
             Some(request_op::Request::RequestTxn(txn)) => of_txn(txn, all),
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gateway::choice::Candidate;
+    use crate::upstream::UpstreamTls;
+
+    #[tokio::test]
+    async fn a_write_invalidates_reads_cached_while_it_was_in_flight() {
+        let member = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let candidate = Candidate {
+            url: format!("http://{}", member.local_addr().unwrap()),
+            priority: 0,
+            weight: 1,
+        };
+        let keep_alive = (Duration::ZERO, HEALTH_TIMEOUT);
+        let pool = Pool::new(UpstreamTls::default(), vec![candidate], keep_alive).unwrap();
+        let proxy = Proxy::new(
+            Arc::new(pool),
+            Namespace::default(),
+            Advertised::Members,
+            1 << 10,
+        );
+        let put = PutRequest {
+            key: "k".into(),
+            ..PutRequest::default()
+        };
+        let request = Request::post(PUT).body(frames::one(&put.encode_to_vec()));
+        let read = async {
+            // The write is in flight until this connection closes.
+            let _connection = member.accept().await.unwrap();
+            drop(member);
+            let cache_key = CacheKey {
+                identity: Bytes::new(),
+                request: "get k".into(),
+            };
+            let range = (put.key.clone(), Bytes::new());
+            proxy.with_cache(|cache| {
+                let when = (Duration::ZERO, cache.write_count());
+                cache.keep(when, cache_key, range, "old".into());
+                assert_eq!(cache.len(), 1);
+            });
+        };
+        let _ = tokio::join!(proxy.write(PUT, request.unwrap()), read);
+        assert_eq!(proxy.with_cache(|cache| cache.len()), 0);
     }
 }
