@@ -185,3 +185,49 @@ fn users_are_asked_for_by_name_and_password() {
         assert_eq!(curl(user, words, path), status, "{user} {words:?} {path}");
     }
 }
+
+#[test]
+fn the_marker_of_a_subdirectory_is_not_its_parents() {
+    let store = ours();
+    let client = store.client();
+    let lease = client.run(&["lease", "grant", "100"]);
+    let lease = lease.split(' ').nth(1).unwrap();
+    assert_eq!(client.run(&["put", "--lease", lease, "/p/a/", ""]), "OK\n");
+    let refused = ask(&store, "DELETE /p?dir=true").body;
+    assert!(refused.contains("Directory not empty"), "{refused}");
+    for request in ["GET /p", "GET /?recursive=true"] {
+        let listed = ask(&store, request).body;
+        let only_the_child_expires =
+            r#""/p","dir":true,"nodes":[{"key":"/p/a","dir":true,"expiration""#;
+        assert!(listed.contains(only_the_child_expires), "{listed}");
+    }
+    assert_eq!(ask(&store, "PUT /p/b value=1").status, 201);
+    assert!(client.run(&["lease", "revoke", lease]).contains("revoked"));
+    assert_eq!(ask(&store, "GET /p/b").status, 200);
+}
+
+#[test]
+fn watchers_see_what_a_marker_replaced() {
+    let store = ours();
+    let client = store.client();
+    let file = r#""prevNode":{"key":"/a","value":"old""#;
+    for (before, writes, wanted) in [
+        ("/a", "del /a\nput /a/ x", file),
+        ("/a", "del /a\nput /a/ x\nput /a/b x", file),
+        (
+            "/d/",
+            "del /d/\nput /d// x",
+            r#""delete","node":{"key":"/d""#,
+        ),
+    ] {
+        put(&client, before, "old");
+        let txn = client.output_with_input(&["txn"], &format!("\n{writes}\n\n\n"));
+        assert_eq!(txn.0, 0, "{txn:?}");
+        let root = ask(&store, "GET /");
+        let index = root.header("x-etcd-index").unwrap();
+        put(&client, "/later", "x");
+        let watch = format!("GET /?wait=true&recursive=true&waitIndex={index}");
+        let event = ask(&store, &watch).body;
+        assert!(event.contains(wanted), "{writes}: {event}");
+    }
+}

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use store_machine::reply::{Event, EventKind, KeyValue};
 use store_machine::request::{KeyRange, RangeEnd};
 
+use crate::action::Action;
 use crate::expiration::Expiration;
 use crate::node::{Clock, KeysResponse, LeaseTtls, Node};
 use crate::path::Path;
@@ -73,19 +74,33 @@ fn of_revision(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Vec<KeysR
         };
         let (key, refreshed) = (&event.kv.key, Expiration::of_lease(event.kv.lease));
         let within = |dir: &Bytes| dir.ends_with(b"/") && key != dir && key.starts_with(dir);
+        // A directory that replaces a file is one event, with the file as its previous node.
+        let replaced = key
+            .strip_suffix(b"/")
+            .filter(|_| put(event))
+            .and_then(|file| {
+                events
+                    .iter()
+                    .find(|other| !put(other) && other.kv.key == file)
+            });
         let part = if put(event) {
             // Skip a directory marker that was written only because a descendant was created or deleted.
             let leads = |other: &Bytes| other != key && other.starts_with(key);
             let on_the_way = keys(EventKind::Put).any(leads) || keys(EventKind::Delete).any(leads);
-            marker && on_the_way || refreshed.is_some_and(|expiration| expiration.refresh)
+            marker && on_the_way && replaced.is_none()
+                || refreshed.is_some_and(|expiration| expiration.refresh)
         } else {
             let remade = keys(EventKind::Put).any(|put| put.strip_suffix(b"/") == Some(&key[..]));
-            remade || keys(EventKind::Delete).any(within)
+            !marker && remade || keys(EventKind::Delete).any(within)
         };
         if part || !scope.holds(&path) {
             continue;
         }
-        answers.push(answer(event, &path, marker, clock));
+        let mut response = answer(event, &path, marker, clock);
+        if let Some(file) = replaced.and_then(|deleted| deleted.prev.as_ref()) {
+            response.prev = Some(Node::of(&path, file, false, clock, &[]));
+        }
+        answers.push(response);
     }
     answers
 }
@@ -99,9 +114,9 @@ fn answer(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> KeysRespo
         let ordered =
             name.len() == ORDERED_DIGITS && name.bytes().all(|digit| digit.is_ascii_digit());
         if ordered && prev.is_none() {
-            "create"
+            Action::Create
         } else {
-            "set"
+            Action::Set
         }
     } else {
         node.value = None;
@@ -111,9 +126,9 @@ fn answer(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> KeysRespo
             expiration.is_some_and(|expiration| expiration.ends_ms <= clock.now_ms)
         };
         if prev.is_some_and(over) {
-            "expire"
+            Action::Expire
         } else {
-            "delete"
+            Action::Delete
         }
     };
     KeysResponse {

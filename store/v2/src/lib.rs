@@ -5,6 +5,7 @@
 //! directory created through v2 also has a marker key with a trailing slash (`/a/`), which no v2 path can name; the
 //! marker lets it be empty or have a TTL.
 
+mod action;
 mod error;
 mod event;
 mod expiration;
@@ -18,6 +19,7 @@ mod tree;
 pub mod users;
 mod write;
 
+pub use action::Action;
 pub use error::{Code, Error};
 pub use event::{Scope, watch_responses};
 pub use expiration::Expiration;

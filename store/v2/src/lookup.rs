@@ -17,6 +17,8 @@ pub(crate) struct PathKeys {
     pub(crate) file: Option<KeyValue>,
     /// The first pair at or below the directory marker. If there is one, the path is a directory.
     pub(crate) first: Option<KeyValue>,
+    /// Whether `first` is this directory's own marker.
+    has_marker: bool,
     /// Number of keys at or below the marker.
     count: u64,
 }
@@ -28,7 +30,7 @@ impl PathKeys {
 
     /// Returns the directory's marker pair, if it has one.
     pub(crate) fn marker(&self) -> Option<&KeyValue> {
-        self.first.as_ref().filter(|pair| pair.key.ends_with(b"/"))
+        self.first.as_ref().filter(|_| self.has_marker)
     }
 
     /// Whether the directory has no children.
@@ -75,20 +77,23 @@ impl Lookup {
             TxnOpReply::Range(range) => Some(range),
             _ => None,
         });
-        let mut stored = || {
+        let mut stored = |path: &Path| {
             let file: RangeReply = ranges.next()??;
             let below: RangeReply = ranges.next()??;
+            let first = below.kvs.into_iter().next();
             Some(PathKeys {
                 file: file.kvs.into_iter().next(),
-                first: below.kvs.into_iter().next(),
+                has_marker: first.as_ref().is_some_and(|pair| pair.key == path.marker()),
+                first,
                 count: below.count,
             })
         };
         let mut ancestors = Vec::new();
         for ancestor in path.ancestors() {
-            ancestors.push((ancestor, stored()?));
+            let keys = stored(&ancestor)?;
+            ancestors.push((ancestor, keys));
         }
-        let stored = stored()?;
+        let stored = stored(&path)?;
         Some(Self {
             path,
             ancestors,

@@ -10,6 +10,7 @@ use serde_json::Value;
 use store_machine::reply::KeyValue;
 use store_machine::revision::LeaseId;
 
+use crate::action::Action;
 use crate::expiration::Expiration;
 use crate::path::Path;
 
@@ -44,7 +45,9 @@ impl Node {
         clock: &Clock<'_>,
         inherited: &[LeaseId],
     ) -> Self {
-        let own = pair.lease != LeaseId::NONE && !inherited.contains(&pair.lease);
+        // A directory without a marker takes its revisions from a descendant, but not its TTL.
+        let borrowed = dir && pair.key != path.marker();
+        let own = !borrowed && pair.lease != LeaseId::NONE && !inherited.contains(&pair.lease);
         Self {
             key: if path.is_root() {
                 String::new()
@@ -186,8 +189,7 @@ impl Clock<'_> {
 /// A successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeysResponse {
-    /// etcd 2's action name, such as `get` or `set`.
-    pub action: &'static str,
+    pub action: Action,
     /// The node after the request.
     pub node: Option<Node>,
     /// The node before the request.
@@ -206,7 +208,7 @@ impl KeysResponse {
         let bytes: usize = nodes.map(Node::bytes).sum();
         let mut out = String::with_capacity(bytes + FIELDS_BYTES);
         let mut fields = Fields::begin(&mut out);
-        fields.put("action", &self.action.into());
+        fields.put("action", &self.action.name().into());
         fields.node("node", self.node.as_ref());
         fields.node("prevNode", self.prev.as_ref());
         fields.end();
@@ -273,7 +275,7 @@ mod tests {
             ..Node::root()
         };
         let answer = KeysResponse {
-            action: "get",
+            action: Action::Get,
             node: Some(node),
             prev: Some(file("/p", b"")),
             created: false,

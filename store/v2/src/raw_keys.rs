@@ -9,6 +9,7 @@ use store_machine::reply::{KeyValue, RangeReply};
 use store_machine::request::{KeyRange, RangeEnd, RangeRequest};
 use store_machine::revision::Revision;
 
+use crate::action::Action;
 use crate::error::{Code, Error};
 use crate::node::{Clock, KeysResponse, LeaseTtls, Node};
 use crate::path::Path;
@@ -107,7 +108,7 @@ impl RawKeys {
             })?
         };
         Ok(KeysResponse {
-            action: "get",
+            action: Action::Get,
             node: Some(node),
             prev: None,
             created: false,

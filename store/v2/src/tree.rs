@@ -8,6 +8,7 @@ use store_machine::reply::{KeyValue, RangeReply};
 use store_machine::request::{KeyRange, RangeRequest};
 use store_machine::revision::{LeaseId, Revision};
 
+use crate::action::Action;
 use crate::lookup::Lookup;
 use crate::node::{Clock, KeysResponse, LeaseTtls, Node};
 use crate::path::Path;
@@ -137,7 +138,7 @@ impl Listing {
         };
         node.nodes = self.root.nodes(path, &clock, &inherited);
         KeysResponse {
-            action: "get",
+            action: Action::Get,
             node: Some(node),
             prev: None,
             created: false,
@@ -170,7 +171,9 @@ impl ListingNode {
         let mut node = Node::of(path, first, true, clock, inherited);
         node.value = self.file.as_ref().map(|file| file.value.clone());
         let mut inherited = inherited.to_vec();
-        inherited.push(first.lease);
+        if first.key == path.marker() {
+            inherited.push(first.lease);
+        }
         node.nodes = self.nodes(path, clock, &inherited);
         Some(node)
     }

@@ -8,6 +8,7 @@ use store_machine::request::{
 };
 use store_machine::revision::LeaseId;
 
+use crate::action::Action;
 use crate::error::{Code, Error};
 use crate::expiration::Expiration;
 use crate::lookup::{Lookup, PathKeys, one};
@@ -80,19 +81,16 @@ pub fn decide(
         clock: Clock { now_ms, lease_ttls },
     };
     if params.verb == Verb::Post {
-        return planner.create("create");
+        return planner.create(Action::Create);
     }
     if lookup.path.is_root() {
         return Err(lookup.refuse(Code::RootReadOnly, "/"));
     }
-    let conditional = params.prev_index > 0 || params.prev_value.is_some();
-    match (params.verb, params.prev_exist) {
-        (Verb::Delete, _) if conditional => planner.delete("compareAndDelete"),
-        (Verb::Delete, _) => planner.delete("delete"),
-        (_, Some(false)) => planner.create("create"),
-        (_, Some(true)) if !conditional => planner.update(),
-        (_, None) if !conditional => planner.create("set"),
-        _ => planner.swap(),
+    match Action::of(params) {
+        action @ (Action::Delete | Action::CompareAndDelete) => planner.delete(action),
+        Action::Update => planner.update(),
+        Action::CompareAndSwap => planner.swap(),
+        action => planner.create(action),
     }
 }
 
@@ -117,7 +115,7 @@ struct WritePlanner<'a> {
 
 impl WritePlanner<'_> {
     /// Plans a `create`, for which the node must not exist, or a `set`, which may replace a file.
-    fn create(&self, action: &'static str) -> Result<Plan, Error> {
+    fn create(&self, action: Action) -> Result<Plan, Error> {
         let (params, lookup) = (self.params, self.lookup);
         for (path, stored) in &lookup.ancestors {
             if stored.file.is_some() && !stored.is_dir() {
@@ -125,7 +123,7 @@ impl WritePlanner<'_> {
             }
         }
         let there = lookup.stored.is_dir() || lookup.stored.file.is_some();
-        if there && action == "create" {
+        if there && action == Action::Create {
             return Err(lookup.refuse(Code::NodeExists, lookup.path.as_str()));
         }
         if params.refresh && !there {
@@ -169,18 +167,18 @@ impl WritePlanner<'_> {
             }
             return Ok(self.renew_dir());
         }
-        Ok(self.overwrite("update"))
+        Ok(self.overwrite(Action::Update))
     }
 
     /// Plans a compare-and-swap.
     fn swap(&self) -> Result<Plan, Error> {
         self.check_preconditions()?;
-        Ok(self.overwrite("compareAndSwap"))
+        Ok(self.overwrite(Action::CompareAndSwap))
     }
 
-    fn delete(&self, action: &'static str) -> Result<Plan, Error> {
+    fn delete(&self, action: Action) -> Result<Plan, Error> {
         let (params, lookup) = (self.params, self.lookup);
-        if action == "compareAndDelete" {
+        if action == Action::CompareAndDelete {
             self.check_preconditions()?;
         }
         lookup.found()?;
@@ -230,7 +228,7 @@ impl WritePlanner<'_> {
     /// Sets or removes a directory's TTL. Existing descendants keep their old lease.
     fn renew_dir(&self) -> Plan {
         let created = self.pair().map_or(0, |pair| pair.create_revision.0);
-        let mut plan = self.plan("update", created);
+        let mut plan = self.plan(Action::Update, created);
         if let Some(node) = &mut plan.answer.node {
             node.value = None;
             node.dir = true;
@@ -242,7 +240,7 @@ impl WritePlanner<'_> {
         plan
     }
 
-    fn overwrite(&self, action: &'static str) -> Plan {
+    fn overwrite(&self, action: Action) -> Plan {
         let created = self.pair().map_or(0, |pair| pair.create_revision.0);
         let mut plan = self.plan(action, created);
         if let Some(node) = &mut plan.answer.node {
@@ -298,7 +296,7 @@ impl WritePlanner<'_> {
     }
 
     /// Builds the parts common to all writes. `created` is 0 if this write creates the node.
-    fn plan(&self, action: &'static str, created: i64) -> Plan {
+    fn plan(&self, action: Action, created: i64) -> Plan {
         let (params, lookup) = (self.params, self.lookup);
         let inherited = lookup.inherited();
         let expiration = params.ttl.map(|ttl| {

@@ -12,8 +12,8 @@ use store_machine::reply::{KeyValue, RangeReply, Reply};
 use store_machine::request::RangeEnd;
 use store_machine::revision::LeaseId;
 use store_v2::{
-    Code, Error, Expiration, KeysResponse, LeaseTtls, Listing, Lookup, Params, Path, Plan, RawKeys,
-    Verb, decide,
+    Action, Code, Error, Expiration, KeysResponse, LeaseTtls, Listing, Lookup, Params, Path, Plan,
+    RawKeys, Verb, decide,
 };
 
 use super::{V2Caller, failed, is_read, not_allowed, now_ms, refused, watch, with_index};
@@ -91,15 +91,11 @@ async fn attempt(
     }
     if params.verb == Verb::Get {
         let answer = get(api, caller, params).await;
-        api.v2.count("get", answer.is_ok());
+        api.v2.count(Action::Get, answer.is_ok());
         return answer.map(|(answer, reservation)| respond(api, &answer, reservation));
     }
     let answer = write(api, caller, params).await;
-    let action = match &answer {
-        Ok(answer) => answer.action,
-        Err(_) => failed_action(params),
-    };
-    api.v2.count(action, answer.is_ok());
+    api.v2.count(Action::of(params), answer.is_ok());
     answer.map(|answer| respond(api, &answer, None))
 }
 
@@ -364,17 +360,4 @@ fn respond(api: &Api, answer: &KeysResponse, reservation: Option<Reservation>) -
     );
     with_index(api, &mut reply, answer.index);
     reply
-}
-
-/// The action under which a failed request is counted.
-fn failed_action(params: &Params) -> &'static str {
-    let conditional = params.prev_index > 0 || params.prev_value.is_some();
-    match (params.verb, params.prev_exist) {
-        (Verb::Post, _) | (Verb::Put, Some(false)) => "create",
-        (Verb::Delete, _) if conditional => "compareAndDelete",
-        (Verb::Delete, _) => "delete",
-        (_, _) if conditional => "compareAndSwap",
-        (_, Some(true)) => "update",
-        _ => "set",
-    }
 }

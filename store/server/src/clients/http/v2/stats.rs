@@ -4,16 +4,17 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use serde_json::{Map, Value};
+use store_v2::Action;
 
 /// etcd's names for the request kinds.
-const KINDS: [&str; 7] = [
-    "gets",
-    "sets",
-    "delete",
-    "update",
-    "create",
-    "compareAndSwap",
-    "compareAndDelete",
+const KINDS: [(Action, &str); 7] = [
+    (Action::Get, "gets"),
+    (Action::Set, "sets"),
+    (Action::Delete, "delete"),
+    (Action::Update, "update"),
+    (Action::Create, "create"),
+    (Action::CompareAndSwap, "compareAndSwap"),
+    (Action::CompareAndDelete, "compareAndDelete"),
 ];
 
 #[derive(Debug, Default)]
@@ -24,11 +25,9 @@ pub(crate) struct V2Stats {
 }
 
 impl V2Stats {
-    /// Counts one request by its action: `set`, `get`, ….
-    pub(super) fn count(&self, action: &str, done: bool) {
-        let kind = KINDS.iter().position(|kind| {
-            *kind == action || kind.strip_suffix('s').is_some_and(|kind| kind == action)
-        });
+    /// Counts one request.
+    pub(super) fn count(&self, action: Action, done: bool) {
+        let kind = KINDS.iter().position(|(kind, _)| *kind == action);
         if let Some(kind) = kind {
             self.kinds[kind][usize::from(!done)].fetch_add(1, Relaxed);
         }
@@ -37,7 +36,7 @@ impl V2Stats {
     /// Renders the counters in etcd's format.
     pub(super) fn json(&self, expired: u64) -> Value {
         let mut map = Map::new();
-        for (name, [done, failed]) in KINDS.iter().zip(&self.kinds) {
+        for ((_, name), [done, failed]) in KINDS.iter().zip(&self.kinds) {
             map.insert(format!("{name}Success"), done.load(Relaxed).into());
             map.insert(format!("{name}Fail"), failed.load(Relaxed).into());
         }
