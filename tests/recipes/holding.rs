@@ -243,3 +243,17 @@ fn what_a_plain_lock_says() {
         assert_eq!(scene.run(&["get", "said"]), "");
     });
 }
+
+#[test]
+fn a_failed_try_names_the_holder_and_not_a_waiter() {
+    on_both(|scene| {
+        for key in ["busy/holder", "busy/a-waiter"] {
+            scene.run(&["put", key, ""]);
+        }
+        let (_, _, err) = scene.said(&["lock", "--try", "busy", "true"]);
+        assert!(
+            err.starts_with("Error: already held by busy/holder\n"),
+            "{err}"
+        );
+    });
+}

@@ -18,6 +18,12 @@ pub(crate) struct Waiter {
     prefix: Vec<u8>,
 }
 
+/// The keys of the first and the last client ahead of a waiter.
+struct Ahead {
+    holder: Bytes,
+    previous: Bytes,
+}
+
 impl Waiter {
     /// Joins the end of the queue `name`.
     pub(crate) async fn take(
@@ -43,8 +49,8 @@ impl Waiter {
         })
     }
 
-    /// Returns the key of the preceding waiter, if any, and the store revision.
-    async fn turn(&self, link: &Link) -> Result<(Option<Bytes>, i64), Failure> {
+    /// Returns the clients ahead of this waiter, if any, and the store revision.
+    async fn turn(&self, link: &Link) -> Result<(Option<Ahead>, i64), Failure> {
         let range = KeyRange::prefix(&self.prefix);
         let mut request = ops::read(&range);
         request.keys_only = true;
@@ -53,7 +59,12 @@ impl Waiter {
         let revision = line.header.unwrap_or_default().revision;
         match turn(&self.key, self.token, standing) {
             Turn::Mine => Ok((None, revision)),
-            Turn::Behind(key) => Ok((Some(Bytes::copy_from_slice(key)), revision)),
+            Turn::Behind(key) => {
+                let previous = Bytes::copy_from_slice(key);
+                let oldest = line.kvs.iter().min_by_key(|kv| kv.create_revision);
+                let holder = oldest.map_or(&previous, |kv| &kv.key).clone();
+                Ok((Some(Ahead { holder, previous }), revision))
+            }
             Turn::Gone => Err(lost()),
         }
     }
@@ -64,15 +75,15 @@ impl Waiter {
         loop {
             match self.turn(link).await? {
                 (None, revision) => return Ok(revision),
-                (Some(before), _) => follow::gone(link, &before).await?,
+                (Some(ahead), _) => follow::gone(link, &ahead.previous).await?,
             }
         }
     }
 
-    /// Returns the store revision if this waiter is first, or else the key of the preceding waiter.
+    /// Returns the store revision if this waiter is first, or else the key of the holder.
     pub(crate) async fn is_first(&self, link: &Link) -> Result<Result<i64, Bytes>, Failure> {
-        let (before, revision) = self.turn(link).await?;
-        Ok(before.map_or(Ok(revision), Err))
+        let (ahead, revision) = self.turn(link).await?;
+        Ok(ahead.map_or(Ok(revision), |ahead| Err(ahead.holder)))
     }
 }
 
