@@ -287,3 +287,24 @@ fn all_begin_together_and_end_together() {
         }
     });
 }
+
+#[test]
+fn an_interrupted_watch_waits_for_its_command_and_starts_no_other() {
+    on_both(|scene| {
+        for key in ["/groups/crew/a", "/groups/crew/b"] {
+            scene.run(&["put", key, "x"]);
+        }
+        let script = format!("trap 'sleep 0.2; echo ended >> \"$0\"; exit' TERM; {WHILE_HELD}");
+        for watch in [
+            ["subscribe", "--prefix", "/groups/"],
+            ["monitor", "watch", "crew"],
+        ] {
+            let log = scene.file(watch[0]);
+            let hook = ["--", "sh", "-c", &script, log.to_str().unwrap()];
+            let mut watcher = scene.spawn(&[&watch[..], &hook].concat());
+            watcher.wait_line("holding", wait::LONG);
+            ends_well(&mut watcher);
+            assert_eq!(lines(&log), ["ended"], "{watch:?}");
+        }
+    });
+}

@@ -3,6 +3,7 @@
 
 mod balance;
 mod barrier;
+mod hooks;
 mod monitor;
 mod progress;
 mod publish;

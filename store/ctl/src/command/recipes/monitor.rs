@@ -8,7 +8,7 @@ use crate::coordination::name::Name;
 use clap::{Args, Subcommand, ValueEnum};
 use store_client::mirror::{Change, Event, KeyRange};
 
-use super::service::run_hook;
+use super::hooks::Hooks;
 use crate::child::{self, Job};
 use crate::command::lock::{HeldKey, lost, run_while_held, take_key, under_lease};
 use crate::failure::Failure;
@@ -176,23 +176,26 @@ impl Watch {
         let root = self.which.root();
         let link = Link::open(globals).await?;
         let mut follow = Follow::new(&link, KeyRange::prefix(root.as_bytes()));
+        let hooks = Hooks::default();
         let followed = async {
             loop {
                 let (Event::Listed { changes, .. } | Event::Advanced { changes, .. }) =
                     follow.next().await?;
                 for change in changes.iter().filter(|one| one.key.len() > root.len()) {
-                    self.emit(&root, change, json).await?;
+                    self.emit(&hooks, &root, change, json).await?;
                 }
             }
         };
-        // Safe to cancel: it writes nothing to the store.
-        tokio::select! {
-            ended = followed => ended,
-            () = child::interrupted() => Ok(()),
-        }
+        hooks.until_interrupted(followed).await
     }
 
-    async fn emit(&self, root: &str, change: &Change, json: bool) -> Result<(), Failure> {
+    async fn emit(
+        &self,
+        hooks: &Hooks,
+        root: &str,
+        change: &Change,
+        json: bool,
+    ) -> Result<(), Failure> {
         let life = |entry: &Option<store_client::mirror::KeyState>| {
             entry.as_ref().map(|entry| entry.create_revision)
         };
@@ -225,7 +228,7 @@ impl Watch {
                 ],
                 ..Job::default()
             };
-            run_hook(job).await;
+            hooks.run(job).await;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use store_client::mirror::{Event, KeyRange, Snapshot};
 use tokio::sync::mpsc;
 
-use super::service::run_hook;
+use super::hooks::Hooks;
 use crate::child::{self, Job};
 use crate::command::lock::{HeldKey, expired, run_while_held, take_key, under_lease};
 use crate::failure::Failure;
@@ -327,6 +327,7 @@ impl Watch {
         let link = Link::open(globals).await?;
         let mut follow = Follow::new(&link, self.place.range(self.task.as_ref()));
         let mut before = Snapshot::default();
+        let hooks = Hooks::default();
         let followed = async {
             loop {
                 let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) =
@@ -337,20 +338,16 @@ impl Watch {
                     let now = task_status(&root, task, &snapshot);
                     if now != task_status(&root, task, &before) {
                         print(task, &now, json)?;
-                        self.emit(task, &now).await;
+                        self.emit(&hooks, task, &now).await;
                     }
                 }
                 before = snapshot;
             }
         };
-        // Safe to cancel: it writes nothing to the store.
-        tokio::select! {
-            ended = followed => ended,
-            () = child::interrupted() => Ok(()),
-        }
+        hooks.until_interrupted(followed).await
     }
 
-    async fn emit(&self, task: &str, task_status: &TaskStatus) {
+    async fn emit(&self, hooks: &Hooks, task: &str, task_status: &TaskStatus) {
         let job = Job {
             args: &self.command,
             variables: vec![
@@ -361,6 +358,6 @@ impl Watch {
             ],
             ..Job::default()
         };
-        run_hook(job).await;
+        hooks.run(job).await;
     }
 }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use clap::Args;
 use store_client::mirror::{Change, ChangeKind, Event, KeyRange};
 
-use super::service::run_hook;
-use crate::child::{self, Job};
+use super::hooks::Hooks;
+use crate::child::Job;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
@@ -98,6 +98,7 @@ impl Subscribe {
         };
         let link = Link::open(globals).await?;
         let mut follow = Follow::new(&link, range);
+        let hooks = Hooks::default();
         let followed = async {
             loop {
                 let (Event::Listed {
@@ -105,18 +106,20 @@ impl Subscribe {
                 }
                 | Event::Advanced { changes, snapshot }) = follow.next().await?;
                 for change in &changes {
-                    self.emit(change, snapshot.revision(), json).await?;
+                    self.emit(&hooks, change, snapshot.revision(), json).await?;
                 }
             }
         };
-        // Safe to cancel: it writes nothing to the store.
-        tokio::select! {
-            ended = followed => ended,
-            () = child::interrupted() => Ok(()),
-        }
+        hooks.until_interrupted(followed).await
     }
 
-    async fn emit(&self, change: &Change, seen: i64, json: bool) -> Result<(), Failure> {
+    async fn emit(
+        &self,
+        hooks: &Hooks,
+        change: &Change,
+        seen: i64,
+        json: bool,
+    ) -> Result<(), Failure> {
         let key = String::from_utf8_lossy(&change.key);
         let word = match change.kind() {
             ChangeKind::Deleted => "DELETE",
@@ -148,7 +151,7 @@ impl Subscribe {
             input: Some(value.unwrap_or_default()),
             ..Job::default()
         };
-        run_hook(job).await;
+        hooks.run(job).await;
         Ok(())
     }
 }

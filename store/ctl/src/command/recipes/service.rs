@@ -10,7 +10,8 @@ use registrator_catalog::record::Record;
 use store_client::mirror::{Change, ChangeKind, Event};
 
 use self::register::Register;
-use crate::child::{self, Job};
+use super::hooks::Hooks;
+use crate::child::Job;
 use crate::failure::Failure;
 use crate::flags::Globals;
 use crate::format::Printer;
@@ -99,23 +100,26 @@ impl Watch {
         let registry = Registry::new(&self.place.prefix);
         let link = Link::open(globals).await?;
         let mut follow = Follow::new(&link, registry.range(self.name.as_deref()));
+        let hooks = Hooks::default();
         let followed = async {
             loop {
                 let (Event::Listed { changes, .. } | Event::Advanced { changes, .. }) =
                     follow.next().await?;
                 for change in &changes {
-                    self.emit(&registry, change, json).await?;
+                    self.emit(&hooks, &registry, change, json).await?;
                 }
             }
         };
-        // Safe to cancel: it writes nothing to the store.
-        tokio::select! {
-            ended = followed => ended,
-            () = child::interrupted() => Ok(()),
-        }
+        hooks.until_interrupted(followed).await
     }
 
-    async fn emit(&self, registry: &Registry, change: &Change, json: bool) -> Result<(), Failure> {
+    async fn emit(
+        &self,
+        hooks: &Hooks,
+        registry: &Registry,
+        change: &Change,
+        json: bool,
+    ) -> Result<(), Failure> {
         let (word, entry) = match change.kind() {
             ChangeKind::Created => ("joined", &change.after),
             ChangeKind::Modified => ("changed", &change.after),
@@ -147,15 +151,8 @@ impl Watch {
             ],
             ..Job::default()
         };
-        run_hook(job).await;
+        hooks.run(job).await;
         Ok(())
-    }
-}
-
-/// Runs the command for an event. A failure is reported but does not stop the watch.
-pub(super) async fn run_hook(job: Job<'_>) {
-    if let Err(failure) = job.run(std::future::pending()).await {
-        failure.report();
     }
 }
 
