@@ -440,3 +440,33 @@ fn version_2_is_told_apart_by_content() {
         assert_eq!(got, format!("{version}\n"));
     }
 }
+
+#[test]
+fn a_write_with_a_rejected_certificate_is_retried() {
+    let (rejecting, mut accepting) = (Secured::start(), Secured::start());
+    let client = accepting.authority.issue("client", Holder::default());
+    let words = accepting.words(&client);
+    let put = |endpoints: &str, flags: &[&str]| {
+        let mut command = Command::new(MUSTER);
+        command.args([
+            "ctl",
+            "--insecure-skip-tls-verify",
+            "--endpoints",
+            endpoints,
+        ]);
+        let output = command
+            .args(flags)
+            .args(["put", "k", "v"])
+            .output()
+            .expect("muster runs");
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
+    };
+    let both = format!("{},{}", rejecting.url(), accepting.url());
+    assert_eq!(put(&both, &with(&words, &[])), "OK\n");
+    let said = put(&rejecting.url(), &["--command-timeout=1s"]);
+    assert!(
+        said.starts_with("Error: context deadline exceeded\n"),
+        "{said}"
+    );
+    assert!(said.ends_with("set --cert and --key\n"), "{said}");
+}

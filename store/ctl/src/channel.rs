@@ -333,7 +333,7 @@ async fn connect_any(
                     number: 0,
                 });
             }
-            Ok(Err(cause)) => failure.reason = format!("{name}: {}", root_cause(&cause)),
+            Ok(Err(cause)) => failure.reason = format!("{name}: {cause}"),
             // Keep this member's earlier error: it is more useful than the timeout.
             Err(_) if failure.member == Some(member) => {}
             Err(_) => failure.reason = format!("{name} does not answer"),

@@ -1,13 +1,20 @@
 //! Parses endpoints and opens a connection to a single member, with or without TLS. `channel.rs` adds retries and
 //! failover.
 
+mod first_read;
+
+use std::io;
 use std::sync::Arc;
 
+use diagnostics::root_cause;
+use hyper_util::rt::TokioIo;
 use store_transport::Stream;
 use store_transport::dial::{self, Place};
 use store_transport::tls::rustls::ClientConfig;
+use tokio::sync::oneshot;
 use tonic::transport::{Channel, Endpoint};
 
+use self::first_read::FirstRead;
 pub(crate) use crate::channel::Connection;
 use crate::failure::Failure;
 use crate::flags::Globals;
@@ -99,14 +106,38 @@ impl Target {
         opened.map_err(|cause| Failure::error(cause.to_string()))
     }
 
-    /// Opens a gRPC channel.
+    /// Opens a gRPC channel, or returns the root cause of the failure. With TLS it waits for the server's first bytes,
+    /// so that a rejected certificate fails the connection and not a write, whose outcome would be unknown.
     pub(crate) async fn connect(
         &self,
         globals: &Globals,
         tls: Option<Arc<ClientConfig>>,
-    ) -> Result<Channel, tonic::transport::Error> {
+    ) -> Result<Channel, String> {
         let place = self.place.clone();
         let config = tls.filter(|_| self.secure);
-        dial::channel(&self.endpoint, place, config, globals.dial_timeout).await
+        let dial_timeout = globals.dial_timeout;
+        let (report, mut first_read) = oneshot::channel();
+        let mut report = self.secure.then_some(report);
+        let connector = tower::service_fn(move |_| {
+            let (place, config, report) = (place.clone(), config.clone(), report.take());
+            async move {
+                let stream = dial::open_timeout(&place, config, dial_timeout).await?;
+                Ok::<_, io::Error>(TokioIo::new(FirstRead { stream, report }))
+            }
+        });
+        let channel = self.endpoint.connect_with_connector(connector).await;
+        let channel = channel.map_err(|cause| match first_read.try_recv() {
+            Ok(Err(alert)) => alert,
+            _ => root_cause(&cause),
+        })?;
+        if !self.secure {
+            return Ok(channel);
+        }
+        // Safe to cancel: the connection is dropped.
+        match tokio::time::timeout(dial_timeout, first_read).await {
+            Ok(Ok(read)) => read.map(|()| channel),
+            Ok(Err(_)) => Err("connection closed after the TLS handshake".to_owned()),
+            Err(_) => Err("no response after the TLS handshake".to_owned()),
+        }
     }
 }
