@@ -328,7 +328,8 @@ fn ask(trial: &Trial, at: usize, words: &[&str]) {
 fn members_that_come_and_go() {
     let [first, second, third, fourth, fifth] = [0, 1, 2, 3, 4];
     scenario("come and go", || {
-        let mut cluster = Cluster::prepare_in(Net::new(5), Path::new(MUSTER));
+        let mut cluster =
+            Cluster::prepare_in(Net::new(5), Path::new(MUSTER)).without_reconfig_check();
         cluster.list(fourth, false);
         cluster.list(fifth, false);
         let mut trial = Trial::start_of(cluster, &[first, second, third]);

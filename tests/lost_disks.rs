@@ -45,7 +45,8 @@ fn delete(cluster: &Cluster, member: usize) {
 #[test]
 fn an_acknowledged_write_survives_a_lost_disk() {
     for at_once in [false, true] {
-        let mut cluster = Cluster::start(Path::new(MUSTER), 3);
+        let mut cluster = Cluster::prepare(Path::new(MUSTER), 3).without_reconfig_check();
+        cluster.start_all();
         let lost = cluster.leader_among(&cluster.all());
         let (old, kept) = ((lost + 1) % 3, (lost + 2) % 3);
         let key = format!("acked-{at_once}");
@@ -147,7 +148,7 @@ fn two_lost_disks_do_not_outvote_the_third() {
 
 #[test]
 fn a_list_that_was_brought_up_to_date_stops_nobody() {
-    let mut cluster = Cluster::prepare(Path::new(MUSTER), 4);
+    let mut cluster = Cluster::prepare(Path::new(MUSTER), 4).without_reconfig_check();
     cluster.list(3, false);
     cluster.start_some(&[0, 1, 2]);
     let id = wait::until("its id", wait::LONG, || cluster.id_of(2, 0));

@@ -41,7 +41,10 @@ fn ends_as_removed(cluster: &mut Cluster, member: usize) {
 
 /// Places for five, of which the first is a cluster by itself.
 fn one_of_five() -> Cluster {
-    let mut cluster = Cluster::prepare(Path::new(MUSTER), 5);
+    start_first(Cluster::prepare(Path::new(MUSTER), 5))
+}
+
+fn start_first(mut cluster: Cluster) -> Cluster {
     for member in 1..5 {
         cluster.list(member, false);
     }
@@ -51,7 +54,7 @@ fn one_of_five() -> Cluster {
 
 #[test]
 fn one_grows_to_five_and_shrinks_to_one_under_load() {
-    let mut cluster = one_of_five();
+    let mut cluster = start_first(Cluster::prepare(Path::new(MUSTER), 5).without_reconfig_check());
     // Whoever writes knows the first member and the last, which stays.
     let writers = [[0, 4], [0, 4]].map(|members| cluster.client_of(&members));
     let mut members = vec![0];
@@ -169,7 +172,8 @@ fn ctl(cluster: &Cluster, member: usize, words: &[&str]) -> Command {
 
 #[test]
 fn the_safe_way_is_through_a_learner_and_back_when_it_never_comes() {
-    let mut cluster = one_of_five();
+    let cluster = Cluster::prepare(Path::new(MUSTER), 5);
+    let mut cluster = start_first(cluster.with_option("--election-timeout=500"));
     let url = format!("--peer-urls={}", cluster.peer_url(1));
     let add = ["member", "add", "m1", &url, "--safe"];
     let client = cluster.client(0);
@@ -203,11 +207,16 @@ fn the_safe_way_is_through_a_learner_and_back_when_it_never_comes() {
         list.contains("started, m1, ") && !list.contains("true"),
         "{list}"
     );
+    // The next member can follow at once, although the connection to m1 is new.
+    let url = format!("--peer-urls={}", cluster.peer_url(2));
+    let add = ["member", "add", "m2", &url, "--safe"];
+    let mut adds = Process::spawn("member add --safe", &mut ctl(&cluster, 0, &add));
+    adds.wait_line("has not been started yet", wait::LONG);
 }
 
 #[test]
 fn a_learner_serves_what_it_has_and_nothing_else() {
-    let mut cluster = one_of_five();
+    let mut cluster = start_first(Cluster::prepare(Path::new(MUSTER), 5).without_reconfig_check());
     let client = cluster.client(0);
     assert_eq!(client.run(&["put", "a", "1"]), "OK\n");
     cluster.join(1, 0, &["--learner"]);

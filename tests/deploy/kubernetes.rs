@@ -149,9 +149,12 @@ fn the_pods_are_a_cluster_and_its_front_end() {
     let first = client(&members[0]);
     let listed = first.run(&["member", "list"]);
     let lost = listed.lines().find(|line| line.contains(&name)).unwrap();
-    let _ = first.run(&["member", "remove", lost.split(',').next().unwrap()]);
+    // The other members have just restarted, and changes need stable connections.
+    let change =
+        |words: &[&str]| wait::until("a healthy cluster", PATIENCE, || first.try_run(words));
+    change(&["member", "remove", lost.split(',').next().unwrap()]);
     let url = format!("--peer-urls=http://{name}.muster-store-peers:2380");
-    let _ = first.run(&["member", "add", &name, &url]);
+    change(&["member", "add", &name, &url]);
     let exists = with_state(set, "existing");
     let empty = Volumes::new();
     let replaced = Pod::start(&network, &store, &exists, &name, &empty);

@@ -154,6 +154,12 @@ impl Cluster {
         self
     }
 
+    /// Accepts membership changes without waiting 5 s for stable connections.
+    #[must_use]
+    pub fn without_reconfig_check(self) -> Self {
+        self.with_option("--strict-reconfig-check=false")
+    }
+
     /// A folder for what the members are to find.
     #[must_use]
     pub fn folder(&self) -> &Path {

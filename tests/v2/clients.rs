@@ -85,7 +85,8 @@ cluster-health"
 #[test]
 fn members_are_added_changed_and_removed() {
     let binary = PathBuf::from(env!("CARGO_BIN_EXE_muster"));
-    let cluster = Cluster::start(&binary, 3);
+    let mut cluster = Cluster::prepare(&binary, 3).without_reconfig_check();
+    cluster.start_all();
     let endpoint = format!("http://{}", cluster.address(0));
     let run = |ours: bool, words: &[&str]| {
         let mut command = match ours {

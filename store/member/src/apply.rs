@@ -116,12 +116,7 @@ impl Member {
             Ok(Reply::LeaseGrant { id, ttl_seconds }) => {
                 self.expiry.granted(now, *id, *ttl_seconds);
             }
-            Ok(Reply::MemberPublish) => out.members_changed = true,
-            Ok(Reply::Members(_)) => {
-                out.members_changed = true;
-                // Removing a member also clears its alarms.
-                self.note_alarms(out);
-            }
+            Ok(Reply::MemberPublish | Reply::Members(_)) => out.members_changed = true,
             Ok(Reply::Alarm(_)) => self.note_alarms(out),
             Err(Refusal::NoSpace) => self.space.note_refusal(&self.machine),
             _ => {}

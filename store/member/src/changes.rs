@@ -124,15 +124,20 @@ impl Member {
     /// Collects the inputs of the membership checks.
     fn view(&self, now: Moment, change: &MemberChange) -> ClusterView {
         let raft = &self.node.raft;
-        let heard = self.heard.iter();
-        let lately = heard.filter(|(_, at)| now.ms_since(**at) < self.config.election_ms);
+        let peers = self.connected_since.keys().copied();
+        let active = peers.filter(|id| self.recently_active(now, *id));
+        let stable_ms = self.config.stable_elections * self.config.election_ms;
+        let stable = active
+            .clone()
+            .filter(|id| now.ms_since(self.connected_since[id]) >= stable_ms);
         let matched = match change {
             MemberChange::Promote { id } => raft.prs().get(*id).map_or(0, |p| p.matched),
             _ => 0,
         };
         ClusterView {
             members: self.machine.members(),
-            heard: lately.map(|(id, _)| *id).chain([self.config.id]).collect(),
+            heard: active.chain([self.config.id]).collect(),
+            stable: stable.chain([self.config.id]).collect(),
             last: raft.raft_log.last_index(),
             matched,
             learners_max: self.config.learners_max,
@@ -179,6 +184,10 @@ impl Member {
         if reply.is_ok() {
             self.apply_conf(entry, &conf, out);
             out.members_changed = true;
+            // Removing a member clears its alarms. The removed member must not report that it serves again.
+            if !self.machine.is_removed(self.config.id) {
+                self.note_alarms(out);
+            }
         }
         if let Some(token) = token {
             let outcome = reply.map(Body::Applied).map_err(Failure::Refused);

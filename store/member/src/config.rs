@@ -44,6 +44,9 @@ pub struct Config {
     /// Refuse membership changes that would leave no quorum of started, active voters. On by default, as in etcd. When
     /// off, only impossible changes are refused.
     pub strict_reconfig: bool,
+    /// Election timeouts for which a voter must have been connected to count when a member is added or removed. By
+    /// default 5, which gives etcd's 5 s.
+    pub stable_elections: u64,
     /// Chunk size for sending a snapshot to a peer. 256 KiB is a millisecond of work at either end.
     pub snapshot_part_bytes: usize,
     /// The limits that this member replicates when it leads. The state machine passed to `Member::open` must have been
@@ -83,6 +86,7 @@ impl Config {
             check_at_start: false,
             learners_max: 1,
             strict_reconfig: true,
+            stable_elections: 5,
             snapshot_part_bytes: 256 << 10,
             limits: Limits {
                 quota_bytes: 2 << 30,

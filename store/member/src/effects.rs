@@ -68,7 +68,7 @@ pub struct Shortfall {
     pub quorum: usize,
     /// Voters that have started at least once.
     pub started: usize,
-    /// Voters heard from within an election timeout.
+    /// Voters heard from within an election timeout and, if the change requires it, connected for long enough.
     pub active: usize,
     /// Ids of the unstarted or inactive voters, ascending.
     pub away: Vec<u64>,

@@ -75,6 +75,9 @@ pub struct Member {
     pub(crate) former: RemovedMembers,
     /// When the last message from each peer arrived.
     pub(crate) heard: BTreeMap<u64, Moment>,
+    /// When the first message from each peer arrived after it was last unreachable. Silence does not reset it, because
+    /// followers rarely send to each other.
+    pub(crate) connected_since: BTreeMap<u64, Moment>,
     /// When to next check that this member's name and client URLs are published.
     pub(crate) publish_at: Moment,
     /// A compaction has left versions to be removed.
@@ -212,6 +215,7 @@ impl Member {
             promises: BTreeMap::new(),
             leaving: None,
             heard: BTreeMap::new(),
+            connected_since: BTreeMap::new(),
             publish_at: Moment::default(),
             // A restored machine may not have finished the scrub of its last compaction.
             scrubbing: true,
@@ -250,7 +254,10 @@ impl Member {
             Input::DiskFull => self.space.note_disk(true),
             Input::DiskFree => self.space.note_disk(false),
             Input::PeerSaid { from, message } => self.handle_peer_message(now, from, message, out),
-            Input::PeerUnreachable { member } => self.node.report_unreachable(member),
+            Input::PeerUnreachable { member } => {
+                self.connected_since.remove(&member);
+                self.node.report_unreachable(member);
+            }
         }
     }
 

@@ -14,6 +14,8 @@ pub(crate) struct ClusterView {
     pub(crate) members: Vec<MemberRecord>,
     /// Recently active members, including the leader.
     pub(crate) heard: BTreeSet<u64>,
+    /// The members of `heard` that have been connected for [`crate::Config::stable_elections`].
+    pub(crate) stable: BTreeSet<u64>,
     /// The leader's last log index.
     pub(crate) last: u64,
     /// Match index of the learner to be promoted.
@@ -29,69 +31,70 @@ const IN_SYNC_PERCENT: u64 = 90;
 impl ClusterView {
     /// Checks that a change, already validated by the state machine, is safe.
     pub(crate) fn check(&self, change: &MemberChange) -> Result<(), Forbidden> {
+        let after = self.shortfall(change);
         match change {
             MemberChange::Update { .. } => Ok(()),
-            MemberChange::Add(member) if member.learner => {
+            MemberChange::Add(member) => {
+                // Without this exception a single-member cluster could not grow.
+                let alone = after.voters == 2;
                 let learners = self.members.iter().filter(|member| member.learner).count();
-                if learners < self.learners_max {
-                    Ok(())
-                } else {
+                if !member.learner {
+                    if alone && after.started == 1 {
+                        Ok(())
+                    } else {
+                        self.majority(&after)
+                    }
+                } else if self.strict && !alone && after.active < after.quorum {
+                    Err(Forbidden::UnhealthyCluster)
+                } else if learners >= self.learners_max {
                     Err(Forbidden::TooManyLearners)
+                } else {
+                    Ok(())
                 }
             }
-            MemberChange::Add(_) => {
-                // The new member has not started: it raises the quorum but does not help to reach it.
-                let (voters, started, active) = self.voters(None);
-                if voters == 1 && started == 1 {
-                    // Without this exception a single-member cluster could not add a voter.
-                    return Ok(());
-                }
-                self.majority(voters + 1, started, active)
-            }
-            MemberChange::Promote { id } => {
+            MemberChange::Promote { .. } => {
                 let enough = u128::from(self.last) * u128::from(IN_SYNC_PERCENT);
                 if u128::from(self.matched) * 100 < enough {
                     return Err(Forbidden::LearnerNotReady);
                 }
-                let (voters, started, active) = self.voters(None);
-                let heard = usize::from(self.heard.contains(id));
-                self.majority(voters + 1, started + 1, active + heard)
+                self.majority(&after)
             }
             MemberChange::Remove { id } => {
                 let votes = |member: &MemberRecord| member.id == *id && !member.learner;
                 if !self.members.iter().any(votes) {
                     return Ok(());
                 }
-                let (voters, started, active) = self.voters(Some(*id));
-                self.majority(voters, started, active)
+                self.majority(&after)
             }
         }
     }
 
-    /// Returns the voter counts after `change`.
+    /// Returns the voter counts after `change`. An added member raises the quorum but does not help to reach it. As in
+    /// etcd, that includes a learner, which is expected to be promoted.
     pub(crate) fn shortfall(&self, change: &MemberChange) -> Shortfall {
-        let without = match change {
-            MemberChange::Remove { id } => Some(*id),
-            _ => None,
+        // A promotion and the removal of a dead member take no active voter away, so new connections count too.
+        let (removed, present) = match change {
+            MemberChange::Add(_) => (None, &self.stable),
+            MemberChange::Remove { id } if self.heard.contains(id) => (Some(*id), &self.stable),
+            MemberChange::Remove { id } => (Some(*id), &self.heard),
+            MemberChange::Promote { .. } | MemberChange::Update { .. } => (None, &self.heard),
         };
-        let (mut voters, mut started, mut active) = self.voters(without);
-        match change {
-            MemberChange::Add(_) => voters += 1,
-            MemberChange::Promote { id } => {
-                voters += 1;
-                started += 1;
-                active += usize::from(self.heard.contains(id));
+        let (mut voters, mut started, mut active) = match change {
+            MemberChange::Add(_) => (1, 0, 0),
+            MemberChange::Promote { id } => (1, 1, usize::from(present.contains(id))),
+            MemberChange::Remove { .. } | MemberChange::Update { .. } => (0, 0, 0),
+        };
+        let mut away = Vec::new();
+        let stays = |member: &&MemberRecord| !member.learner && Some(member.id) != removed;
+        for member in self.members.iter().filter(stays) {
+            let (has_started, is_active) = (!member.name.is_empty(), present.contains(&member.id));
+            voters += 1;
+            started += usize::from(has_started);
+            active += usize::from(is_active);
+            if !has_started || !is_active {
+                away.push(member.id);
             }
-            MemberChange::Remove { .. } | MemberChange::Update { .. } => {}
         }
-        let here =
-            |member: &MemberRecord| !member.name.is_empty() && self.heard.contains(&member.id);
-        let counts = |member: &&MemberRecord| !member.learner && Some(member.id) != without;
-        let away = self.members.iter().filter(counts);
-        let mut away: Vec<u64> = away
-            .filter(|member| !here(member))
-            .map(|member| member.id)
-            .collect();
         away.sort_unstable();
         Shortfall {
             voters,
@@ -103,30 +106,14 @@ impl ClusterView {
     }
 
     /// Checks that the started and active voters form a quorum. Zero voters fail even without `strict`.
-    fn majority(&self, voters: usize, started: usize, active: usize) -> Result<(), Forbidden> {
-        let quorum = voters / 2 + 1;
-        if voters == 0 || self.strict && started < quorum {
+    const fn majority(&self, after: &Shortfall) -> Result<(), Forbidden> {
+        if after.voters == 0 || self.strict && after.started < after.quorum {
             Err(Forbidden::UnstartedMembers)
-        } else if self.strict && active < quorum {
+        } else if self.strict && after.active < after.quorum {
             Err(Forbidden::UnhealthyCluster)
         } else {
             Ok(())
         }
-    }
-
-    /// Counts all, started and active voters, excluding `without`.
-    fn voters(&self, without: Option<u64>) -> (usize, usize, usize) {
-        let voters = self
-            .members
-            .iter()
-            .filter(|member| !member.learner && Some(member.id) != without);
-        voters.fold((0, 0, 0), |(all, started, active), member| {
-            (
-                all + 1,
-                started + usize::from(!member.name.is_empty()),
-                active + usize::from(self.heard.contains(&member.id)),
-            )
-        })
     }
 }
 
@@ -134,11 +121,13 @@ impl ClusterView {
 mod tests {
     use super::*;
 
-    /// `v` is a voter, `l` a learner. Upper case means active; a leading `.` means never started.
+    /// `v` is a voter, `l` a learner. Upper case means active; a leading `.` means never started. `N` is an
+    /// active voter with a new connection.
     fn view(members: &str) -> ClusterView {
         let mut view = ClusterView {
             members: Vec::new(),
             heard: BTreeSet::new(),
+            stable: BTreeSet::new(),
             last: 1_000,
             matched: 900,
             learners_max: 1,
@@ -159,6 +148,7 @@ mod tests {
             });
             if letter.is_uppercase() {
                 view.heard.insert(id);
+                view.stable.extend((letter != 'N').then_some(id));
             }
             started = true;
         }
@@ -191,7 +181,9 @@ mod tests {
             ("VVVVv", add(false), Ok(())),
             // Learners.
             ("V", add(true), Ok(())),
-            ("V.v", add(true), Ok(())),
+            ("V.v", add(true), Err(UnhealthyCluster)),
+            ("VVv", add(true), Err(UnhealthyCluster)),
+            ("VVVv", add(true), Ok(())),
             ("VL", add(true), Err(TooManyLearners)),
             ("V.l", add(true), Err(TooManyLearners)),
             // Promotion.
@@ -200,6 +192,14 @@ mod tests {
             ("VVvL", promote(4), Ok(())),
             ("V.vL", promote(3), Ok(())),
             ("V.v.vL", promote(4), Err(UnstartedMembers)),
+            // New connections.
+            ("VVN", add(false), Err(UnhealthyCluster)),
+            ("VVN", add(true), Err(UnhealthyCluster)),
+            ("VVVN", add(false), Ok(())),
+            ("VVN", remove(2), Err(UnhealthyCluster)),
+            ("VVN", remove(3), Ok(())),
+            ("VNv", remove(3), Ok(())),
+            ("VNNL", promote(4), Ok(())),
             // Shrinking.
             ("V", remove(1), Err(UnstartedMembers)),
             ("VL", remove(1), Err(UnstartedMembers)),
@@ -255,6 +255,7 @@ mod tests {
         for (members, change, expected) in [
             ("V.v", add(false), Ok(())),
             ("VVv", add(false), Ok(())),
+            ("VNv", add(true), Ok(())),
             ("VVv", MemberChange::Remove { id: 1 }, Ok(())),
             (
                 "V",

@@ -32,6 +32,7 @@ impl Member {
             return;
         }
         self.heard.insert(from, now);
+        self.connected_since.entry(from).or_insert(now);
         let message = match message {
             PeerMessage::Admission(message) => {
                 return self.handle_admission_message(from, message, out);

@@ -157,6 +157,8 @@ impl World {
             catch_up_entries: self.plan.catch_up_entries,
             progress_ms: 3_000,
             snapshot_part_bytes: self.plan.snapshot_part_bytes,
+            // More membership changes overlap with faults if they need not wait for stable connections.
+            stable_elections: 0,
             asks_peers: self.bug != Some(Bug::WipedComesBack),
             limits: Limits {
                 quota_bytes: u64::MAX,

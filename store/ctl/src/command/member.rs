@@ -89,7 +89,11 @@ impl Member {
                     peer_ur_ls: urls(&peer_urls)?,
                     is_learner: learner || safe,
                 };
-                let asked = with_timeout(globals, client(globals).await?.member_add(request)).await;
+                let asked = if safe {
+                    safely::add_learner(globals, request).await
+                } else {
+                    with_timeout(globals, client(globals).await?.member_add(request)).await
+                };
                 let added = shortfall::with_quorum_hint(asked, globals, Change::Add).await?;
                 let id = added.member.as_ref().map_or(0, |member| member.id);
                 printer.print(&CommandOutput::MemberAdd(added, name.to_owned(), peer_urls))?;

@@ -519,3 +519,30 @@ fn a_member_that_joins_may_crash_at_any_step() {
         serves(&mut world);
     }
 }
+
+#[test]
+fn changes_wait_until_connections_have_lasted() {
+    let mut world = World::new(3, |config| config.stable_elections = 5);
+    for id in 1..=3 {
+        world.start(id);
+    }
+    let leader = world.elect();
+    world.pass(500);
+    let member = leader % 3 + 1;
+    let unhealthy = Err(Failure::Forbidden(Forbidden::UnhealthyCluster));
+    for early in [
+        add(4, false),
+        add(4, true),
+        MemberChange::Remove { id: member },
+    ] {
+        assert_eq!(change(&mut world, leader, early), unhealthy);
+    }
+    world.pass(5_000);
+    world.say(leader, Input::PeerUnreachable { member });
+    world.pass(4_500);
+    assert_eq!(change(&mut world, leader, add(4, true)), unhealthy);
+    world.pass(1_000);
+    assert!(change(&mut world, leader, add(4, true)).is_ok());
+    // A new leader does not start counting again.
+    assert!(change(&mut world, leader, MemberChange::Remove { id: leader }).is_ok());
+}

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use store_machine::Limits;
 use store_machine::alarm::AlarmKind;
-use store_machine::command::Command;
+use store_machine::command::{Command, MemberChange};
 use store_machine::error::Refusal;
 use store_machine::reply::Reply;
 use store_machine::request::{DeleteRequest, KeyRange, RangeEnd};
@@ -185,4 +185,29 @@ fn a_full_disk_takes_what_gives_room_and_snapshots_are_tried() {
     let token = world.propose(1, put("b", "x"));
     world.calm();
     assert!(world.acknowledged(token));
+}
+
+#[test]
+fn the_alarm_of_a_removed_member_does_not_affect_the_next_alarm() {
+    let mut world = World::new(3, |config| config.limits = Limits { quota_bytes: QUOTA });
+    for id in 1..=3 {
+        world.start(id);
+    }
+    let leader = world.elect();
+    let other = leader % 3 + 1;
+    let mut alarms_after = |command, ms| {
+        world.propose(other, command);
+        world.pass(ms);
+        let machine = world.member(other).machine();
+        (machine.alarms().len(), machine.revision())
+    };
+    let kib = |count: usize| "v".repeat(count << 10);
+    assert_eq!(alarms_after(put("a", &kib(50)), 500).0, 0);
+    assert_eq!(alarms_after(put("b", &kib(50)), 500).0, 1);
+    let remove = Command::Members(MemberChange::Remove { id: leader });
+    assert_eq!(alarms_after(remove, 3_000).0, 0);
+    let (_, revision) = alarms_after(put("a", &kib(5)), 500);
+    alarms_after(Command::Compact { revision }, 500);
+    // More is free than at the first alarm, but nothing is freed after this refusal.
+    assert_eq!(alarms_after(put("b", &kib(60)), 10_000).0, 1);
 }

@@ -77,6 +77,7 @@ impl World {
         };
         let node = |id| {
             let mut config = Config::new(7, id, 0);
+            config.stable_elections = 0;
             config.members = (1..=count).map(info).collect();
             adjust(&mut config);
             Node {
@@ -104,6 +105,7 @@ impl World {
     /// A place for a member that is to join; not started.
     pub(crate) fn add_joining(&mut self, id: u64) {
         let mut config = Config::new(7, id, 0);
+        config.stable_elections = 0;
         config.joining = true;
         config.members[0].name = format!("m{id}");
         config.members[0].client_urls = vec![format!("http://client-{id}")];

@@ -84,6 +84,16 @@ async fn members_are_changed_and_answers_have_no_revision() {
                 .member_add(member_add("http://10.0.0.9:8"))
                 .await
                 .err(),
+            "FailedPrecondition: etcdserver: too many learner members in cluster",
+        ),
+        (
+            cluster
+                .member_add(pb::MemberAddRequest {
+                    is_learner: false,
+                    ..member_add("http://10.0.0.9:8")
+                })
+                .await
+                .err(),
             "FailedPrecondition: muster: member",
         ),
         (

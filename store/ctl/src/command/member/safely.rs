@@ -1,14 +1,16 @@
 //! `member add --safe`: the new member starts as a learner, is promoted once it has caught up, and is removed if it
 //! does not respond. Each change of stage is printed to stderr.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::{
-    MemberListRequest, MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest,
-    StatusRequest,
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberPromoteRequest,
+    MemberPromoteResponse, MemberRemoveRequest, StatusRequest,
 };
+use store_transport::dial::{Place, Target};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -24,6 +26,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of a status request to the new member. Short, because the request is repeated.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Three times the 5 s for which a cluster refuses additions after the previous member has connected.
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// Progress of the new member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -33,6 +38,46 @@ enum Stage {
     Learning(Option<u64>),
     /// It has caught up, but too few other members are available for the promotion.
     Ready,
+}
+
+/// Adds the learner. Retries while the cluster is unhealthy, so that members can be added one right after the other.
+pub(super) async fn add_learner(
+    globals: &Globals,
+    request: MemberAddRequest,
+) -> Result<MemberAddResponse, Failure> {
+    let deadline = Instant::now() + HEALTHY_TIMEOUT;
+    let mut client = client(globals).await?;
+    let added = loop {
+        match with_timeout(globals, client.member_add(request.clone())).await {
+            Err(failure) if failure.is(EtcdError::Unhealthy) && Instant::now() < deadline => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            added => break added?,
+        }
+    };
+    if let Some(member) = unreachable_from(&request.peer_ur_ls, &added.members) {
+        eprintln!(
+            "warning: member {:x} advertises {}, which other machines cannot reach: update its peer URLs (member \
+             update) and make it listen there (--listen-peer-urls)",
+            member.id,
+            member.peer_ur_ls.join(",")
+        );
+    }
+    Ok(added)
+}
+
+/// Returns a member that has only loopback addresses, unless `urls` are loopback addresses too.
+fn unreachable_from<'a>(urls: &[String], members: &'a [Member]) -> Option<&'a Member> {
+    let local = |url: &String| match Target::parse(url).map(|target| target.place) {
+        Ok(Place::Host(host, _)) => {
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        }
+        _ => false,
+    };
+    let member = members
+        .iter()
+        .find(|member| member.peer_ur_ls.iter().all(local));
+    member.filter(|_| !urls.iter().all(local))
 }
 
 /// Waits until member `id` has been promoted.
@@ -168,6 +213,23 @@ async fn undo(globals: &Globals, id: u64, name: &str, after: Duration) -> Failur
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_remote_member_cannot_reach_a_loopback_address() {
+        for (new, old, unreachable) in [
+            ("http://b:1", "http://localhost:1", true),
+            ("http://b:1", "http://[::1]:1", true),
+            ("http://b:1", "http://a:1", false),
+            ("http://127.0.0.1:2", "http://localhost:1", false),
+        ] {
+            let members = [Member {
+                peer_ur_ls: vec![old.to_owned()],
+                ..Member::default()
+            }];
+            let found = unreachable_from(&[new.to_owned()], &members);
+            assert_eq!(found.is_some(), unreachable, "{new} {old}");
+        }
+    }
 
     #[test]
     fn each_stage_is_told() {

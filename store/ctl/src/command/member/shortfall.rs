@@ -84,7 +84,9 @@ fn hint(members: &[Member], change: Change) -> String {
         "{after} there would be {count} voters, {quorum} of them needed; {started} have started, {answering} answer"
     );
     match away.as_slice() {
-        [] => format!("{numbers}; try again once the leader is in contact with all of them"),
+        [] => format!(
+            "{numbers}; try again once they have been connected for five election timeouts (5 s by default)"
+        ),
         away => format!("{numbers}; start or first remove: {}", away.join(", ")),
     }
 }
@@ -125,7 +127,7 @@ mod tests {
                 &three[..2],
                 Change::Add,
                 "with one more there would be 3 voters, 2 of them needed; 2 have started, 2 answer; try again once \
-                 the leader is in contact with all of them",
+                 they have been connected for five election timeouts (5 s by default)",
             ),
             (
                 &three[..],

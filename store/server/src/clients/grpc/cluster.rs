@@ -36,7 +36,7 @@ pub(crate) async fn add(
     request: pb::MemberAddRequest,
 ) -> Result<pb::MemberAddResponse, Status> {
     let urls = peer_urls(&request.peer_ur_ls)?;
-    reachable(&api, &urls).await?;
+    reachable(&api, &urls, request.is_learner).await?;
     let peer_urls: Vec<String> = urls.iter().map(Address::to_string).collect();
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let id = identity::added_member_id(&peer_urls, now.unwrap_or_default());
@@ -126,12 +126,12 @@ fn peer_urls(urls: &[String]) -> Result<Vec<Address>, ApiError> {
 }
 
 /// Rejects a new member that could not reach the existing ones. Adding it could cost the cluster its quorum
-/// permanently.
-async fn reachable(api: &Api, urls: &[Address]) -> Result<(), Status> {
+/// permanently. A learner cannot, so its addresses are not checked.
+async fn reachable(api: &Api, urls: &[Address], learner: bool) -> Result<(), Status> {
     if !api.peer_port {
         return Err(errors::no_peer_port());
     }
-    if !api.limits.strict_reconfig || urls.iter().all(Address::is_loopback) {
+    if learner || !api.limits.strict_reconfig || urls.iter().all(Address::is_loopback) {
         return Ok(());
     }
     let members = api.handle.members(Consistency::Serializable).await;

@@ -75,7 +75,7 @@ fn too_few(left: &Shortfall) {
         started,
         active,
         away = away.join(","),
-        hint = "start the unreachable members, or remove them first",
+        hint = "start the unreachable members, or remove them first; a new connection counts after five election timeouts",
         "membership change refused: it would leave {voters} voters with {started} started and {active} active, \
          but a quorum needs {quorum}"
     );
