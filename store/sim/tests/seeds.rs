@@ -6,10 +6,6 @@ use store_sim::{BUGS, Bug, Options, run};
 /// room for the worlds to change.
 const SEEDS_TO_FIND: u64 = 100;
 
-/// The bug that few worlds find, and a seed shortly before the first that does: from 1 on it would take
-/// as long as all others together.
-const RARE: (Bug, u64) = (Bug::OldLeaderRevokes, 36);
-
 /// `make simulate`, a part of `make test`, runs a hundred.
 #[test]
 fn sound_worlds_keep_every_promise() {
@@ -50,8 +46,7 @@ fn found(bug: Bug) {
         bug: Some(bug),
         ..Options::default()
     };
-    let first = if bug == RARE.0 { RARE.1 } else { 1 };
-    let mut worlds = (first..=SEEDS_TO_FIND).map(|seed| run(seed, options));
+    let mut worlds = (1..=SEEDS_TO_FIND).map(|seed| run(seed, options));
     let found = worlds.any(|outcome| outcome.violation.is_some());
     assert!(found, "{bug:?} is not found within {SEEDS_TO_FIND} seeds");
 }
