@@ -48,13 +48,12 @@ fn clients_reach_the_cluster_while_members_come_and_go() {
     cluster.kill(0);
     let client = Etcdctl::new(Release::V3_5, &address);
     wait::until("a write past the dead member", wait::LONG, || {
-        client.try_run(&["put", "k", "w"])
+        client.try_run(&["put", "k", "w"])?;
+        // Connections rotate among the members, so the first may not meet the dead one.
+        let mut lines = gateway.lines().into_iter();
+        let backoff = lines.find(|line| line.contains("backing off"));
+        backoff.ok_or_else(|| "the dead member has not been tried".to_owned())
     });
-    let rests = gateway
-        .lines()
-        .into_iter()
-        .filter(|line| line.contains("backing off"));
-    assert!(rests.count() >= 1);
     gateway.signal(end_to_end::process::Signal::TERM);
     assert!(gateway.wait_exit(wait::LONG).success());
 }
