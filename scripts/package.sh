@@ -40,6 +40,7 @@ mkdir -p "$tree"/DEBIAN "$tree"/etc/muster "$tree"/usr/{bin,lib/systemd/system} 
 install -m 755 "$binary" "$tree/usr/bin/muster"
 strip "$tree/usr/bin/muster"
 install -m 644 deploy/systemd/*.service "$tree/usr/lib/systemd/system/"
+install -D -m 644 deploy/systemd/sysusers.conf "$tree/usr/lib/sysusers.d/muster.conf"
 install -m 644 deploy/systemd/store.yml deploy/systemd/registrator.yaml "$tree/etc/muster/"
 install -m 644 deploy/debian/lintian-overrides "$tree/usr/share/lintian/overrides/muster"
 

@@ -36,7 +36,7 @@ impl Root {
             std::fs::create_dir_all(root.at(made)).unwrap();
         }
         std::fs::write(root.at("var/lib/dpkg/status"), "").unwrap();
-        for name in ["systemctl", "deb-systemd-invoke"] {
+        for name in ["systemctl", "systemd-sysusers", "deb-systemd-invoke"] {
             let log = root.at("fake/log").display().to_string();
             let text = format!("#!/bin/sh\necho {name} \"$@\" >>{log}\n");
             let file = root.at(&format!("fake/{name}"));
@@ -181,6 +181,7 @@ fn the_package_comes_is_replaced_and_goes() {
     root.dpkg(&["--install", &first.display().to_string()]);
     for file in [
         "usr/bin/muster",
+        "usr/lib/sysusers.d/muster.conf",
         "usr/share/man/man1/muster-store.1.gz",
         "usr/share/bash-completion/completions/muster",
         "usr/share/zsh/vendor-completions/_muster",
@@ -209,7 +210,10 @@ fn the_package_comes_is_replaced_and_goes() {
         links.collect::<Vec<_>>()
     };
     assert_eq!(links(&root), Vec::<String>::new());
-    assert_eq!(root.told(), "systemctl --system daemon-reload\n");
+    assert_eq!(
+        root.told(),
+        "systemd-sysusers muster.conf\nsystemctl --system daemon-reload\n"
+    );
 
     // What a person has changed and what has been stored outlive the next version.
     let settings = root.at("etc/muster/store.yml");
