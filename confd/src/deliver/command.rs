@@ -95,9 +95,27 @@ fn summary(output: &str) -> String {
             .any(|word| line.contains(word))
     };
     match lines().find(is_error).or_else(|| lines().next_back()) {
-        Some(line) => format!(": {line}"),
+        Some(line) => format!(": {}", without_time_and_pid(line)),
         None => String::new(),
     }
+}
+
+/// Shortens the prefix of an nginx or haproxy log line to its level, so that a repeated failure has the same text.
+fn without_time_and_pid(line: &str) -> String {
+    let is_numeric = |text: &str| {
+        text.chars()
+            .all(|char| char.is_ascii_digit() || "/:#() ".contains(char))
+    };
+    if let Some((time, rest)) = line.split_once('[')
+        && let Some((level, rest)) = rest.split_once(']')
+        && let Some((pid, message)) = rest.split_once(": ")
+        && is_numeric(time)
+        && is_numeric(pid)
+        && pid.contains(['#', '('])
+    {
+        return format!("[{level}] {message}");
+    }
+    line.to_owned()
 }
 
 /// Substitutes `{{src}}` (the staged file) and `{{dest}}` in a command. confd's spelling `{{.src}}` works too.
@@ -469,6 +487,20 @@ mod tests {
             ("awk '{print $1}' {{dest}}", "awk '{print $1}' /etc/x.conf"),
         ] {
             assert_eq!(expand(command), wanted);
+        }
+    }
+
+    #[test]
+    fn a_summary_has_no_time_or_pid() {
+        for (line, expected) in [
+            (
+                "2026/01/02 03:04:05 [emerg] 7#7: bad: x",
+                ": [emerg] bad: x",
+            ),
+            ("[ALERT]    (7) : config : bad", ": [ALERT] config : bad"),
+            ("[error] 12: bad", ": [error] 12: bad"),
+        ] {
+            assert_eq!(summary(line), expected);
         }
     }
 }

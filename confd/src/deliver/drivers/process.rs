@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
 use super::{POLL_INTERVAL, fault, hinted};
@@ -93,7 +93,7 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
     if let Some(check) = check.take_if(|_| !settings.is_fast) {
         command::run("nginx -t", &check, limit).await?;
     }
-    let master = read_pid(&settings.pid_file)?;
+    let master = nginx_master(&settings.pid_file)?;
     let mut others = BTreeSet::new();
     let before = children(master, &mut others).await;
     signal(&settings.pid_file, "HUP")?;
@@ -130,6 +130,22 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
             settings.proof_timeout
         ),
         "nginx rejects a reload silently; see its error log for the reason",
+    ))
+}
+
+fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {
+    if !is_blank(pid_file) {
+        let master = read_pid(pid_file)?;
+        if test_kill_process(master) != Err(rustix::io::Errno::SRCH) {
+            return Ok(master);
+        }
+    }
+    Err(hinted(
+        format!(
+            "nginx is not running: {} names no process",
+            pid_file.display()
+        ),
+        "start nginx, or correct pid_file",
     ))
 }
 
@@ -188,6 +204,19 @@ mod tests {
         assert!(is_blank(&file));
         std::fs::write(&file, "x").unwrap();
         assert!(!is_blank(&file));
+    }
+
+    #[test]
+    fn a_stopped_nginx_is_reported_as_not_running() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for text in ["", "4194305\n"] {
+            std::fs::write(&file, text).unwrap();
+            let fault = nginx_master(file.path()).unwrap_err();
+            assert!(
+                fault.message.starts_with("nginx is not running"),
+                "{fault:?}"
+            );
+        }
     }
 
     #[test]
