@@ -17,7 +17,7 @@ use crate::settings::config::{Args, Config, ConfigError};
 
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
-/// Exit status of `plan` when there are changes. Usage errors have the same status.
+/// Exit status of `plan` when there are changes. Invalid settings therefore end `plan` with [`FAILED`].
 const WOULD_CHANGE: u8 = 2;
 
 /// Ids of the flags that apply to every verb.
@@ -118,7 +118,10 @@ fn run(args: &Args) -> Option<ExitCode> {
     let args = &of_clients(args);
     let config = match Config::resolve(args) {
         Ok(config) => config,
-        Err(error) => return Some(fail(2, &error.to_string(), ConfigError::hint(&error))),
+        Err(error) => {
+            let status = if verb == "plan" { FAILED } else { 2 };
+            return Some(fail(status, &error.to_string(), ConfigError::hint(&error)));
+        }
     };
     let runtime = match tokio::runtime::Builder::new_current_thread()
         .enable_all()

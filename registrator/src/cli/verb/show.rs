@@ -12,6 +12,7 @@ use super::inspector::{Inspector, held, override_store, store, values};
 use super::{DONE, FAILED, VerbResult, WOULD_CHANGE};
 use crate::decide::agent::Input;
 use crate::observe::docker::Engine;
+use crate::rules::desired::Outcome;
 use crate::rules::explain::Explanation;
 use crate::settings::config::{Config, Registry};
 
@@ -45,6 +46,11 @@ pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
             // Warnings go to stderr, because programs parse stdout.
             for fault in evaluation.warnings.iter().chain(&evaluation.unsupported) {
                 eprintln!("{}: {fault}", container.name);
+            }
+            for verdict in &evaluation.verdicts {
+                if matches!(&verdict.outcome, Outcome::Skipped(why) if why.is_invalid()) {
+                    eprintln!("{}: {verdict}", container.name);
+                }
             }
             wanted.extend(evaluation.wanted);
         }

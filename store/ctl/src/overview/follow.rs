@@ -21,6 +21,7 @@ use crate::command::with_timeout;
 use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
 use crate::failure::Failure;
 use crate::flags::Globals;
+use crate::recipe::instances::warn_if_invalid;
 
 /// 2,000 pairs in a page: a few MB of records.
 const PAGE_KEYS: i64 = 2_000;
@@ -42,6 +43,9 @@ pub(super) async fn once<V: View>(
     let (listed, _) = list(prefixes, &connection, globals).await?;
     let mut rows = Rows::new();
     replace(view, &mut rows, &listed);
+    for (key, (value, _)) in listed.iter().filter(|(key, _)| !rows.contains_key(*key)) {
+        warn_if_invalid(key, value);
+    }
     screen.all(view, &rows)
 }
 

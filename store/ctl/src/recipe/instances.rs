@@ -59,12 +59,25 @@ impl Registry {
     ) -> Result<Vec<Record>, Failure> {
         let request = ops::read(&self.range(name));
         let found = link.range(Retry::Short, request).await?;
+        for kv in &found.kvs {
+            warn_if_invalid(&kv.key, &kv.value);
+        }
         let record = |kv: &store_proto::mvccpb::KeyValue| self.record(&kv.key, &kv.value);
         let records = found.kvs.iter().filter_map(record);
         // Service names may contain slashes, so the prefix can also match other services.
         Ok(records
             .filter(|record| name.is_none_or(|name| record.name == name))
             .collect())
+    }
+}
+
+/// Reports a value that is meant as a native record but that readers skip.
+pub(crate) fn warn_if_invalid(key: &[u8], value: &[u8]) {
+    if let Err(error) = Record::from_json(value)
+        && serde_json::from_slice(value)
+            .is_ok_and(|json: serde_json::Value| json.get("address").is_some())
+    {
+        eprintln!("warning: {} is skipped: {error}", key.escape_ascii());
     }
 }
 
