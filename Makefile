@@ -105,7 +105,7 @@ torture: deps ## 600 simulated worlds, 200 sequences beside etcd, lintian; then 
 	FAULT_MINUTES=$(or $(MINUTES),10) cargo test --release --test all faults:: -- --nocapture
 
 .PHONY: peers
-peers: deps ## tests with Traefik, nginx 1.31, CoreDNS, systemd-resolved and Go's resolver; needs micromamba and Go
+peers: deps ## tests with Traefik, Envoy, nginx 1.31, CoreDNS, systemd-resolved and Go's resolver; needs micromamba and Go
 	scripts/peers.sh
 	cargo test --test all -- --ignored dns:: routes::
 

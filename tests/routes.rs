@@ -1,8 +1,10 @@
 //! From a label to an answer: containers claim host names as people have it today, and a proxy that nobody configured
 //! serves them.
 
+mod auth;
 mod hosts;
 mod traefik;
+mod unlocked;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -206,10 +208,35 @@ fn a_route_stays_with_its_owner_through_a_restart() {
     scene.prints(&["ctl", "del", &lock], 0, &["1"]);
     scene.answers(&host, "/", &second, "/");
 
-    // A service that comes after the owner has left replaces it at once.
+    // A claim that arrives during a restart waits too, whatever its priority.
     second.does(&["kill"]);
     is_unserved();
-    scene.answers(&host, "/", &start("third", &host), "/");
+    let free = format!("free-{number}.localhost");
+    let spec = Spec::web(&format!("third-{number}"))
+        .label("muster.route", &format!("{host},{free}"))
+        .label("muster.route.priority", "99");
+    let third = web::start_with(&Engine::of_machine(), &spec);
+    scene.answers(&free, "/", &third, "/");
+    second.does(&["start"]);
+    scene.answers(&host, "/", &second, "/");
+    scene.prints(
+        &["routes", &host],
+        0,
+        &[&format!("service second-{number} had it before")],
+    );
+    scene.stop();
+}
+
+#[test]
+fn compose_projects_that_share_a_service_are_reported() {
+    let mut scene = Scene::start("nginx");
+    let [_one, two] = ["one", "two"].map(|project| {
+        let spec = Spec::of("muster-demo-web").label("com.docker.compose.project", project);
+        web::start_with(&Engine::of_machine(), &spec)
+    });
+    let text = "separate them with the label muster.name";
+    scene.process.wait_line(text, wait::LONG);
+    scene.prints(&["registrator", "lint", two.id()], 1, &[text]);
     scene.stop();
 }
 
@@ -233,18 +260,17 @@ fn a_lock_lasts_while_any_host_has_the_owner_and_then_passes_on() {
         found.contains(text).then_some(()).ok_or(found)
     };
     let becomes = |prefix: &str, text: &str| wait::until(text, wait::LONG, || has(prefix, text));
-    let contested = r#"{"service":"shop","waiting":["late"]}"#;
+    let locked = r#"{"service":"shop"}"#;
     let mut first = start(0, "shop");
-    becomes("/muster/routes/", r#"{"service":"shop"}"#);
+    becomes("/muster/routes/", locked);
     let _late = start(1, "late");
-    becomes("/muster/routes/", contested);
     becomes("/services/late/", r#""owned_by":"shop""#);
     let mut newer = start(2, "shop");
     becomes("/services/shop/", r#""port":12"#);
     first.stop();
     // Longer than the hold, which the first host no longer renews.
     std::thread::sleep(Duration::from_secs(8));
-    has("/muster/routes/", contested).expect("the same lock");
+    has("/muster/routes/", locked).expect("the same lock");
     newer.stop();
     becomes("/muster/routes/", r#"{"service":"late"}"#);
     becomes(
@@ -449,4 +475,36 @@ fn nginx_serves_certificates_of_a_folder() {
 #[test]
 fn haproxy_serves_certificates_of_a_folder() {
     certificates_are_served_by("haproxy");
+}
+
+#[test]
+fn entries_written_by_hand_are_not_skipped_in_silence() {
+    let store = Store::start(Maker::Muster(MUSTER.into()));
+    let folder = tempfile::tempdir().expect("a folder");
+    let services = "services: [{name: '/a b', address: 10.0.0.1, port: 80}]";
+    std::fs::write(folder.path().join("services.yaml"), services).expect("written");
+    let _ = store
+        .client()
+        .run(&["put", "/services/a/b", r#"{"address":"10.0.0.1"}"#]);
+    for (line, status, text) in [
+        ("services", 0, "missing field"),
+        ("ctl service list", 0, "missing field"),
+        (
+            "registrator plan --docker-host none --services services.yaml",
+            0,
+            "skipped",
+        ),
+        ("registrator plan --config absent.yaml", 1, "absent.yaml"),
+    ] {
+        let mut command = Command::new(MUSTER);
+        command
+            .args(line.split(' '))
+            .args(["--endpoints", &store.endpoint()]);
+        let output = command.current_dir(&folder).output().expect("it runs");
+        let is_reported = String::from_utf8_lossy(&output.stderr).contains(text);
+        assert!(
+            is_reported && output.status.code() == Some(status),
+            "{line}: {output:?}"
+        );
+    }
 }

@@ -251,6 +251,27 @@ fn every_case_gives_its_text() {
     assert!(cases >= 15, "cases are missing");
 }
 
+#[test]
+fn a_template_reaches_a_protected_service_only_if_it_declares_auth() {
+    let case = Case::read(include_str!("../../templates/nginx/cases/auth.yaml"));
+    let tera = "{% for r in routes(ARGS) %}{{ r.instances | length }}{{ services(name=r.service) | length }} {% endfor %}";
+    let go = "{{range routes ARGS}}{{len .instances}}{{len .auth.users}} {{end}}";
+    for (src, text, arguments, expected) in [
+        ("t.tera", tera, "", "00 00 "),
+        ("t.tera", tera, "auth='apr1'", "00 00 "),
+        ("t.tera", tera, "auth='bcrypt'", "22 00 "),
+        ("t.tmpl", go, "", "00 00 "),
+        ("t.tmpl", go, r#""/services" "sha1""#, "21 00 "),
+    ] {
+        let mut own = Shipped::read("nginx");
+        own.resource.src = src.to_owned();
+        own.sources = [(src.to_owned(), text.replace("ARGS", arguments).into())].into();
+        assert_eq!(own.text(&case), expected, "{src} {arguments}");
+    }
+    let envoy = Shipped::read("envoy-routes").text(&case);
+    assert!(!envoy.contains("cluster:"), "{envoy}");
+}
+
 /// Runs a program that must say yes.
 fn accepts(command: &mut Command) {
     let output = command

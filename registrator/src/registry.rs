@@ -9,6 +9,7 @@ mod error;
 mod etcd;
 mod identity;
 pub(crate) mod override_store;
+mod owners;
 mod upstreams;
 pub mod zookeeper;
 
@@ -26,8 +27,9 @@ pub(crate) use announce::Announce;
 pub(crate) use backend::Backend;
 use backend::{Opened, Session};
 pub(crate) use error::RegistryError;
-pub(crate) use etcd::{Etcd, LockKeeper, LockTable, Presence};
+pub(crate) use etcd::{Etcd, LockTable, Presence};
 pub(crate) use override_store::OverrideStore;
+pub(crate) use owners::RouteOwners;
 pub(crate) use upstreams::UpstreamIds;
 
 /// 5 s: a registry with a leader answers within milliseconds; etcd itself gives up after 7 s.

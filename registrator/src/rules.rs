@@ -10,6 +10,7 @@ pub mod gate;
 pub mod go_tags;
 pub mod labels;
 pub mod own_layout;
+pub(crate) mod projects;
 pub mod routes;
 pub mod scheme;
 pub mod services;

@@ -281,6 +281,7 @@ fn add_registrator(board: &mut Board, status: &RegistratorStatus) {
         })
         .collect();
     board.services = services;
+    board.notes.extend_from_slice(&status.notes);
     // Report skipped ports only. Containers that have no ports or are stopping need no note.
     board
         .notes

@@ -25,6 +25,13 @@ vars:
   stats_socket: /run/haproxy/admin.sock
   # With haproxy 2.6 or later, true makes each check and reload some 40 ms faster.
   skip_system_ca: false
+  # Reuses connections to the services. A request on such a connection to a vanished host waits for `timeout`; false avoids
+  # that with a new connection for each request.
+  keepalive: true
+  # With haproxy 2.3 or later, true retries a GET within 5 s if its host vanishes before the response.
+  tcp_probes: false
+  # The password hashes that this system's crypt(3) checks.
+  auth_hashes: bcrypt,sha-crypt
 check_cmd: haproxy -c -f {{src}}
 reload:
   driver: haproxy_runtime

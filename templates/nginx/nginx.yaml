@@ -16,7 +16,8 @@ vars:
   timeout: 60s
   # Maximum size of a request body; 0 for no limit.
   body_max: 64m
-  # Idle connections kept open to each service, per worker.
+  # Idle connections kept open to each service, per worker. A request on such a connection to a vanished host waits for
+  # `timeout`; 0 avoids that with a new connection for each request.
   keepalive: 32
   # How long idle client connections stay usable after a reload. With nginx 1.27.4 or later, set 10s so that clients do not
   # send on a connection that is being closed. Earlier versions lack the directive; see README.md.
@@ -30,6 +31,8 @@ vars:
   access_log: /var/log/nginx/access.log
   # Where bodies are buffered; empty for nginx's defaults.
   temp_dir: ""
+  # confd writes the password files of protected routes into this folder next to `dest`. Each resource needs its own.
+  auth_folder: muster-auth
 check_cmd: nginx -t -q -c {{src}}
 # `nginx -s reload` exits with 0 even if nginx then refuses the configuration, hence the check before.
 reload_cmd: nginx -s reload

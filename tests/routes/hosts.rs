@@ -350,3 +350,34 @@ fn no_request_is_lost_between_hosts() {
     are_answered(minute);
     sockets_are_open();
 }
+
+/// A request on a dead connection would take the route's timeout of 75 s.
+#[test]
+fn no_request_waits_on_a_connection_to_a_vanished_host() {
+    let mut hosts = Hosts::start();
+    let front = hosts.net.address(FRONT);
+    let _servers = [DOCKER, PLAIN].map(|host| {
+        let (store, address) = (hosts.store(), hosts.net.address(host));
+        hosts.run(FRONT, &format!("ctl --endpoints {store} service register shop --address {address} --port 808{host} --route {front}"));
+        let mut server = hosts.net.command(host, Path::new("env"));
+        server.args([format!("INSTANCE={host}"), format!("PORT=808{host}")]);
+        Process::spawn("demo-web", server.arg(programs::demo_web()))
+    });
+    hosts.serve(
+        &front.to_string(),
+        [DOCKER, PLAIN].map(|host| host.to_string()),
+    );
+    let mut clients = hosts.proxies().map(http::Kept::to);
+    let mut all_are_answered = || {
+        for _ in 0..4 {
+            for client in &mut clients {
+                let began = std::time::Instant::now();
+                assert_eq!(client.get("/").map(|response| response.status), Ok(200));
+                assert!(began.elapsed() < Duration::from_secs(10));
+            }
+        }
+    };
+    all_are_answered();
+    hosts.net.unplug(PLAIN);
+    all_are_answered();
+}

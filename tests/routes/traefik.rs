@@ -83,4 +83,9 @@ fn both_providers_serve_routes() {
     answers("/apix", &format!("{} answers /apix", rest.short_id()));
     drop((first, second));
     answers("/api/x", &format!("{} answers /api/x", rest.short_id()));
+
+    let site = super::auth::Site::start("auth.traefik.test");
+    for (address, _) in &proxies {
+        site.is_served_by(*address, &["bcrypt", "apr1", "sha1"], 401);
+    }
 }

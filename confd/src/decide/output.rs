@@ -60,6 +60,12 @@ pub fn render(
         ..globals.clone()
     };
     let mut rendered = template.render(reader, &globals);
+    if let Some(routes) = &mut rendered.reads.routes {
+        let folders = std::mem::take(&mut routes.password_files).into_iter();
+        routes.password_files = folders
+            .map(|(name, texts)| (resource.dest.with_file_name(name), texts))
+            .collect();
+    }
     let mut result = rendered.result.map(hashed).map_err(Fault::from);
     if let Some(path) = unlisted
         .iter()

@@ -3,8 +3,9 @@
 //! The output is a function of the reads: if no changed key is in the set, the output cannot change. This also holds
 //! for a failed render, since it read everything that led to the failure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use store_client::mirror::ChangeKind;
 
@@ -29,13 +30,18 @@ pub struct ReadSet {
     pub(crate) routes: Option<Box<RoutesRead>>,
 }
 
-/// The part of a render's routes that other agents need to know.
+/// The contents of htpasswd files, by folder. Each file is named by the hash of its content.
+pub(crate) type PasswordFiles = BTreeMap<PathBuf, BTreeSet<String>>;
+
+/// The part of a render's routes that is needed after the render.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RoutesRead {
     /// Prefix of the records in the store, with a slash at the end.
     pub registry: String,
     /// Instances that are draining or in maintenance.
     pub drained: BTreeSet<SocketAddr>,
+    /// The htpasswd files that the output refers to.
+    pub(crate) password_files: PasswordFiles,
 }
 
 /// One entry of a [`ReadSet`].
@@ -106,6 +112,11 @@ impl ReadSet {
         self.globs.extend(other.globs);
         self.names.extend(other.names);
         self.trees.extend(other.trees);
+        if let (Some(own), Some(other)) = (&mut self.routes, &other.routes) {
+            for (folder, texts) in other.password_files.clone() {
+                own.password_files.entry(folder).or_default().extend(texts);
+            }
+        }
         self.routes = self.routes.take().or(other.routes);
         self.time |= other.time;
         self.machine |= other.machine;

@@ -8,7 +8,7 @@ use registrator_catalog::record::{Record, State};
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 use crate::render::glob::{Glob, GlobError};
-use crate::render::reads::{ReadSet, RoutesRead};
+use crate::render::reads::ReadSet;
 
 /// Marker key: the snapshot has some named key spaces, but the default space has not been read yet. A named space is
 /// marked as read by a key equal to its name.
@@ -287,12 +287,17 @@ impl Reader {
         let records = found.iter().map(|one| &one.record);
         let drained =
             records.filter(|record| matches!(record.state, State::Draining | State::Maintenance));
-        self.reads.routes = Some(Box::new(RoutesRead {
-            registry: format!("{}{}/", self.scope.prefix, clean(root)),
-            drained: drained
-                .map(|record| (record.address, record.port).into())
-                .collect(),
-        }));
+        let routes = self.reads.routes.get_or_insert_default();
+        routes.registry = format!("{}{}/", self.scope.prefix, clean(root));
+        routes.drained = drained
+            .map(|record| (record.address, record.port).into())
+            .collect();
+    }
+
+    /// The htpasswd files to write into a folder next to the destination.
+    pub(crate) fn password_files(&mut self, folder: &str) -> &mut BTreeSet<String> {
+        let routes = self.reads.routes.get_or_insert_default();
+        routes.password_files.entry(folder.into()).or_default()
     }
 
     /// Records why an item was skipped.

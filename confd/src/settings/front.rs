@@ -172,7 +172,11 @@ impl Front {
         // Cannot fail: a test parses both shipped resources.
         let mut resource: Value = serde_yaml::from_str(shipped).unwrap_or_default();
         resource["dest"] = json!(self.file());
+        // The file contains password hashes, or the names of the files that do.
+        resource["mode"] = json!("0600");
         let vars = &mut resource["vars"];
+        // A request on a reused connection to a vanished host would wait for the whole timeout.
+        vars["keepalive"] = json!(0);
         vars["listen"] = json!(self.listen.to_string());
         vars["routes"] = json!([]);
         vars["timeout"] = json!(UPSTREAM_TIMEOUT);
@@ -210,6 +214,7 @@ impl Front {
                 vars["user"] = json!(self.user.unwrap_or_default());
                 vars["group"] = json!(self.user.unwrap_or_default());
                 vars["skip_system_ca"] = json!(self.has_http_client);
+                vars["tcp_probes"] = json!(self.has_http_client);
                 vars["stats_socket"] = json!(socket);
                 resource["check_cmd"] = json!(format!("{} -c -f {{{{src}}}}", self.program()));
                 resource["reload"] =

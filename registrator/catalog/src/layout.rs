@@ -179,6 +179,7 @@ impl Layout {
     pub fn left_out(&self, record: &Record) -> Vec<String> {
         match self.kind {
             Kind::Consul => consul::left_out(record),
+            Kind::Traefik => traefik::left_out(record),
             _ => Vec::new(),
         }
     }

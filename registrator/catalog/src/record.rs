@@ -54,7 +54,7 @@ pub struct Record {
     /// User-defined attributes.
     pub meta: BTreeMap<String, String>,
     /// The host names and paths that proxies route to this instance.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(flatten, with = "crate::route::field")]
     pub routes: Vec<Route>,
     /// The container behind it; absent for static services.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -2,6 +2,8 @@
 //! which contains no character that a proxy configuration treats as syntax. `table.rs` resolves competing claims; the
 //! registrator derives routes from labels.
 
+pub(crate) mod auth;
+pub(crate) mod field;
 pub mod lock;
 mod options;
 mod table;
@@ -10,6 +12,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use auth::{Auth, HASH_KINDS};
 pub use options::{Headers, Options, Tls, add_header};
 pub use table::{Claim, Refused, Served, Table};
 
@@ -42,7 +45,7 @@ pub struct Route {
     /// Request body limit; 0 for no limit, `None` for the proxy's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body_bytes_max: Option<u64>,
-    /// TLS and headers.
+    /// TLS, authentication, priority and headers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub options: Options,
     /// The service that owns this host and path, if that is another one. Such a route gets no requests.
@@ -154,6 +157,46 @@ impl Route {
         let fits =
             |rest: &str| rest.is_empty() || (!self.exact && (!self.strip || rest.starts_with('/')));
         covers(&self.host, host) && path.strip_prefix(&self.path).is_some_and(fits)
+    }
+
+    /// Why the route gets no requests regardless of other records. `siblings` are all routes of its record.
+    pub(crate) fn refusal(&self, siblings: &[Self]) -> Option<String> {
+        let own = |route: &Self| match route.check() {
+            Err(why) => Some(why.to_string()),
+            Ok(()) => route.owned_by.as_deref().map(table::taken_by),
+        };
+        let exposes = |other: &&Self| {
+            other.options.auth.is_some()
+                && other.options.auth != self.options.auth
+                && self.matches(&other.host, &other.path)
+                && own(other).is_some()
+        };
+        own(self).or_else(|| {
+            let other = siblings.iter().find(exposes)?;
+            Some(format!(
+                "it would bypass the password of the refused route {other}"
+            ))
+        })
+    }
+
+    /// Ranks the instances of one route; the highest decides on authentication. Valid users rank above a closed route.
+    pub(crate) fn protection(&self) -> u8 {
+        let auth = self.options.auth.as_ref();
+        auth.map_or(0, |auth| 2 - u8::from(auth.is_closed()))
+    }
+
+    /// Describes the authentication and priority, as a suffix for the route's name.
+    #[must_use]
+    pub fn remarks(&self) -> String {
+        let auth = match &self.options.auth {
+            None => "",
+            Some(auth) if auth.is_closed() => " (closed)",
+            Some(_) => " (password)",
+        };
+        match self.options.priority {
+            0 => auth.to_owned(),
+            priority => format!("{auth} (priority {priority})"),
+        }
     }
 
     /// The route's identity. A proxy can send its requests to only one service.

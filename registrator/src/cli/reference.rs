@@ -86,6 +86,8 @@ fn labels() -> Vec<String> {
         .map(|key| format!("{PREFIX}ports.web.{key}={}", value(key)));
     let meta = [own("meta.key"), own("ports.web.meta.key")];
     let routes = [
+        ("auth", "ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ="),
+        ("priority", "1"),
         ("strip", "true"),
         ("timeout", "90s"),
         ("body-max", "64m"),

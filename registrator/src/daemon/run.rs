@@ -27,7 +27,7 @@ use crate::observe::probe;
 use crate::registry::consul::{ConsulKv, ConsulServices};
 use crate::registry::zookeeper::ZooKeeper;
 use crate::registry::{
-    Announce, Backend, Epoch, Etcd, LockKeeper, Presence, Registry, SessionExpiry, UpstreamIds,
+    Announce, Backend, Epoch, Etcd, Presence, Registry, RouteOwners, SessionExpiry, UpstreamIds,
 };
 use crate::rules::desired::{Preference, Rules};
 use crate::settings::config::{self, Args, Config, StopPolicy};
@@ -243,13 +243,15 @@ async fn run(
         }
     };
     let id = config.node_id.as_deref().unwrap_or(&node);
-    let locks = lock::layout(&config.rules.layouts).map(|layout| LockKeeper {
-        layout: layout.clone(),
-        hold: config.route_hold,
-        status: publish.subscribe(),
-        inputs: inputs.clone(),
+    let owners = lock::layout(&config.rules.layouts).map(|layout| {
+        RouteOwners::new(
+            layout.clone(),
+            config.route_hold,
+            publish.subscribe(),
+            inputs.clone(),
+        )
     });
-    let backend = backend(&config, id, &node, locks);
+    let backend = backend(&config, id, &node, owners);
     let announce = Announce::new(
         publish.subscribe(),
         config.publish_status,
@@ -300,7 +302,7 @@ pub(crate) fn backend(
     config: &Config,
     id: &str,
     node: &str,
-    locks: Option<LockKeeper>,
+    owners: Option<RouteOwners>,
 ) -> Box<dyn Backend> {
     let upstreams = config.cleanup.then(|| UpstreamIds::of(node));
     let ttl = Duration::from_secs(u64::try_from(config.ttl_seconds).unwrap_or(0));
@@ -309,7 +311,7 @@ pub(crate) fn backend(
             let lease = lease_id(&format!("registrator/{id}"), config.ttl_seconds);
             let connector = Connector::new(config.store.clone());
             let presence = Presence::new(id, rand_seed(), config.takeover);
-            let etcd = Etcd::new(connector, (lease, config.ttl_seconds), presence, locks);
+            let etcd = Etcd::new(connector, (lease, config.ttl_seconds), presence, owners);
             let upstreams_kind = |layout: &&Layout| layout.kind() == Kind::Registrator;
             let roots = config.rules.layouts.iter().filter(upstreams_kind);
             Box::new(etcd.with_upstreams(upstreams, roots.map(Layout::root).collect()))
@@ -327,7 +329,7 @@ pub(crate) fn backend(
                 .map(|own| own.root().to_owned());
             let node = (id, rand_seed(), config.takeover);
             let keys = ConsulKv::new(options.clone(), node, ttl, layouts.chain(own).collect());
-            Box::new(keys.with_upstreams(upstreams))
+            Box::new(keys.with_upstreams(upstreams).with_owners(owners))
         }
         config::Registry::ZooKeeper(options) => {
             let node = (id, rand_seed(), config.takeover);

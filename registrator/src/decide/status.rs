@@ -43,6 +43,9 @@ pub struct Status {
     /// Containers and ports that run but are not registered, with the reason.
     pub skipped: Vec<Skipped>,
     pub faults: Vec<Fault>,
+    /// Settings that work but are probably unintended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// From the engine's start event to the store's acknowledgement.
     pub start_to_key: LatencySummary,
     /// The same with all buckets, for metrics.
@@ -74,6 +77,7 @@ impl Status {
             whole.claimants.extend(part.claimants);
             whole.routes_refused += part.routes_refused;
             whole.skipped.extend(part.skipped);
+            whole.notes.extend(part.notes);
             whole.faults.extend(part.faults);
             whole.latency.add(&part.latency);
             whole.counts = whole.counts.plus(part.counts);

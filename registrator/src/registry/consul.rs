@@ -4,6 +4,7 @@
 mod api;
 mod kv;
 mod override_store;
+mod pair;
 mod rate_limit;
 mod services;
 

@@ -26,12 +26,13 @@ use tokio::time::{sleep, timeout};
 
 use super::backend::{Backend, Opened, Outcome, Session};
 use super::override_store::{keys_denied, overrides_denied};
-use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry, UpstreamIds};
+use super::{CALL_TIMEOUT, OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, OPS_MAX, Txn};
 use call::call;
 use leftovers::Leftovers;
-pub(crate) use locks::{LockKeeper, LockTable};
+use locks::LockKeeper;
+pub(crate) use locks::LockTable;
 use override_store::{EtcdOverrides, lacks_right};
 pub(crate) use presence::Presence;
 
@@ -53,7 +54,7 @@ impl Etcd {
         connector: Connector,
         (lease, ttl_seconds): (LeaseId, i64),
         presence: Presence,
-        locks: Option<LockKeeper>,
+        owners: Option<RouteOwners>,
     ) -> Self {
         Self {
             connector,
@@ -61,7 +62,7 @@ impl Etcd {
             ttl_seconds,
             presence,
             left: None,
-            locks,
+            locks: owners.map(LockKeeper),
             used: false,
         }
     }
@@ -108,10 +109,7 @@ impl Etcd {
         let (overrides, seen) = overrides_of(&client).await?;
         // Load the locks before the first write, or a route that another service owns would be served briefly.
         if let Some(locks) = &self.locks {
-            match locks.load(&client).await {
-                Ok(_) | Err(RegistryError::Denied(_)) => {}
-                Err(error) => return Err(error),
-            }
+            locks.begin(&client).await?;
         }
         let session = EtcdSession {
             locks: self.locks.clone(),

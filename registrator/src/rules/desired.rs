@@ -30,6 +30,10 @@ use draft::Draft;
 use entries::{SelectedLayouts, layouts, write};
 pub use skip_reason::SkipReason;
 
+/// The line in [`Verdict::because`] for a service that no label names.
+pub(crate) const DEFAULT_NAME: &str =
+    "name from the image, or from Compose where the image has none";
+
 /// Settings that apply to all containers of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
@@ -313,11 +317,14 @@ fn decide(
         keys: Vec::new(),
         because: vec![match &candidate.settings.name_origin {
             Some(origin) => format!("name from {origin}"),
-            None => "name from the image, or from Compose where the image has none".to_owned(),
+            None => DEFAULT_NAME.to_owned(),
         }],
     };
     verdict.because.push(format!("address: {}", endpoint.how));
-    let routes = draft.routes.iter().map(|route| format!("route: {route}"));
+    let routes = draft
+        .routes
+        .iter()
+        .map(|route| format!("route: {route}{}", route.remarks()));
     verdict.because.extend(routes);
     let (mut record, out) = draft.record(
         candidate.port,

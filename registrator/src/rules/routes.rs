@@ -1,8 +1,9 @@
 //! [pure] Reads the routes that a container claims, from `muster.*` labels and those of other proxies, and assigns them
-//! to ports. An invalid or unsupported label is reported and claims nothing.
+//! to ports. An invalid or unsupported label is reported and claims nothing; invalid authentication closes the route.
 
 mod caddy;
 mod nginx_proxy;
+mod overlap;
 mod own;
 pub mod ownership;
 mod rule;
@@ -12,7 +13,7 @@ mod traefik;
 use std::collections::BTreeMap;
 
 use registrator_catalog::record::Proto;
-use registrator_catalog::route::{Route, RouteError, covers};
+use registrator_catalog::route::{Auth, Route, RouteError, covers};
 
 use crate::rules::container::{Container, Port};
 pub(crate) use own::{OF_HEADERS, OF_ROUTE};
@@ -24,6 +25,10 @@ const NONE: &str = "none";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claims {
     claims: Vec<Claim>,
+    /// Skipped routes that may restrict access.
+    restricted: Vec<Route>,
+    /// Applies to every route that has no authentication of its own.
+    default_auth: Option<Auth>,
     /// Invalid `muster.*` labels.
     pub faults: Vec<String>,
     /// Labels for other front ends, or parts of them, that are not supported.
@@ -101,6 +106,7 @@ impl Claims {
             caddy::read(labels, &mut found);
             nginx_proxy::read(env, &mut found);
         }
+        found.resolve_overlaps();
         found
     }
 
@@ -118,6 +124,13 @@ impl Claims {
         offered: &[Offered<'_>],
         allowed: Option<&Allowed>,
     ) -> BTreeMap<Port, Vec<Route>> {
+        let lacks_port = |claim: &&Claim| {
+            claim.route.options.auth.is_some() && claim.port.among(offered).is_err()
+        };
+        let skipped = self.claims.iter().filter(lacks_port);
+        self.restricted
+            .extend(skipped.map(|claim| claim.route.clone()));
+        self.close_restricted();
         let mut routes: BTreeMap<Port, Vec<Route>> = BTreeMap::new();
         for claim in std::mem::take(&mut self.claims) {
             let Claim { route, port, label } = claim;
@@ -137,6 +150,11 @@ impl Claims {
                     // Merge the options: the HTTP router usually only redirects and has none.
                     if let Some(first) = taken.find(|first| first.place() == route.place()) {
                         first.strip |= route.strip;
+                        if let Some(auth) = route.options.auth
+                            && let Err(why) = require(&mut first.options.auth, auth)
+                        {
+                            self.closed(&label, why);
+                        }
                         first
                             .options
                             .request_headers
@@ -151,6 +169,11 @@ impl Claims {
                     self.refuse(&label, format!("{route} leads to port {other} already"));
                 }
                 (Err(why), _) => self.refuse(&label, format!("{route}: {why}")),
+            }
+        }
+        for route in routes.values_mut().flatten() {
+            if route.options.auth.is_none() {
+                route.options.auth.clone_from(&self.default_auth);
             }
         }
         routes
@@ -174,9 +197,25 @@ impl Claims {
         }
     }
 
+    /// Reports authentication that cannot be applied, and returns the setting that rejects every request.
+    fn closed(&mut self, label: &str, why: impl std::fmt::Display) -> Auth {
+        let list = match label.starts_with(crate::rules::scheme::PREFIX) {
+            true => &mut self.faults,
+            false => &mut self.unsupported,
+        };
+        let text = format!("label {label} closes the route: {why}");
+        if !list.contains(&text) {
+            list.push(text);
+        }
+        Auth::CLOSED
+    }
+
     /// Reports an ignored option; the route is still claimed.
     fn ignore(&mut self, label: &str, why: impl std::fmt::Display) {
-        self.unsupported.push(format!("{label} {why}"));
+        let text = format!("{label} {why}");
+        if !self.unsupported.contains(&text) {
+            self.unsupported.push(text);
+        }
     }
 }
 
@@ -221,6 +260,16 @@ impl PortSelector {
             Self::Only | Self::Lowest => listed(),
         })
     }
+}
+
+/// Adds authentication to a route. Two different settings close it.
+fn require(current: &mut Option<Auth>, auth: Auth) -> Result<(), &'static str> {
+    if current.as_ref().is_some_and(|current| *current != auth) {
+        *current = Some(Auth::CLOSED);
+        return Err("the address has two different authentication settings");
+    }
+    *current = Some(auth);
+    Ok(())
 }
 
 fn tcp(number: u16) -> Port {

@@ -362,9 +362,12 @@ fn what_stands_beside_a_rule_of_traefik() {
             )],
         ),
         (
-            &[middleware, "traefik.http.middlewares.m.basicauth.users=a:b"],
+            &[
+                middleware,
+                "traefik.http.middlewares.m.digestauth.users=a:b",
+            ],
             &[&*format!(
-                "{refused}its middleware m (basicauth) is not supported"
+                "{refused}its middleware m (digestauth) is not supported"
             )],
         ),
         (
@@ -548,7 +551,10 @@ fn tls_and_headers_from_labels_of_each_kind() {
             format!("{own}|muster.route.request-header.Host=c"),
             "the proxy sets it",
         ),
-        (format!("{own}|muster.route.auth=a:b"), "would be open"),
+        (
+            format!("{own}|muster.route.auth=a:b"),
+            r#"{"auth":{"users":{}}}"#,
+        ),
         (
             "VIRTUAL_HOST=a.test|VIRTUAL_PROTO=https|HTTPS_METHOD=noredirect".to_owned(),
             r#"{"tls":"optional","https":true}"#,

@@ -17,13 +17,15 @@ const json = (bytes) => {
 const parts = (names, value) => Object.fromEntries(names.split(" ").map((name) => [name, value]));
 
 // The fields that the page reads, with their defaults.
+const ROUTE = { ...parts("host path owned_by", ""), exact: false };
 const RECORD = {
   ...parts("name instance address node proto port_name updated_at", ""),
   ...parts("port weight", 0),
   state: "up",
   tags: [""],
   addresses: [parts("address", "")],
-  routes: [{ ...parts("host path owned_by", ""), exact: false }],
+  routes: [ROUTE],
+  protected_routes: [ROUTE],
   container: parts("name image started_at", ""),
   health: parts("source since", ""),
 };
@@ -61,6 +63,7 @@ export const instanceOf = (prefix, { key, value, created }) => {
   const [service, id] = [path.slice(0, cut), path.slice(cut + 1)];
   const record = coerce(RECORD, json(value));
   if (record?.name === service && record.instance === id && record.address && record.port) {
+    record.routes.push(...record.protected_routes);
     const host = record.address.includes(":") ? `[${record.address}]` : record.address;
     return { key, created, service, id, address: `${host}:${record.port}`, state: record.state, record };
   }

@@ -13,9 +13,9 @@ const INSTANCES_MAX = 5_000;
 /** Groups claims by route. The first of `services` is the owner; proxies send no traffic to the others. */
 export const routesOf = (instances) => {
   const claims = instances.flatMap(({ record, created, service, id, state }) =>
-    (record?.routes ?? []).map(({ host, path, exact, owned_by: owner }) => ({
+    (record?.routes ?? []).map(({ host, path, exact, owned_by: owner, options }) => ({
       text: `${host === "_" ? "*" : host}${path === "/" ? "" : path}${exact ? " (this path only)" : ""}`,
-      ...{ created, service, id, state, owner },
+      ...{ created, service, id, state, owner, auth: options?.auth },
     })),
   );
   // Ties within a transaction are broken by service name, as in the proxy configuration.
@@ -66,14 +66,18 @@ export class Routes {
 const row = ({ text, claims, services: [owner, ...others] }) => {
   const own = claims.filter(({ service }) => service === owner);
   const up = own.filter(({ state }) => state === "up").length;
-  const problem =
-    others.length > 0 ? `${others.join(", ")} claimed it later` : up === 0 ? "none of its instances is up" : "";
+  const hasUsers = own.some(({ auth }) => Object.keys(auth?.users ?? {}).length > 0);
+  const problems = [
+    others.length > 0 && `${others.join(", ")} claimed it later`,
+    up === 0 && "none of its instances is up",
+    !hasUsers && own.some(({ auth }) => auth) && "closed: invalid access settings",
+  ];
   return h(
     "tr",
     { "data-key": text },
-    h("th.mono", { scope: "row" }, text),
+    h("th.mono", { scope: "row" }, hasUsers ? `${text} (password)` : text),
     h("td", h("a.row", { href: toService(PREFIX, owner) }, owner)),
     h(`td${up < own.length ? ".warn" : ""}`, up < own.length ? `${up} of ${own.length} up` : String(up)),
-    h("td.bad", problem),
+    h("td.bad", problems.filter(Boolean).join("; ")),
   );
 };

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use registrator_catalog::record::Record;
-use registrator_catalog::route::{ANY_HOST, Claim, Route, Served, Table, covers};
+use registrator_catalog::route::{ANY_HOST, Auth, Claim, HASH_KINDS, Route, Served, Table, covers};
 use serde_json::{Map, Value, json};
 
+use crate::render::hash::ContentHash;
 use crate::render::tree::{Reader, Registration};
 
 /// A route for a template.
@@ -60,6 +61,80 @@ impl FixedRoute {
     }
 }
 
+/// The authentication that a template declares to implement.
+#[derive(Debug)]
+pub(super) struct AuthSupport {
+    /// The kinds of hashes that its proxy checks.
+    kinds: Vec<String>,
+    /// The folder for htpasswd files, next to the destination.
+    folder: Option<String>,
+}
+
+impl AuthSupport {
+    /// `kinds` is a comma-separated list.
+    pub(super) fn new(kinds: Option<&str>, folder: Option<&str>) -> Result<Self, String> {
+        let kinds = kinds.unwrap_or_default().split_terminator(',');
+        let kinds: Vec<String> = kinds.map(|kind| kind.trim().to_owned()).collect();
+        if let Some(kind) = kinds
+            .iter()
+            .find(|kind| !HASH_KINDS.contains(&kind.as_str()))
+        {
+            return Err(format!(
+                "unknown hash kind {kind:?}; expected {}",
+                HASH_KINDS.join(", ")
+            ));
+        }
+        let is_odd = |char: char| !char.is_ascii_alphanumeric() && char != '-';
+        if let Some(name) = folder.filter(|name| name.is_empty() || name.contains(is_odd)) {
+            return Err(format!(
+                "the folder name {name:?} must consist of letters, digits and dashes"
+            ));
+        }
+        Ok(Self {
+            kinds,
+            folder: folder.map(str::to_owned),
+        })
+    }
+
+    /// Adds `auth` to a route. Without a user that the proxy can check, the route keeps its place but leads nowhere.
+    fn protect(&self, shown: &mut TemplateRoute, route: &Route, auth: &Auth, reader: &mut Reader) {
+        if self.kinds.is_empty() {
+            reader.note(format!("route {route} is closed: it needs a password, and the template declares no hash kinds"));
+        } else if let Some(why) = auth.locked_out(&self.kinds) {
+            reader.note(format!(
+                "route {route}: this proxy {why}; use {}",
+                self.kinds.join(" or ")
+            ));
+        }
+        let users = auth.users(&self.kinds);
+        let htpasswd: String = users
+            .iter()
+            .map(|(name, hash)| format!("{name}:{hash}\n"))
+            .collect();
+        let mut file = None;
+        if users.is_empty() {
+            shown.instances.clear();
+            // A template may look up the instances by this name.
+            shown.fields["service"] = route.upstream().into();
+        } else {
+            // Routes and upstreams may be in separate files. A route without the password must not find this upstream.
+            shown.fields["upstream"] = format!("auth_{}", route.upstream()).into();
+            if let Some(folder) = &self.folder {
+                file = Some(format!(
+                    "{folder}/{}.htpasswd",
+                    ContentHash::of(htpasswd.as_bytes())
+                ));
+                reader.password_files(folder).insert(htpasswd.clone());
+            }
+        }
+        let users = users
+            .iter()
+            .map(|(name, hash)| json!({"name": name, "hash": hash}));
+        shown.fields["auth"] =
+            json!({"users": users.collect::<Value>(), "htpasswd": htpasswd, "file": file});
+    }
+}
+
 /// A certificate from the template's variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Certificate {
@@ -83,7 +158,12 @@ pub(super) fn routes(
     root: &str,
     fixed: &[FixedRoute],
     per_host: bool,
+    support: &AuthSupport,
 ) -> Vec<TemplateRoute> {
+    if let Some(folder) = &support.folder {
+        // The folder is cleaned even when no route needs it any more.
+        reader.password_files(folder);
+    }
     let found = reader.services(root, None);
     reader.routed(root, &found);
     let claims = found.iter().map(|one| Claim {
@@ -156,15 +236,20 @@ pub(super) fn routes(
         }
         fields["request_headers"] = json!(route.options.request_headers);
         fields["response_headers"] = json!(route.options.response_headers);
+        fields["priority"] = route.options.priority.into();
         fields["strip"] = route.strip.into();
         fields["timeout"] = route.timeout_seconds.into();
         fields["body_max"] = route.body_bytes_max.into();
         let own = served.instances.iter();
         let own = own.filter_map(|record| by_record.get(&std::ptr::from_ref(*record)));
-        Some(TemplateRoute {
+        let mut shown = TemplateRoute {
             fields,
             instances: own.map(|one| (*one).clone()).collect(),
-        })
+        };
+        if let Some(auth) = &route.options.auth {
+            support.protect(&mut shown, route, auth, reader);
+        }
+        Some(shown)
     });
     of_variables.chain(claimed).collect()
 }
@@ -179,7 +264,7 @@ fn fields(
     let any_host = host == ANY_HOST;
     let value = json!({"host": host, "any_host": any_host, "path": path, "service": service, "upstream": upstream,
         "places": places, "certificate": null, "strip": false, "timeout": null, "body_max": null, "claimed": false,
-        "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}});
+        "tls": "auto", "scheme": "http", "request_headers": {}, "response_headers": {}, "auth": null, "priority": 0});
     match value {
         Value::Object(fields) => fields,
         // Unreachable: the literal above is an object.

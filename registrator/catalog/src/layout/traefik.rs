@@ -58,7 +58,7 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
         for route in record
             .routes
             .iter()
-            .filter(|route| route.owned_by.is_none())
+            .filter(|route| route.refusal(&record.routes).is_none())
         {
             let keys = router::keys(route, &name, (index, scheme, at)).into_iter();
             entries.extend(keys.map(|(key, value)| LayoutEntry {
@@ -68,6 +68,19 @@ pub(super) fn entries(prefix: &str, record: &Record) -> Result<Vec<LayoutEntry>,
         }
     }
     Ok(entries)
+}
+
+/// Reports the users whose hashes are not written.
+pub(super) fn left_out(record: &Record) -> Vec<String> {
+    let notes = record.routes.iter().filter_map(|route| {
+        let why = route
+            .options
+            .auth
+            .as_ref()?
+            .locked_out(&router::HASH_KINDS)?;
+        Some(format!("route {route}: Traefik {why}"))
+    });
+    notes.collect()
 }
 
 /// The server's index in Traefik's list. It is unique per instance, so agents never share a key.

@@ -2,7 +2,7 @@
 //! claimed a route first. A lock records that: it is a key under a lease, renewed by every registrator that has an
 //! instance of the owner.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,9 +21,6 @@ pub type Owners = BTreeMap<String, String>;
 pub struct Lock {
     /// The owner.
     pub service: String,
-    /// Services that claimed the route while the owner had instances. They wait until the lock has expired.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub waiting: BTreeSet<String>,
 }
 
 /// The name of a route's lock. A leading `=` marks an exact route.

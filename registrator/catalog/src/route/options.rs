@@ -1,11 +1,11 @@
-//! Proxy options of a route: TLS on both sides, and headers.
+//! Proxy options of a route: TLS on both sides, authentication, priority and headers.
 //! Header values may not contain characters that a proxy would expand.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{RouteError, is_default};
+use super::{Auth, RouteError, is_default};
 
 /// 32 headers in each direction, of 1 KiB each: nginx limits a configuration token to 4 KiB.
 const HEADERS_MAX: usize = 32;
@@ -50,6 +50,11 @@ pub struct Options {
     pub request_headers: Headers,
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: Headers,
+    #[serde(skip_serializing_if = "is_default")]
+    pub auth: Option<Auth>,
+    /// Rank among the overlapping routes of one container. The registrator has already applied it; readers only show it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub priority: i64,
 }
 
 impl Options {

@@ -25,7 +25,7 @@ pub struct Table<'a> {
 /// A route with the service that owns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Served<'a> {
-    /// The route with the options of its newest instance.
+    /// The route with the options of its newest instance; instances with authentication come first.
     pub route: &'a Route,
     /// Name of the service.
     pub service: &'a str,
@@ -48,17 +48,12 @@ impl<'a> Table<'a> {
         let mut places: BTreeMap<_, Vec<(Claim<'a>, &'a Route)>> = BTreeMap::new();
         for claim in claims {
             for route in &claim.record.routes {
-                let checked = match (route.check(), &route.owned_by) {
-                    (Err(why), _) => Err(why.to_string()),
-                    (Ok(()), Some(owner)) => Err(taken_by(owner)),
-                    (Ok(()), None) => Ok(()),
-                };
-                match checked {
-                    Ok(()) => places
+                match route.refusal(&claim.record.routes) {
+                    None => places
                         .entry(route.place())
                         .or_default()
                         .push((claim, route)),
-                    Err(why) => table.refused.push(Refused {
+                    Some(why) => table.refused.push(Refused {
                         route,
                         record: claim.record,
                         why,
@@ -82,7 +77,10 @@ impl<'a> Table<'a> {
                     record: claim.record,
                     why: taken_by(service),
                 }));
-            let latest = own.last().map(|(_, route)| *route);
+            let latest = own
+                .iter()
+                .map(|(_, route)| *route)
+                .max_by_key(|route| route.protection());
             let mut instances: Vec<&Record> = own.iter().map(|(claim, _)| claim.record).collect();
             instances.sort_by_key(|record| &record.instance);
             table.routes.extend(latest.map(|route| Served {
@@ -96,7 +94,7 @@ impl<'a> Table<'a> {
     }
 }
 
-fn taken_by(service: &str) -> String {
+pub(super) fn taken_by(service: &str) -> String {
     format!("service {service} had it before")
 }
 
@@ -116,6 +114,8 @@ fn order(route: &Route) -> impl Ord + use<> {
 mod tests {
     use super::*;
     use crate::record::tests::example;
+    use crate::route::Auth;
+    use crate::route::auth::tests::ANN;
 
     fn record(service: &str, instance: &str, routes: &[&str]) -> Record {
         let routes = routes.iter().map(|text| Route::parse(text).unwrap());
@@ -175,6 +175,34 @@ mod tests {
             table(&[(7, &second), (9, &owner)]),
             ["x.test a a1", refused]
         );
+    }
+
+    #[test]
+    fn one_instance_with_a_password_protects_the_route() {
+        let with = |auth| {
+            let mut record = record("a", "i", &["a.test"]);
+            record.routes[0].options.auth = auth;
+            record
+        };
+        let ranked = [None, Some(Auth::CLOSED), Auth::parse(ANN).ok()].map(with);
+        for (old, new) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
+            let claims = [(1, &ranked[old]), (2, &ranked[new])];
+            let table = Table::new(claims.map(|(since, record)| Claim { since, record }));
+            assert_eq!(*table.routes[0].route, ranked[old.max(new)].routes[0]);
+        }
+    }
+
+    #[test]
+    fn a_protected_path_never_falls_back_to_an_open_route() {
+        let mut one = record("a", "i", &["a.test/admin", "a.test", "b.test"]);
+        one.routes[0].options.auth = Auth::parse(ANN).ok();
+        let json = one.to_json();
+        assert!(!json.contains("\"routes\""), "older readers see none");
+        assert_eq!(Record::from_json(json.as_bytes()).unwrap(), one);
+        one.routes[0].owned_by = Some("b".into());
+        let found = table(&[(1, &one)]);
+        assert_eq!(found[0], "b.test a i");
+        assert!(found[2].starts_with("a.test not i: it would bypass"));
     }
 
     #[test]

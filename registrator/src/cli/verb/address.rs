@@ -9,7 +9,7 @@ use etcd_client::GetOptions;
 use hyper::StatusCode;
 use registrator_catalog::agent::{FrontEnd, Proxy};
 use registrator_catalog::record::Record;
-use registrator_catalog::route::{ANY_HOST, Claim, Route, Table, Tls, lock};
+use registrator_catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
 use registrator_catalog::timestamp::format_millis;
 use store_client::failure::describe;
 use store_transport::tls::certificate::Certificate;
@@ -150,7 +150,7 @@ async fn follow(
                 config,
                 &front_end.proxy,
                 asked,
-                served.route.options.tls,
+                &served.route.options,
             );
             if timeout(RESPONSE_TIMEOUT, response).await.is_err() {
                 trace.fail::<()>(
@@ -213,7 +213,7 @@ async fn response(
     config: &Config,
     proxy: &Proxy,
     asked: &Route,
-    tls: Tls,
+    options: &Options,
 ) -> Option<()> {
     let Some(http) = proxy.http else {
         trace.note(
@@ -241,7 +241,7 @@ async fn response(
             format!("https://{at}"),
             probe::head_of_get(stream, &host, &asked.path).await,
         ),
-        None if tls == Tls::Required => {
+        None if options.tls == Tls::Required => {
             return trace.fail(
                 "certificate",
                 "the route requires TLS, and its host has no certificate",
@@ -274,6 +274,11 @@ async fn response(
             };
             trace.fail::<()>("response", format!("{status} through {url}"), hint)?;
         }
+        Ok(status) if options.auth.is_some() && status != StatusCode::UNAUTHORIZED => trace.fail(
+            "response",
+            format!("{status} through {url}, instead of a request for the password"),
+            "use a hash that this proxy checks, such as `htpasswd -nB USER`; the log of its confd names the users",
+        )?,
         Ok(status) => trace.pass("response", format!("{status} through {url}")),
     }
     Some(())

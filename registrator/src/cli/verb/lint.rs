@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use registrator_catalog::instance::is_label;
+use registrator_catalog::route::Auth;
 use serde_json::json;
 use serde_yaml::Value;
 
@@ -12,6 +13,7 @@ use super::show::print;
 use super::{DONE, FAILED, VerbResult};
 use crate::rules::container::Port;
 use crate::rules::labels::Labels;
+use crate::rules::projects;
 use crate::rules::routes::Claims;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::Config;
@@ -82,6 +84,24 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
             faults.push(fault.clone());
         }
     }
+    let unnamed: Vec<_> = decided
+        .verdicts
+        .iter()
+        .filter_map(projects::unnamed)
+        .collect();
+    if !unnamed.is_empty() {
+        let all = inspector.containers().await?;
+        let verdicts = all
+            .iter()
+            .flat_map(|one| inspector.evaluate_healthy(one).verdicts);
+        let verdicts: Vec<_> = verdicts.collect();
+        let mut merged = projects::merged(verdicts.iter().filter_map(projects::unnamed));
+        faults.extend(
+            unnamed
+                .iter()
+                .filter_map(|(service, _)| merged.remove(service)),
+        );
+    }
     for verdict in decided.verdicts {
         let known = faults.join("\n");
         let new = verdict
@@ -115,7 +135,8 @@ fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
     let mut found = BTreeMap::new();
     for (name, service) in services {
         let name = plain(name).unwrap_or_default();
-        let labels = pairs(service.get("labels"));
+        let mut labels = pairs(service.get("labels"));
+        let unescaped = unescape(&mut labels);
         let env: Vec<String> = pairs(service.get("environment"))
             .iter()
             .map(|(k, v)| format!("{k}={v}"))
@@ -124,9 +145,23 @@ fn compose(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
             .iter()
             .filter_map(|text| Port::parse(text))
             .collect();
-        found.insert(name, faults(&labels, &env, &ports));
+        found.insert(name, [unescaped, faults(&labels, &env, &ports)].concat());
     }
     Ok(found)
+}
+
+/// Replaces `$$` with `$`, as Compose does. Reports password hashes in which Compose would expand variables.
+fn unescape(labels: &mut BTreeMap<String, String>) -> Vec<String> {
+    let mut faults = Vec::new();
+    for (label, value) in labels {
+        if value.contains('$') && Auth::parse(value).is_ok() {
+            faults.push(format!(
+                "label {label}: write each $ as $$ in a Compose file"
+            ));
+        }
+        *value = value.replace("$$", "$");
+    }
+    faults
 }
 
 /// A mapping, or a list of `name=value`.
@@ -162,6 +197,13 @@ fn plain(value: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hash_in_a_compose_file_needs_doubled_dollars() {
+        let text = "services: {a: {labels: [muster.route=a.test, 'muster.route.auth=a:$apr1$salt$VEpBc9VHGUKwI9.yg13Iu0']}}";
+        assert!(compose(text).unwrap()["a"][0].contains("write each $ as $$"));
+        assert_eq!(compose(&text.replace('$', "$$")).unwrap()["a"], [""; 0]);
+    }
 
     #[test]
     fn a_compose_file() {

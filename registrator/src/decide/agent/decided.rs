@@ -12,6 +12,7 @@ use registrator_catalog::route::lock;
 use crate::rules::check::Check;
 use crate::rules::container::Port;
 use crate::rules::desired::{Evaluation, Outcome, SkipReason, Verdict};
+use crate::rules::projects;
 
 /// Compact form of [`Evaluation`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub(super) struct CompactRecord {
     pub(super) address: IpAddr,
     pub(super) port: u16,
     pub(super) state: State,
+    /// The Compose project, if the service has its default name.
+    unnamed_in: Option<Box<str>>,
     /// Names of the locks of its routes.
     pub(super) locks: Box<[String]>,
     /// The record's JSON form.
@@ -84,13 +87,14 @@ impl CompactVerdict {
             let (key, _) = wanted.get_indexed(at)?;
             Some(Arc::clone(key))
         };
+        let unnamed_in = projects::unnamed(&verdict).map(|(_, project)| project.into());
         Self {
             port: verdict.port,
             outcome: match verdict.outcome {
                 Outcome::Skipped(why) => CompactOutcome::Skipped(why),
-                Outcome::Registered(record) => {
-                    CompactOutcome::Offered(Box::new(CompactRecord::new(&record, wanted)))
-                }
+                Outcome::Registered(record) => CompactOutcome::Offered(Box::new(
+                    CompactRecord::new(&record, unnamed_in, wanted),
+                )),
             },
             warnings: verdict.warnings.into(),
             keys: verdict.keys.iter().filter_map(shared).collect(),
@@ -117,7 +121,11 @@ impl CompactVerdict {
 }
 
 impl CompactRecord {
-    fn new(record: &Record, wanted: &LiteMap<Arc<str>, Arc<[u8]>>) -> Self {
+    fn new(
+        record: &Record,
+        unnamed_in: Option<Box<str>>,
+        wanted: &LiteMap<Arc<str>, Arc<[u8]>>,
+    ) -> Self {
         let json = record.to_json();
         let same = |value: &&Arc<[u8]>| ***value == *json.as_bytes();
         let shared = wanted.values().find(same).map(Arc::clone);
@@ -127,6 +135,7 @@ impl CompactRecord {
             address: record.address,
             port: record.port,
             state: record.state,
+            unnamed_in,
             locks: record.routes.iter().map(lock::name).collect(),
             record: shared.unwrap_or_else(|| json.into_bytes().into()),
         }
@@ -153,16 +162,25 @@ impl CompactEvaluation {
                 .any(|ruling| matches!(&ruling.outcome, CompactOutcome::Skipped(why) if why.is_invalid()))
     }
 
-    /// The lock of each route, and the service that claims it.
-    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str)> {
-        let offers = self
-            .verdicts
+    fn offers(&self) -> impl Iterator<Item = &CompactRecord> {
+        self.verdicts
             .iter()
             .filter_map(|ruling| match &ruling.outcome {
-                CompactOutcome::Offered(offer) => Some(offer),
+                CompactOutcome::Offered(offer) => Some(&**offer),
                 CompactOutcome::Skipped(_) => None,
-            });
-        offers.flat_map(|offer| offer.locks.iter().map(|lock| (lock.as_str(), &*offer.name)))
+            })
+    }
+
+    /// See [`projects::unnamed`].
+    pub(super) fn unnamed(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.offers()
+            .filter_map(|offer| Some((&*offer.name, offer.unnamed_in.as_deref()?)))
+    }
+
+    /// The lock of each route, and the service that claims it.
+    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.offers()
+            .flat_map(|offer| offer.locks.iter().map(|lock| (lock.as_str(), &*offer.name)))
     }
 
     /// Expands to the original evaluation.

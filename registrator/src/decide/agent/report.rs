@@ -11,6 +11,7 @@ use crate::decide::status::{Fault, Instance, Link, Skipped, Status};
 use crate::rules::container::Port;
 use crate::rules::desired::SkipReason;
 use crate::rules::explain::Explanation;
+use crate::rules::projects;
 use crate::rules::routes::ownership::Claimant;
 
 impl Agent {
@@ -91,6 +92,11 @@ impl Agent {
         for instances in status.services.values_mut() {
             instances.sort_by(|a, b| a.instance.cmp(&b.instance));
         }
+        let unnamed = self
+            .containers
+            .values()
+            .flat_map(|one| one.decided.unnamed());
+        status.notes = projects::merged(unnamed).into_values().collect();
         status.claimants = self.claimants();
         let is_refused = |one: &&Claimant| {
             self.rules

@@ -19,13 +19,14 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::api::Api;
 use super::override_store::ConsulOverrides;
+use super::pair::KvPair;
 use super::{Options, RenewError, stay_alive};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{Held, Txn, Write};
 use crate::registry::backend::{Backend, Opened, Outcome, Session};
 use crate::registry::identity::{Identity, PREFIX};
 use crate::registry::override_store::{self, hold_with_overrides, keys_denied};
-use crate::registry::{OverrideStore, RegistryError, SessionExpiry, UpstreamIds};
+use crate::registry::{OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
 
 /// Consul allows 64 operations per transaction: two for each write, and one for the presence key.
 const WRITES_MAX: usize = 31;
@@ -45,6 +46,7 @@ pub(crate) struct ConsulKv {
     roots: Vec<String>,
     /// Set with `-cleanup`: matches the entries of gliderlabs registrator to adopt.
     upstreams: Option<UpstreamIds>,
+    owners: Option<RouteOwners>,
 }
 
 impl ConsulKv {
@@ -64,6 +66,7 @@ impl ConsulKv {
             ttl: ttl.max(TTL_MIN),
             roots,
             upstreams: None,
+            owners: None,
         }
     }
 
@@ -72,6 +75,11 @@ impl ConsulKv {
     pub(crate) fn with_upstreams(mut self, upstreams: Option<UpstreamIds>) -> Self {
         self.upstreams = upstreams;
         self
+    }
+
+    #[must_use]
+    pub(crate) fn with_owners(self, owners: Option<RouteOwners>) -> Self {
+        Self { owners, ..self }
     }
 
     async fn begin(&mut self) -> Result<Opened, RegistryError> {
@@ -95,6 +103,9 @@ impl ConsulKv {
         let present = session.claim_node(&self.own, guard).await?;
         let session = KvSession { present, ..session };
         let overrides = override_store::begin(&session.override_store).await?;
+        if let Some(owners) = &self.owners {
+            owners.observe(&session.override_store).await?;
+        }
         // Continue as if there were no keys: wanted keys are rewritten, nothing is deleted, and the session stays
         // alive.
         let mut held = match session.read().await {
@@ -125,6 +136,7 @@ impl ConsulKv {
             ttl: self.ttl,
             roots: self.roots.clone(),
             upstreams: self.upstreams.clone(),
+            owners: self.owners.clone(),
             presence,
             present: 0,
         }
@@ -230,27 +242,6 @@ struct SessionInfo {
     name: String,
 }
 
-/// A key in Consul's responses.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct KvPair {
-    pub(super) key: String,
-    /// Base64.
-    #[serde(default)]
-    value: Option<String>,
-    modify_index: i64,
-    #[serde(default)]
-    session: Option<String>,
-}
-
-impl KvPair {
-    pub(super) fn value(&self) -> Vec<u8> {
-        let text = self.value.as_deref().unwrap_or_default();
-        // Consul always sends valid base64.
-        STANDARD.decode(text).unwrap_or_default()
-    }
-}
-
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct TxnResponse {
@@ -332,6 +323,7 @@ struct KvSession {
     ttl: Duration,
     roots: Vec<String>,
     upstreams: Option<UpstreamIds>,
+    owners: Option<RouteOwners>,
     /// The presence key.
     presence: String,
     /// The index at which this process wrote it.
@@ -552,7 +544,11 @@ impl Session for KvSession {
             |left| expiry.renewed(left),
             || self.renew().boxed(),
         );
-        hold_with_overrides(alive, &self.override_store, inputs).boxed()
+        let hold = hold_with_overrides(alive, &self.override_store, inputs);
+        match &self.owners {
+            Some(owners) => owners.poll_during(&self.override_store, hold).boxed(),
+            None => hold.boxed(),
+        }
     }
 
     fn leave(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {

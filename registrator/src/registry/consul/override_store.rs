@@ -12,7 +12,8 @@ use registrator_catalog::overrides::{self, Override};
 use syntax::percent;
 
 use super::api::Api;
-use super::kv::{KvPair, below, key_of};
+use super::kv::{below, key_of};
+use super::pair::KvPair;
 use super::{Options, services};
 use crate::registry::RegistryError;
 use crate::registry::override_store::{OverrideStore, ending};

@@ -9,18 +9,15 @@ use etcd_client::{
     Client, Compare, CompareOp, EventType, GetOptions, KeyValue, PutOptions, Txn, TxnOp,
     WatchOptions,
 };
-use registrator_catalog::layout::{Kind, Layout};
-use registrator_catalog::record::Record;
+use registrator_catalog::layout::Layout;
 use registrator_catalog::route::lock::{self, Lock, Owners};
-use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::DENIED_RETRY;
 use super::call::{call, classify};
-use crate::decide::agent::Input;
-use crate::decide::status::Status;
-use crate::registry::RegistryError;
-use crate::rules::routes::ownership::{Claimant, Move, moves};
+use super::override_store::EtcdOverrides;
+use crate::registry::{RegistryError, RouteOwners};
+use crate::rules::routes::ownership::{Claimant, acquisitions};
 
 /// 20 s between two renewals at most: the host that granted a lease may have a shorter `--route-hold`.
 const RENEWAL_MAX: Duration = Duration::from_secs(20);
@@ -37,7 +34,6 @@ pub(crate) struct LockTable {
 struct StoredLock {
     lock: Lock,
     lease: i64,
-    revision: i64,
 }
 
 impl LockTable {
@@ -81,7 +77,6 @@ impl LockTable {
             let stored = StoredLock {
                 lock,
                 lease: pair.lease(),
-                revision: pair.mod_revision(),
             };
             self.locks.insert(name.to_owned(), stored);
         }
@@ -104,48 +99,58 @@ impl LockTable {
 
 /// Keeps the locks for one agent.
 #[derive(Clone)]
-pub(crate) struct LockKeeper {
-    pub(crate) layout: Layout,
-    /// How long a lock outlives the last instance of its owner.
-    pub(crate) hold: Duration,
-    pub(crate) status: watch::Receiver<Status>,
-    pub(crate) inputs: mpsc::UnboundedSender<Input>,
-}
+pub(super) struct LockKeeper(pub(super) RouteOwners);
 
 impl LockKeeper {
-    /// Reads the owners and sends them to the agent.
-    pub(super) async fn load(&self, client: &Client) -> Result<LockTable, RegistryError> {
-        let table = LockTable::read(client, &self.layout).await?;
-        self.publish(&table);
-        Ok(table)
+    /// Sends the current owners to the agent.
+    pub(super) async fn begin(&self, client: &Client) -> Result<(), RegistryError> {
+        match self.load(client).await {
+            Err(RegistryError::Denied(_)) => self
+                .0
+                .observe(&EtcdOverrides(client.clone()))
+                .await
+                .map(drop),
+            loaded => loaded.map(drop),
+        }
     }
 
-    fn publish(&self, table: &LockTable) {
-        // Fails only when the agent stops.
-        let _ = self.inputs.send(Input::Owners(table.owners()));
+    /// Reads the locks. Fails unless this user may also write them.
+    async fn load(&self, client: &Client) -> Result<LockTable, RegistryError> {
+        let table = LockTable::read(client, &self.0.layout).await;
+        if let Err(RegistryError::Denied(_)) = table
+            && !self.0.observed().is_empty()
+        {
+            // The records have taken over; locks read earlier would never expire.
+            self.0.set_locked(Owners::new());
+        }
+        let table = table?;
+        self.0.set_locked(table.owners());
+        // The store checks the permission for a branch that it does not take.
+        let probe = Txn::new().or_else([TxnOp::delete(table.prefix.as_str(), None)]);
+        match call(client.kv_client().txn(probe)).await {
+            Err(denied @ RegistryError::Denied(_)) => Err(denied),
+            _ => Ok(table),
+        }
     }
 
     /// Runs until it is dropped. Safe to cancel: every write is guarded.
-    pub(super) async fn keep(mut self, client: Client) {
+    pub(super) async fn keep(self, client: Client) {
         let mut warned = false;
         loop {
             let Err(error) = self.follow(&client).await;
             match error {
                 RegistryError::Denied(why) => {
                     // A host without routes does not need this permission.
-                    drop(
-                        self.status
-                            .wait_for(|status| !status.claimants.is_empty())
-                            .await,
-                    );
-                    if !std::mem::replace(&mut warned, true) {
+                    if !warned && !self.0.status.borrow().claimants.is_empty() {
+                        warned = true;
                         tracing::warn!(
-                            "cannot store the owners of routes, so a restart may hand a route to another service: {why}; \
+                            "cannot store the owners of routes, so they are polled from the records: {why}; \
                              let the user read and write {}",
                             lock::PREFIX
                         );
                     }
-                    sleep(DENIED_RETRY).await;
+                    let store = EtcdOverrides(client.clone());
+                    self.0.poll_during(&store, sleep(DENIED_RETRY)).await;
                 }
                 error => {
                     tracing::debug!("owners of routes: {error}");
@@ -155,8 +160,10 @@ impl LockKeeper {
         }
     }
 
-    async fn follow(&mut self, client: &Client) -> Result<Infallible, RegistryError> {
+    async fn follow(&self, client: &Client) -> Result<Infallible, RegistryError> {
         let mut table = self.load(client).await?;
+        // After the permission was granted, the observed owners need time to take their locks.
+        let handover = Instant::now() + DENIED_RETRY + RETRY;
         let from = WatchOptions::new()
             .with_prefix()
             .with_start_revision(table.revision + 1);
@@ -166,11 +173,11 @@ impl LockKeeper {
                 .watch(table.prefix.as_str(), Some(from)),
         )
         .await?;
-        let period = (self.hold / 3).min(RENEWAL_MAX);
+        let period = (self.0.hold / 3).min(RENEWAL_MAX);
         let mut renewal = Instant::now() + period;
         let mut claimants: Vec<Claimant> = Vec::new();
         let mut written = 0;
-        let mut status = self.status.clone();
+        let mut status = self.0.status.clone();
         loop {
             let other_claims = async {
                 let other = status
@@ -189,7 +196,7 @@ impl LockKeeper {
                         }
                     }
                     if table.revision >= written {
-                        self.publish(&table);
+                        self.0.set_locked(table.owners());
                     }
                 }
                 Ok(now) = other_claims => {
@@ -199,6 +206,7 @@ impl LockKeeper {
                     table.renew(client, changed).await?;
                     claimants = now;
                 }
+                () = sleep_until(handover), if !self.0.observed().is_empty() => self.0.forget_observed(),
                 () = sleep_until(renewal), if !claimants.is_empty() => {
                     renewal = Instant::now() + period;
                     table.renew(client, Vec::from_iter(BTreeSet::from_iter(&claimants))).await?;
@@ -206,14 +214,9 @@ impl LockKeeper {
             }
             // The table is behind until the watch has brought this agent's own writes.
             if table.revision >= written {
-                let locks = table
-                    .locks
-                    .iter()
-                    .map(|(name, stored)| (name.as_str(), &stored.lock))
-                    .collect();
-                for (claimant, step) in moves(&claimants, &locks) {
+                for claimant in acquisitions(&claimants, &table.owners(), &self.0.observed()) {
                     written = self
-                        .perform(client, &table, claimant, step)
+                        .acquire(client, &table, claimant)
                         .await?
                         .unwrap_or(written);
                 }
@@ -222,69 +225,29 @@ impl LockKeeper {
     }
 
     /// Returns the revision of the write; `None` if another agent was faster.
-    async fn perform(
+    async fn acquire(
         &self,
         client: &Client,
         table: &LockTable,
         claimant: &Claimant,
-        step: Move,
     ) -> Result<Option<i64>, RegistryError> {
-        let stored = table.locks.get(&claimant.lock);
-        let mut lock = stored.map(|stored| stored.lock.clone()).unwrap_or_default();
-        let takes = match step {
-            Move::Acquire => true,
-            Move::Wait => false,
-            // A lock without a lease was written by hand and stays.
-            Move::Challenge => {
-                stored.is_some_and(|stored| stored.lease != 0)
-                    && self.has_left(client, &lock.service, &claimant.lock).await?
-            }
-        };
-        let options = if takes {
-            lock.service.clone_from(&claimant.service);
-            let seconds = i64::try_from(self.hold.as_secs()).unwrap_or(i64::MAX);
-            PutOptions::new()
-                .with_lease(call(client.lease_client().grant(seconds, None)).await?.id())
-        } else {
-            lock.waiting.insert(claimant.service.clone());
-            PutOptions::new().with_ignore_lease()
-        };
+        let seconds = i64::try_from(self.0.hold.as_secs()).unwrap_or(i64::MAX);
+        let lease = call(client.lease_client().grant(seconds, None)).await?.id();
         let key = format!("{}{}", table.prefix, claimant.lock);
-        let guard = stored.map_or(0, |stored| stored.revision);
+        let service = claimant.service.clone();
         // Serializing strings cannot fail.
-        let value = serde_json::to_vec(&lock).unwrap_or_default();
+        let value = serde_json::to_vec(&Lock { service }).unwrap_or_default();
         let txn = Txn::new()
-            .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, guard)])
-            .and_then([TxnOp::put(key, value, Some(options))]);
+            .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, 0)])
+            .and_then([TxnOp::put(
+                key,
+                value,
+                Some(PutOptions::new().with_lease(lease)),
+            )]);
         let response = call(client.kv_client().txn(txn)).await?;
         Ok(response
             .header()
             .filter(|_| response.succeeded())
             .map(etcd_client::ResponseHeader::revision))
-    }
-
-    /// Whether the records prove that a service has no instance for the route.
-    async fn has_left(
-        &self,
-        client: &Client,
-        service: &str,
-        name: &str,
-    ) -> Result<bool, RegistryError> {
-        if self.layout.kind() != Kind::Native {
-            return Ok(false);
-        }
-        let prefix = format!("{}{service}/", self.layout.root());
-        let all = Some(GetOptions::new().with_prefix());
-        let found = match call(client.kv_client().get(prefix, all)).await {
-            Err(RegistryError::Denied(_)) => return Ok(false),
-            found => found?,
-        };
-        let records = found
-            .kvs()
-            .iter()
-            .filter_map(|pair| Record::from_json(pair.value()).ok());
-        Ok(records
-            .flat_map(|record| record.routes)
-            .all(|route| lock::name(&route) != name))
     }
 }

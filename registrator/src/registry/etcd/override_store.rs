@@ -26,7 +26,12 @@ pub(super) struct EtcdOverrides(pub(super) Client);
 impl EtcdOverrides {
     async fn prefix(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, RegistryError> {
         let options = GetOptions::new().with_prefix();
-        let response = self.0.kv_client().get(prefix, Some(options)).await;
+        let response = self
+            .0
+            .kv_client()
+            .max_decoding_message_size(usize::MAX)
+            .get(prefix, Some(options))
+            .await;
         let response = response.map_err(|error| {
             let why = format!("read {prefix}: {error}");
             match lacks_right(&error) {

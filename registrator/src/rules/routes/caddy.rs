@@ -27,14 +27,20 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
         let of_site = labels
             .iter()
             .filter_map(|(key, value)| Some((key.strip_prefix(&below)?, value.trim())));
+        let texts = addresses.split([',', ' ']).filter(|text| !text.is_empty());
+        let has_auth = of_site.clone().any(|(key, _)| key.contains("auth"));
         let proxies = match proxies(of_site, found, label) {
             Ok(proxies) => proxies,
             Err(why) => {
+                if has_auth {
+                    let routes =
+                        texts.filter_map(|text| Route::parse(text.rsplit("://").next()?).ok());
+                    found.restricted.extend(routes);
+                }
                 found.refuse(label, why);
                 continue;
             }
         };
-        let texts = addresses.split([',', ' ']).filter(|text| !text.is_empty());
         for text in texts {
             let name = text
                 .strip_prefix("http://")

@@ -3,19 +3,22 @@
 
 use std::collections::BTreeMap;
 
-use registrator_catalog::route::{Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
+use registrator_catalog::route::{Auth, Route, TIMEOUT_SECONDS_MAX, Tls, add_header};
 
 use super::{Claims, NONE, PortSelector, is_https};
 use crate::rules::labels::boolean;
 use crate::rules::scheme::PREFIX;
 
 /// Labels of a route, below `route.`.
-pub(crate) const OF_ROUTE: [&str; 5] = ["strip", "timeout", "body-max", "tls", "scheme"];
+pub(crate) const OF_ROUTE: [&str; 7] = [
+    "auth", "priority", "strip", "timeout", "body-max", "tls", "scheme",
+];
 /// Route labels that are followed by a header name.
 pub(crate) const OF_HEADERS: [&str; 2] = ["request-header.", "response-header."];
 
 /// Returns false if the labels disable all routes of the container.
 pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> bool {
+    found.default_auth = auth(&format!("{PREFIX}route"), labels, found);
     for (label, value) in labels {
         let Some(key) = label.strip_prefix(PREFIX) else {
             continue;
@@ -27,21 +30,52 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) -> boo
             Some((name, key)) => (PortSelector::Named(name.to_owned()), key),
             None => (PortSelector::Only, key),
         };
+        if key == "route.auth"
+            && of_port.is_some()
+            && !labels.contains_key(label.trim_end_matches(".auth"))
+        {
+            found.default_auth = Some(found.closed(label, "its port has no route label"));
+        }
         if key != "route" {
             continue;
         }
         if value.trim() == NONE && port == PortSelector::Only {
             return false;
         }
+        let auth = auth(label, labels, found);
         for text in value.split(',') {
-            let route = Route::parse(text).map_err(|why| format!("{text:?} {why}"));
-            match route.and_then(|route| with_options(route, label, labels)) {
+            let mut route = match Route::parse(text) {
+                Ok(route) => route,
+                Err(why) => {
+                    found.refuse(label, format!("{text:?} {why}"));
+                    continue;
+                }
+            };
+            route.options.auth.clone_from(&auth);
+            match with_options(route.clone(), label, labels) {
                 Ok(route) => found.claim(route, port.clone(), label),
-                Err(why) => found.refuse(label, why),
+                Err(why) => {
+                    found.restricted.extend(auth.is_some().then_some(route));
+                    found.refuse(label, why);
+                }
             }
         }
     }
     true
+}
+
+/// Reads the option `auth` of a route label.
+fn auth(label: &str, labels: &BTreeMap<String, String>, found: &mut Claims) -> Option<Auth> {
+    let prefix = format!("{label}.");
+    let is_unknown = |name: &str| {
+        !OF_ROUTE.contains(&name) && !OF_HEADERS.iter().any(|kind| name.starts_with(kind))
+    };
+    let mut keys = labels.keys();
+    if let Some(key) = keys.find(|key| key.strip_prefix(&prefix).is_some_and(is_unknown)) {
+        return Some(found.closed(key, "an unknown option may be a misspelled auth"));
+    }
+    let key = format!("{prefix}auth");
+    Some(Auth::parse(labels.get(&key)?).unwrap_or_else(|why| found.closed(&key, why)))
 }
 
 fn with_options(
@@ -67,10 +101,10 @@ fn with_options(
         let want = "a size such as 64m, or 0 for no limit";
         route.body_bytes_max = Some(size(text).ok_or_else(|| wrong("body-max", text, want))?);
     }
-    if option("auth").is_some() {
-        return Err(
-            "its option auth is not supported, and the service would be open without it".to_owned(),
-        );
+    if let Some(text) = option("priority") {
+        route.options.priority = text
+            .parse()
+            .map_err(|_| wrong("priority", text, "an integer"))?;
     }
     let options = &mut route.options;
     options.tls = match option("tls").map(str::to_ascii_lowercase).as_deref() {

@@ -1,10 +1,12 @@
-//! Decides how an agent changes route locks (`registrator_catalog::route::lock`).
-//! `registry/etcd/locks.rs` applies the changes.
+//! Decides which route locks an agent takes (`registrator_catalog::route::lock`), and derives the owners from the
+//! records where it has no locks. `registry/etcd/locks.rs` and `registry/owners.rs` do the I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use registrator_catalog::record::Record;
 use registrator_catalog::route::Route;
-use registrator_catalog::route::lock::{self, Lock, Owners};
+use registrator_catalog::route::lock::{self, Owners};
 
 /// A service of this host that wants a route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,40 +17,84 @@ pub struct Claimant {
     pub service: String,
 }
 
-/// A change to one lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Move {
-    /// The route is free.
-    Acquire,
-    /// The claim is new. It takes the lock if the owner has no instance on any host, and waits otherwise. So a service that
-    /// replaces a removed one has the route at once.
-    Challenge,
-    /// The claim is new, and the owner runs on this host.
-    Wait,
+/// The owners of routes, as successive reads of the records show them.
+#[derive(Debug, Default)]
+pub(crate) struct Observed(BTreeMap<String, Tenure>);
+
+#[derive(Debug)]
+struct Tenure {
+    service: String,
+    /// Time of the first read that found no instance of the owner.
+    absent_since: Option<Duration>,
 }
 
-/// The next change of each lock. Claimants come oldest first.
-pub(crate) fn moves<'a>(
-    claimants: &'a [Claimant],
-    locks: &BTreeMap<&str, &Lock>,
-) -> Vec<(&'a Claimant, Move)> {
-    let here: BTreeSet<_> = claimants
-        .iter()
-        .map(|one| (&one.lock, &one.service))
-        .collect();
-    let mut changed = BTreeSet::new();
-    let next = |one: &'a Claimant| {
-        let step = match locks.get(one.lock.as_str()) {
-            None => Move::Acquire,
-            Some(lock) if lock.service == one.service || lock.waiting.contains(&one.service) => {
-                return None;
+impl Observed {
+    /// Takes in a complete read. An absent owner keeps its route for `hold`.
+    pub(crate) fn update(&mut self, now: Duration, hold: Duration, mut records: Vec<Record>) {
+        records.sort_by(|a, b| (&a.updated_at, &a.name).cmp(&(&b.updated_at, &b.name)));
+        let mut claims: BTreeMap<String, Vec<_>> = self
+            .0
+            .keys()
+            .map(|name| (name.clone(), Vec::new()))
+            .collect();
+        for record in &records {
+            for route in &record.routes {
+                let claim = (record.name.as_str(), route.owned_by.as_deref());
+                claims.entry(lock::name(route)).or_default().push(claim);
             }
-            Some(lock) if here.contains(&(&one.lock, &lock.service)) => Move::Wait,
-            Some(_) => Move::Challenge,
-        };
-        changed.insert(&one.lock).then_some((one, step))
+        }
+        for (name, claims) in claims {
+            let unmarked = claims.iter().filter(|(_, owner)| owner.is_none());
+            let served: Vec<&str> = unmarked.map(|(service, _)| *service).collect();
+            let before = self.0.remove(&name);
+            let absent = before
+                .as_ref()
+                .filter(|one| !served.contains(&one.service.as_str()));
+            let absent = absent.map(|one| (one.service.as_str(), one.absent_since.unwrap_or(now)));
+            let (service, absent_since) = match (absent, served.first(), claims.first()) {
+                (Some((owner, since)), ..) if now.saturating_sub(since) < hold => {
+                    (owner, Some(since))
+                }
+                // Among simultaneous claims, all agents choose the oldest record.
+                (_, Some(oldest), _) => (*oldest, None),
+                // A restarted agent learns of an absent owner from the marks.
+                (None, None, Some((_, Some(owner)))) => (*owner, Some(now)),
+                (_, None, Some((waiting, _))) => (*waiting, None),
+                (_, None, None) => continue,
+            };
+            let service = service.to_owned();
+            self.0.insert(
+                name,
+                Tenure {
+                    service,
+                    absent_since,
+                },
+            );
+        }
+    }
+
+    pub(crate) fn owners(&self) -> Owners {
+        let all = self.0.iter();
+        all.map(|(name, one)| (name.clone(), one.service.clone()))
+            .collect()
+    }
+}
+
+/// The first claimant of each route that has no lock and no other known owner. A lock is never taken over.
+pub(crate) fn acquisitions<'a>(
+    claimants: &'a [Claimant],
+    locked: &Owners,
+    observed: &Owners,
+) -> Vec<&'a Claimant> {
+    let mut taken = BTreeSet::new();
+    let acquires = |one: &&'a Claimant| {
+        !locked.contains_key(&one.lock)
+            && observed
+                .get(&one.lock)
+                .is_none_or(|owner| *owner == one.service)
+            && taken.insert(&one.lock)
     };
-    claimants.iter().filter_map(next).collect()
+    claimants.iter().filter(acquires).collect()
 }
 
 /// The routes of a service; those that another service owns are marked and reported.
@@ -63,7 +109,7 @@ pub(crate) fn marked(
         let owner = owners.get(&lock::name(route));
         if let Some(owner) = owner.filter(|owner| *owner != service) {
             warnings.push(format!(
-                "route {route} gets no requests: service {owner} had it before"
+                "route {route} gets no requests: service {owner} had it before; `muster explain {}{}` shows how to release it", route.host, route.path
             ));
             route.owned_by = Some(owner.clone());
         }
@@ -76,32 +122,50 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_move_for_each_lock() {
-        for (services, stored, expected) in [
-            ("b a", None, Some(("b", Move::Acquire))),
-            ("a a", Some(("a", "")), None),
-            ("b a", Some(("a", "")), Some(("b", Move::Wait))),
-            ("b", Some(("a", "")), Some(("b", Move::Challenge))),
-            // After a reboot the second claim may start first.
-            ("b", Some(("a", "b")), None),
-            ("b c", Some(("a", "b")), Some(("c", Move::Challenge))),
+    fn only_a_free_route_is_acquired() {
+        let claimants = ["b", "a"].map(|service| Claimant {
+            lock: "x.test/".into(),
+            service: service.into(),
+        });
+        let of = |service: &str| Owners::from([("x.test/".into(), service.into())]);
+        let none = Owners::new();
+        assert_eq!(acquisitions(&claimants, &none, &none), [&claimants[0]]);
+        assert_eq!(acquisitions(&claimants, &none, &of("a")), [&claimants[1]]);
+        assert!(acquisitions(&claimants, &of("absent"), &none).is_empty());
+    }
+
+    /// `b>a` is a record of b that names a as the owner.
+    fn record((age, text): (usize, &str)) -> Record {
+        let mut names = text.split('>');
+        let json = serde_json::json!({"version": 1, "id": "", "instance": "", "name": names.next(), "node": "",
+            "address": "::1", "addresses": [], "port": 1, "proto": "tcp", "port_name": "", "weight": 1, "priority": 1,
+            "state": "up", "tags": [], "meta": {}, "updated_at": age.to_string(),
+            "routes": [{"host": "x.test", "path": "/", "owned_by": names.next()}]});
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn an_observed_owner_stays_until_the_hold_ends() {
+        // One read per second, oldest record first; the hold is 2 s.
+        for (reads, expected) in [
+            ("a | a b>a | b>a a", "aaa"),
+            ("a | | b>a | b>a a | b>a", "aaaaa"),
+            ("a | b>a | b>a | b>a | b>a | b a>b", "aaabbb"),
+            ("a | | | | b", "aaa-b"),
+            ("b>a | b>a | b>a", "aab"),
+            ("b | a b", "ba"),
         ] {
-            let claimant = |service: &str| Claimant {
-                lock: "x.test/".into(),
-                service: service.into(),
-            };
-            let claimants: Vec<_> = services.split(' ').map(claimant).collect();
-            let lock = stored.map(|(service, waiting)| Lock {
-                service: service.into(),
-                waiting: waiting.split_whitespace().map(Into::into).collect(),
+            let mut observed = Observed::default();
+            let owners = (0..).zip(reads.split('|')).map(|(second, read)| {
+                let records = read.split_whitespace().enumerate().map(record);
+                observed.update(
+                    Duration::from_secs(second),
+                    Duration::from_secs(2),
+                    records.collect(),
+                );
+                observed.owners().remove("x.test/").unwrap_or("-".into())
             });
-            let locks = lock.iter().map(|lock| ("x.test/", lock)).collect();
-            let found = moves(&claimants, &locks);
-            let found: Vec<_> = found
-                .iter()
-                .map(|(one, step)| (one.service.as_str(), *step))
-                .collect();
-            assert_eq!(found, Vec::from_iter(expected), "{services} {stored:?}");
+            assert_eq!(owners.collect::<String>(), expected, "{reads}");
         }
     }
 }

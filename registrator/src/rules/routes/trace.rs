@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use registrator_catalog::agent::FrontEnd;
 use registrator_catalog::record::{Record, State};
-use registrator_catalog::route::{Route, RouteError, Served, Table, lock};
+use registrator_catalog::route::{HASH_KINDS, Route, RouteError, Served, Table, lock};
 
 /// Parses the host and path of an address, typed or copied from a browser.
 pub(crate) fn request(text: &str) -> Result<Route, RouteError> {
@@ -105,6 +105,10 @@ impl Trace {
                 ),
             );
         }
+        self.options(
+            served,
+            table.routes.iter().filter(|other| takes(other.route)),
+        )?;
         let shown = |one: &&Record| {
             let weight = if one.weight == 0 {
                 " with weight 0"
@@ -137,6 +141,36 @@ impl Trace {
         }
         self.pass("instances", instances);
         Some(served)
+    }
+
+    /// Reports the authentication of a route, and the `matching` routes that lose despite their priority.
+    fn options<'a>(
+        &mut self,
+        served: &Served<'_>,
+        matching: impl Iterator<Item = &'a Served<'a>>,
+    ) -> Option<()> {
+        let options = &served.route.options;
+        for other in matching.filter(|other| other.route.options.priority > options.priority) {
+            let text = format!(
+                "{} of service {} has a higher one, but a priority takes no requests from another container or a protected route",
+                other.route, other.service
+            );
+            self.note("priority", text);
+        }
+        match options
+            .auth
+            .as_ref()
+            .map(|auth| auth.users(&HASH_KINDS).len())
+        {
+            None => {}
+            Some(0) => self.fail(
+                "auth",
+                "the route is closed: its access settings are invalid or unsupported",
+                "run `muster registrator lint CONTAINER` on its host",
+            )?,
+            Some(count) => self.pass("auth", format!("{count} user(s) with a password")),
+        }
+        Some(())
     }
 
     /// Whether a front end runs on a current configuration.

@@ -1,11 +1,11 @@
-//! Labels of Traefik 2 and 3: routers, rules, service ports and middlewares. A route with an access-control or unknown
+//! Labels of Traefik 2 and 3: routers, rules, service ports and middlewares. A route with an unsupported
 //! middleware is rejected, because ignoring the middleware could expose the service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registrator_catalog::route::{Options, Route, add_header};
+use registrator_catalog::route::{Auth, Options, Route, add_header};
 
-use super::{Claims, PortSelector, is_https, number, rule};
+use super::{Claims, PortSelector, is_https, number, require, rule};
 use crate::rules::labels::boolean;
 
 const PREFIX: &str = "traefik.";
@@ -80,38 +80,66 @@ pub(super) fn read(labels: &BTreeMap<String, String>, found: &mut Claims) {
             found.refuse(label, "it is missing");
             continue;
         };
-        if router.contains_key("priority") {
-            found.ignore(
-                &format!("traefik.http.routers.{name}.priority"),
-                "is ignored: longer paths match first",
-            );
-        }
         let mut treatment = MiddlewareEffects::default();
-        let read = open_to_all(router)
-            .and_then(|()| port(router, &services, &mut treatment.options))
-            .and_then(|port| Ok((port, rule::routes(rule)?)));
-        let (port, routes) = match read {
-            Ok(read) => read,
-            Err(why) => {
-                found.refuse(label, why);
-                continue;
-            }
-        };
         let names = router.get("middlewares").copied().unwrap_or_default();
         let known = apply(names, &middlewares, &mut treatment, found, 0);
-        let routes = known.and_then(|()| {
-            let routes = routes.into_iter().map(|route| {
+        let may_restrict = treatment.options.auth.is_some()
+            || (known.is_err() && !has_https_twin(router, &routers));
+        let read = open_to_all(router).and_then(|()| {
+            let port = port(router, &services, &mut treatment.options)?;
+            treatment.options.priority = priority(router, rule, &routers)?;
+            let routes = rule::routes(rule)?.into_iter().map(|route| {
                 let options = treatment.options.clone();
                 stripped(Route { options, ..route }, &treatment.prefixes)
             });
-            routes.collect::<Result<Vec<Route>, String>>()
+            known?;
+            Ok((port, routes.collect::<Result<Vec<Route>, String>>()?))
         });
-        match routes {
-            Ok(routes) => routes
+        match read {
+            Ok((port, routes)) => routes
                 .into_iter()
                 .for_each(|route| found.claim(route, port.clone(), label)),
-            Err(why) => found.refuse(label, why),
+            Err(why) => {
+                found.refuse(label, why);
+                match may_restrict.then(|| rule::routes(rule)) {
+                    None => {}
+                    Some(Ok(routes)) => found.restricted.extend(routes),
+                    Some(Err(_)) => {
+                        let why = "it may restrict access to any address of the container";
+                        found.default_auth = Some(found.closed(label, why));
+                    }
+                }
+            }
         }
+    }
+}
+
+/// Whether the router is for plain HTTP, and another one serves its rule over HTTPS. That one then decides on access.
+fn has_https_twin(router: &BTreeMap<String, &str>, all: &OptionsByName<'_>) -> bool {
+    let is_on = |router: &BTreeMap<String, &str>, points: [&str; 2]| {
+        router
+            .get("entrypoints")
+            .is_some_and(|point| points.contains(&point.trim()))
+    };
+    is_on(router, ["web", "http"])
+        && all.values().any(|twin| {
+            twin.get("rule") == router.get("rule") && is_on(twin, ["websecure", "https"])
+        })
+}
+
+/// Once a router of the container has a priority, the others get Traefik's default: the length of their rule.
+fn priority(
+    router: &BTreeMap<String, &str>,
+    rule: &str,
+    all: &OptionsByName<'_>,
+) -> Result<i64, String> {
+    match router.get("priority").map_or("0", |text| text.trim()) {
+        "0" if all.values().any(|other| other.contains_key("priority")) => {
+            Ok(i64::try_from(rule.len()).unwrap_or(i64::MAX))
+        }
+        text => text
+            .parse()
+            .map_err(|_| format!("its priority {text:?} is not an integer")),
     }
 }
 
@@ -198,6 +226,7 @@ fn apply(
                     treatment.prefixes.extend(paths.map(str::to_owned));
                 }
                 ("stripprefix", _) => {}
+                ("basicauth", _) => basic_auth(own, options, &mut treatment.options, found),
                 ("headers", "allowedhosts") => {
                     return Err(format!(
                         "its middleware {name} (headers.allowedhosts) is not supported"
@@ -214,10 +243,7 @@ fn apply(
                 ("chain", "middlewares") => apply(value, known, treatment, found, depth + 1)?,
                 (kind, _) if HARMLESS.contains(&kind) => {
                     let label = format!("traefik.http.middlewares.{own}.{kind}");
-                    let text = format!("{label} is not applied");
-                    if !found.unsupported.contains(&text) {
-                        found.unsupported.push(text);
-                    }
+                    found.ignore(&label, "is not applied");
                 }
                 (kind, _) => {
                     return Err(format!("its middleware {name} ({kind}) is not supported"));
@@ -226,6 +252,33 @@ fn apply(
         }
     }
     Ok(())
+}
+
+/// Applies the middleware `basicauth` with this name and these fields (Traefik documentation, "BasicAuth").
+fn basic_auth(
+    name: &str,
+    fields: &BTreeMap<String, &str>,
+    options: &mut Options,
+    found: &mut Claims,
+) {
+    let label = format!("traefik.http.middlewares.{name}.basicauth");
+    let mut auth = Auth::parse(fields.get("basicauth.users").copied().unwrap_or_default());
+    for (field, value) in fields {
+        match (field.trim_start_matches("basicauth."), boolean(value)) {
+            ("users", _) | ("removeheader", Some(false)) => {}
+            ("removeheader", Some(true)) => {
+                options
+                    .request_headers
+                    .insert("authorization".to_owned(), String::new());
+            }
+            ("realm", _) => found.ignore(&format!("{label}.realm"), "is not applied"),
+            (field, _) => auth = Err(format!("{field} is not supported")),
+        }
+    }
+    let auth = auth.unwrap_or_else(|why| found.closed(&label, why));
+    if let Err(why) = require(&mut options.auth, auth) {
+        found.closed(&label, why);
+    }
 }
 
 /// Applies one field of the middleware `headers`; `all` are its fields (Traefik documentation, "Headers").

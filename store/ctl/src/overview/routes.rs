@@ -111,7 +111,7 @@ impl View for Routes {
                 if is_up { Tone::Good } else { Tone::Bad },
             );
             (
-                served.route.to_string(),
+                format!("{}{}", served.route, served.route.remarks()),
                 served.service,
                 [instances, Cell::new(&serving, serving_tone)],
             )
@@ -173,7 +173,8 @@ impl View for Routes {
             let instances = instances.map(|one| json!({"instance": one.instance, "state": one.state,
                 "address": std::net::SocketAddr::new(one.address, one.port)}));
             let mut value = json!({"host": served.route.host, "path": served.route.path, "exact": served.route.exact,
-                "service": served.service, "counts": true, "front_ends": listed(front_ends(rows))});
+                "service": served.service, "counts": true, "auth": served.route.options.auth.is_some(),
+                "priority": served.route.options.priority, "front_ends": listed(front_ends(rows))});
             value["instances"] = instances.collect();
             (served.route.to_string(), served.service, value)
         });

@@ -16,6 +16,7 @@ use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::{self, Staged};
+use crate::deliver::passwords;
 use crate::render::hash::ContentHash;
 
 impl Jobs {
@@ -26,6 +27,7 @@ impl Jobs {
         let job = Job {
             compiled: compiled.clone(),
             snapshot: self.prints_diffs.then(|| snapshot.clone()),
+            password_files: Default::default(),
             staged: Vec::new(),
         };
         self.jobs.insert(name.clone(), job);
@@ -64,12 +66,17 @@ impl Jobs {
             return self.fail_without_pass(name, pass, Done::Staged);
         };
         let (disk, is_guarded) = (self.storage.disk.clone(), !self.accepts_loss);
+        let job = self.jobs.get(&name);
+        let password_files = job
+            .map(|job| job.password_files.clone())
+            .unwrap_or_default();
         self.spawn_blocking(name, pass, move || {
             if resource.is_removed() {
                 let is_gone = stage_removal(&*disk, &resource, is_guarded);
                 return (Done::Staged(is_gone), Vec::new());
             }
-            match staging::stage(&*disk, &resource, &text, is_guarded) {
+            let written = passwords::write(&resource, &password_files);
+            match written.and_then(|()| staging::stage(&*disk, &resource, &text, is_guarded)) {
                 Ok(staged) => (Done::Staged(Ok(staged.is_empty())), staged),
                 Err(fault) => (Done::Staged(Err(fault)), Vec::new()),
             }

@@ -6,7 +6,7 @@ use confd_gotemplate::{Failure, List, Type, Value, quote, shown};
 use regex::Regex;
 
 use super::super::frame::with_frame;
-use super::super::routes::{TemplateRoute, routes};
+use super::super::routes::{AuthSupport, TemplateRoute, routes};
 use super::super::text::{self, TEXT_BYTES_MAX};
 use super::arguments::{Arguments, Function, function, outside, string, variadic};
 use super::functions::map;
@@ -133,7 +133,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic("routes", STRING, |args| {
         let root = args.text_or_none(0)?;
         let root = root.as_deref().unwrap_or("/services");
-        let found = with_frame(|frame| routes(&mut frame.reader, root, &[], false));
+        let (kinds, folder) = (args.text_or_none(1)?, args.text_or_none(2)?);
+        let auth = AuthSupport::new(kinds.as_deref(), folder.as_deref()).map_err(Failure::new)?;
+        let found = with_frame(|frame| routes(&mut frame.reader, root, &[], false, &auth));
         let found = found.ok_or_else(outside)?;
         Ok(json::value_of(
             found.iter().map(TemplateRoute::to_json).collect(),

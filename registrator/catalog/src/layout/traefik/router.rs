@@ -8,6 +8,10 @@ use crate::route::{ANY_HOST, Route, Tls, lock};
 
 /// Prefix of generated names. They cannot collide with service labels, which have no underscore.
 pub(super) const PREFIX: &str = "route_";
+/// The hashes that Traefik checks.
+pub(super) const HASH_KINDS: [&str; 3] = ["bcrypt", "apr1", "sha1"];
+/// The only user of a closed route. No password has this hash.
+const NO_USER: (&str, &str) = ("closed", "{SHA}closed");
 
 /// Keys below `http/` with their values, for one instance of `service`.
 pub(super) fn keys(
@@ -15,8 +19,10 @@ pub(super) fn keys(
     service: &str,
     (index, scheme, at): (u64, &str, SocketAddr),
 ) -> Vec<(String, String)> {
+    // The router of an instance without authentication must not reach the instances that have it.
+    let protected = route.options.auth.as_ref().map_or("", |_| "_auth");
     let group = format!(
-        "{PREFIX}{service}_{:x}",
+        "{PREFIX}{service}_{:x}{protected}",
         super::hash(lock::name(route).bytes())
     );
     let own = format!("{group}_{index:x}");
@@ -52,7 +58,18 @@ pub(super) fn keys(
 }
 
 /// The fields of each kind of middleware.
-fn middlewares(route: &Route) -> [(&'static str, Vec<(String, String)>); 3] {
+fn middlewares(route: &Route) -> [(&'static str, Vec<(String, String)>); 4] {
+    let users = route
+        .options
+        .auth
+        .iter()
+        .flat_map(|auth| match auth.users(&HASH_KINDS) {
+            users if users.is_empty() => vec![NO_USER],
+            users => users,
+        });
+    let users = users
+        .enumerate()
+        .map(|(at, (name, hash))| (format!("users/{at}"), format!("{name}:{hash}")));
     let strip = route
         .strip
         .then(|| ("prefixes/0".to_owned(), route.path.clone()));
@@ -68,6 +85,7 @@ fn middlewares(route: &Route) -> [(&'static str, Vec<(String, String)>); 3] {
             .map(move |(name, value)| (format!("custom{side}headers/{name}"), value.clone()))
     });
     [
+        ("basicauth", users.collect()),
         ("stripprefix", Vec::from_iter(strip)),
         ("buffering", Vec::from_iter(body)),
         ("headers", headers.collect()),
@@ -97,7 +115,7 @@ fn priority(route: &Route) -> i64 {
         _ => 255,
     };
     let rank = host * 2_000 + usize::from(route.exact) * 1_000 + route.path.len();
-    i64::try_from(rank).unwrap_or(0) - 1_000_000
+    i64::try_from(rank).unwrap_or(0) * 3 + i64::from(route.protection()) - 2_000_000
 }
 
 #[cfg(test)]
@@ -122,7 +140,7 @@ mod tests {
             [
                 "services/G/loadbalancer/servers/255/url http://10.0.0.1:80",
                 r"routers/G_ff/rule HostRegexp(`^.+\.a\.test$`) && (Path(`/api`) || PathPrefix(`/api/`))",
-                "routers/G_ff/priority -983996",
+                "routers/G_ff/priority -1951988",
                 "routers/G_ff/service G",
                 "middlewares/G_ff_stripprefix/stripprefix/prefixes/0 /api",
                 "routers/G_ff/middlewares/0 G_ff_stripprefix",

@@ -1,0 +1,190 @@
+//! Resolves the overlapping routes of one container. Proxies pick the most specific host, then the longest path. Where a
+//! priority or a password demands another result, routes are removed or added here, so all proxies agree. An added route
+//! lies within a claimed one, and its owner is decided like that of any other.
+
+use registrator_catalog::route::{Auth, Route, covers};
+
+use super::{Claim, Claims};
+
+impl Claims {
+    pub(super) fn resolve_overlaps(&mut self) {
+        self.claims
+            .sort_by_key(|claim| std::cmp::Reverse(claim.route.options.priority));
+        self.close_restricted();
+        self.repeat_for_narrower_hosts();
+        self.remove_outranked();
+    }
+
+    /// Keeps requests for a skipped route from reaching the container through a wider one.
+    pub(super) fn close_restricted(&mut self) {
+        for skipped in std::mem::take(&mut self.restricted) {
+            let auth = &skipped.options.auth;
+            let is_weaker = |claim: &&Claim| auth.is_none() || claim.route.options.auth != *auth;
+            let closed = self.claims.iter().filter(is_weaker).filter_map(|claim| {
+                let mut route = within(&skipped, &claim.route)?;
+                route.options.auth = Some(Auth::CLOSED);
+                Some(Claim {
+                    route,
+                    ..claim.clone()
+                })
+            });
+            for claim in closed.collect::<Vec<_>>() {
+                self.add(claim);
+            }
+        }
+    }
+
+    /// `*/admin` with a password or a higher priority must win over `shop.test`, so it is repeated as `shop.test/admin`.
+    fn repeat_for_narrower_hosts(&mut self) {
+        let all = self.claims.clone();
+        for wide in &all {
+            for Claim { route: narrow, .. } in &all {
+                let guards = wide.route.options.auth.is_some()
+                    && narrow.options.auth.is_none()
+                    && wide.route.path != narrow.path;
+                if (guards || outranks(&wide.route, narrow))
+                    && let Some(route) = within(&wide.route, narrow)
+                {
+                    self.add(Claim {
+                        route,
+                        ..wide.clone()
+                    });
+                }
+            }
+        }
+    }
+
+    fn remove_outranked(&mut self) {
+        let all = std::mem::take(&mut self.claims);
+        for claim in &all {
+            let low = &claim.route;
+            // The routers of one address and port are merged later.
+            let winner = all.iter().find(|high| {
+                outranks(&high.route, low)
+                    && contains(&high.route, low)
+                    && (high.route.place() != low.place() || high.port != claim.port)
+            });
+            match winner {
+                Some(Claim { route, .. }) => {
+                    self.refuse(
+                        &claim.label,
+                        format!("{low} is hidden by {route}{}", route.remarks()),
+                    );
+                }
+                None => self.claims.push(claim.clone()),
+            }
+        }
+    }
+
+    fn add(&mut self, claim: Claim) {
+        if self
+            .claims
+            .iter()
+            .all(|known| (&known.route, &known.port) != (&claim.route, &claim.port))
+        {
+            self.claims.push(claim);
+        }
+    }
+}
+
+/// A priority never removes a password.
+fn outranks(high: &Route, low: &Route) -> bool {
+    high.options.priority > low.options.priority
+        && (low.options.auth.is_none() || low.options.auth == high.options.auth)
+}
+
+/// Whether `wide` matches every request that `narrow` matches.
+fn contains(wide: &Route, narrow: &Route) -> bool {
+    let below = if narrow.strip { "/x" } else { "x" };
+    wide.matches(&narrow.host, &narrow.path)
+        && (narrow.exact || wide.matches(&narrow.host, &format!("{}{below}", narrow.path)))
+}
+
+/// `route`, limited to the hosts on which `other` matches its path too.
+fn within(route: &Route, other: &Route) -> Option<Route> {
+    let host = match covers(&route.host, &other.host) {
+        true => &other.host,
+        false => &route.host,
+    };
+    other.matches(host, &route.path).then(|| Route {
+        host: host.clone(),
+        ..route.clone()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::rules::routes::{Offered, tcp};
+
+    use super::*;
+
+    /// Each line has labels separated by `;`, then the routes. `R.` and `M.` abbreviate Traefik's routers and middlewares.
+    fn check(table: &str) {
+        for line in table.lines().map(str::trim) {
+            let line = line
+                .replace("R.", "traefik.http.routers.")
+                .replace("M.", "traefik.http.middlewares.")
+                .replace("USER", "ann:$apr1$salt$VEpBc9VHGUKwI9.yg13Iu0");
+            let (labels, expected) = line.split_once(" -> ").unwrap();
+            let labels = labels.split("; ").filter_map(|pair| pair.split_once('='));
+            let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let mut claims = Claims::new(&labels.collect(), &[]);
+            let offered = [("a", 80), ("b", 81)].map(|(name, port)| Offered {
+                name: Some(name),
+                port: tcp(port),
+            });
+            let ports = if line.contains("ports.b") { 2 } else { 1 };
+            let routes = claims.assign(&offered[..ports], None);
+            let shown = routes
+                .values()
+                .flatten()
+                .map(|route| format!("{route}{}", route.remarks()));
+            assert_eq!(shown.collect::<Vec<_>>().join(", "), expected, "{line}");
+            let is_reported = claims.faults.len() + claims.unsupported.len() > 0;
+            assert!(is_reported || !expected.contains("closed"), "{line}");
+            assert!(
+                !format!("{routes:?}{claims:?}").contains("secret"),
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
+    fn no_auth_setting_leaves_its_address_open() {
+        check(
+            "muster.route=a.test; muster.route.auth=USER -> a.test (password)
+            muster.route=a.test; muster.route.auth=ann:secret -> a.test (closed)
+            muster.route=a.test; muster.route.auth= -> a.test (closed)
+            muster.route=a.test; muster.route.auht=ann:secret -> a.test (closed)
+            muster.route=a.test; muster.ports.a.route.auth=USER -> a.test (closed)
+            muster.ports.a.route=a.test; muster.route.auth=USER -> a.test (password)
+            muster.route=a.test; muster.ports.a.route=a.test/x; muster.ports.a.route.auth=USER; muster.ports.a.route.tls=x -> a.test, a.test/x (closed)
+            R.a.rule=Host(`a.test`); muster.route.auth=USER -> a.test (password)
+            R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`); R.b.middlewares=m; M.m.basicauth.users=USER -> a.test (password)
+            R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`); R.b.middlewares=login@file -> a.test (closed)
+            R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`); R.b.middlewares=redirect@file; R.b.entrypoints=web; R.a.entrypoints=websecure -> a.test
+            R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.middlewares=m; M.m.forwardauth.address=x -> a.test, a.test/x (closed)
+            R.a.rule=Host(`a.test`); R.b.rule=PathPrefix(`/x`); R.b.middlewares=m; M.m.basicauth.users=USER -> a.test, */x (password), a.test/x (password)
+            R.a.rule=Host(`a.test`); R.b.rule=PathRegexp(`^/x`); R.b.middlewares=m; M.m.basicauth.users=USER -> a.test (closed)
+            R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.basicauth.users=ann:secret -> a.test (closed)
+            R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.basicauth.realm=x -> a.test (closed)
+            R.a.rule=Host(`a.test`); R.a.middlewares=m; M.m.basicauth.users=USER; M.m.basicauth.headerField=X-U -> a.test (closed)
+            R.a.rule=Host(`a.test`); R.a.middlewares=m,n; M.m.basicauth.users=USER; M.n.basicauth.users=jo.USER -> a.test (closed)
+            muster.route=a.test; caddy=a.test; caddy.basic_auth.ann=x -> a.test (closed)",
+        );
+    }
+
+    #[test]
+    fn priorities_order_the_routes_of_a_container() {
+        check(
+            "muster.ports.a.route=a.test; muster.ports.b.route=a.test/x; muster.ports.a.route.priority=1 -> a.test (priority 1)
+            muster.ports.a.route=a.test; muster.ports.b.route=a.test/x; muster.ports.a.route.priority=-1 -> a.test (priority -1), a.test/x
+            muster.ports.a.route=a.test; muster.ports.b.route=a.test; muster.ports.b.route.priority=1 -> a.test (priority 1)
+            muster.ports.a.route=a.test; muster.ports.b.route=b.test; muster.ports.b.route.priority=high -> a.test
+            muster.ports.a.route=a.test; muster.ports.b.route=/x; muster.ports.b.route.priority=1 -> a.test, */x (priority 1), a.test/x (priority 1)
+            muster.ports.a.route=a.test; muster.ports.b.route=a.test/x; muster.ports.a.route.priority=1; muster.ports.b.route.auth=USER -> a.test (priority 1), a.test/x (password)
+            R.a.rule=PathPrefix(`/`); R.b.rule=PathPrefix(`/x`); R.a.priority=1 -> */x (priority 16), * (priority 1)
+            R.a.rule=PathPrefix(`/`); R.b.rule=PathPrefix(`/x`); R.a.priority=99 -> * (priority 99)",
+        );
+    }
+}
