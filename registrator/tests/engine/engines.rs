@@ -77,8 +77,6 @@ fn each_engine_has_its_own_node_and_lease() {
     let mut config = scene.config();
     config.docker_tls = Some(EngineTls::in_folder(folder.path()));
     config.listen = Some(([127, 0, 0, 1], 0).into());
-    // Each route of any container on this machine would add a lease for its lock.
-    config.rules.routes = Some(registrator::rules::routes::Allowed::parse("none").unwrap());
     config.further = vec![EngineAt {
         host: format!("tcp://{}", secured.at),
         node: Some(far.clone()),

@@ -63,6 +63,8 @@ impl Scene {
         config.node = Some(self.service.clone());
         config.ttl_seconds = 3;
         config.rules.internal = true;
+        // Each route of any container on this machine would add a lease for its lock.
+        config.rules.routes = Some(registrator::rules::routes::Allowed::parse("none").unwrap());
         config
     }
 
