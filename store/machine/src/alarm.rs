@@ -36,7 +36,7 @@ impl Alarms {
     }
 
     /// Raises an automatic NOSPACE alarm. An existing manual alarm stays manual.
-    pub(crate) fn fill(&mut self, member: u64) {
+    pub(crate) fn raise_full(&mut self, member: u64) {
         let kind = AlarmKind::NoSpace;
         if self.raised.insert(Alarm { member, kind }) {
             self.full.insert(member);
@@ -44,7 +44,7 @@ impl Alarms {
     }
 
     /// Clears all automatic NOSPACE alarms.
-    pub(crate) fn free(&mut self) {
+    pub(crate) fn clear_full(&mut self) {
         let kind = AlarmKind::NoSpace;
         for member in std::mem::take(&mut self.full) {
             self.raised.remove(&Alarm { member, kind });
@@ -70,17 +70,17 @@ impl Alarms {
 
     /// Whether any member has an alarm of this kind.
     pub(crate) fn any(&self, kind: AlarmKind) -> bool {
-        self.of(kind).next().is_some()
+        self.members_with(kind).next().is_some()
     }
 
     /// The members with an alarm of this kind, ascending.
-    pub(crate) fn of(&self, kind: AlarmKind) -> impl Iterator<Item = u64> {
+    pub(crate) fn members_with(&self, kind: AlarmKind) -> impl Iterator<Item = u64> {
         let raised = self.raised.iter().filter(move |alarm| alarm.kind == kind);
         raised.map(|alarm| alarm.member)
     }
 
     /// Clears the alarms of a removed member.
-    pub(crate) fn forget(&mut self, member: u64) {
+    pub(crate) fn remove_member(&mut self, member: u64) {
         self.raised.retain(|alarm| alarm.member != member);
         self.full.remove(&member);
     }

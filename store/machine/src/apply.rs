@@ -76,12 +76,12 @@ impl Machine {
     /// # Panics
     /// If `index` is not above [`Machine::applied`]. Applying an entry twice would corrupt the state.
     pub fn apply(&mut self, index: Index, command: Command) -> Applied {
-        self.pass(index);
+        self.skip_entry(index);
         let mut events = Vec::new();
         let reply = self.authorize_and_run(command, &mut events);
         let revision = self.keyspace.revision();
         if !events.is_empty() {
-            self.trail.note(revision, &events);
+            self.running_checksum.update(revision, &events);
         }
         Applied {
             revision,
@@ -132,8 +132,8 @@ impl Machine {
             Command::Space(change) => {
                 match change {
                     SpaceChange::Quota { bytes } => self.quota_bytes = bytes,
-                    SpaceChange::Full { member } => self.alarms.fill(member),
-                    SpaceChange::Free => self.alarms.free(),
+                    SpaceChange::Full { member } => self.alarms.raise_full(member),
+                    SpaceChange::Free => self.alarms.clear_full(),
                 }
                 Ok(Reply::Alarm(self.alarms()))
             }
@@ -152,7 +152,7 @@ impl Machine {
                 };
                 self.members.change(change)?;
                 if let Some(id) = removed {
-                    self.alarms.forget(id);
+                    self.alarms.remove_member(id);
                 }
                 Ok(Reply::Members(self.members()))
             }

@@ -100,7 +100,7 @@ impl Auth {
     /// Builds the state from roles and users imported from another store. That store's tokens stay valid only if
     /// `token_key` is the same.
     #[must_use]
-    pub fn of_parts(
+    pub fn from_parts(
         (enabled, revision): (bool, u64),
         token_key: [u8; TOKEN_KEY_BYTES],
         mut roles: BTreeMap<String, Vec<Permission>>,

@@ -26,7 +26,7 @@ const SEED: u64 = 0;
 
 /// The current value of a running checksum, which members compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TrailPoint {
+pub struct ChecksumPoint {
     /// The revision at which the checksum started: the first revision, or that of a snapshot without a checksum.
     /// Checksums with different origins are not comparable.
     pub origin: Revision,
@@ -37,7 +37,7 @@ pub struct TrailPoint {
 
 /// The digest after one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TrailMark {
+pub struct ChecksumMark {
     pub revision: Revision,
     pub digest: u64,
 }
@@ -65,18 +65,18 @@ impl RevisionRange {
 
 /// A running checksum with its retained past digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Trail {
-    point: TrailPoint,
+pub(crate) struct RunningChecksum {
+    point: ChecksumPoint,
     /// Digests after the last revisions; the last is that of `point`.
     recent: VecDeque<u64>,
     /// Digests after multiples of [`STRIDE`], ascending, all older than `recent`.
-    sparse: VecDeque<TrailMark>,
+    sparse: VecDeque<ChecksumMark>,
 }
 
-impl Trail {
+impl RunningChecksum {
     pub(crate) const fn new(origin: Revision) -> Self {
         Self {
-            point: TrailPoint {
+            point: ChecksumPoint {
                 origin,
                 revision: origin,
                 digest: SEED,
@@ -86,12 +86,12 @@ impl Trail {
         }
     }
 
-    pub(crate) const fn point(&self) -> TrailPoint {
+    pub(crate) const fn point(&self) -> ChecksumPoint {
         self.point
     }
 
     /// Adds the events of the next revision to the checksum.
-    pub(crate) fn note(&mut self, revision: Revision, events: &[Event]) {
+    pub(crate) fn update(&mut self, revision: Revision, events: &[Event]) {
         let digest = events.iter().fold(self.point.digest, fold);
         let digest = mix(digest ^ revision.0.cast_unsigned());
         self.push(revision, digest);
@@ -106,7 +106,7 @@ impl Trail {
         {
             let revision = Revision(revision.0 - RECENT_MAX as i64);
             if revision.0 % STRIDE == 0 {
-                self.sparse.push_back(TrailMark { revision, digest });
+                self.sparse.push_back(ChecksumMark { revision, digest });
                 if self.sparse.len() > SPARSE_MAX {
                     self.sparse.pop_front();
                 }
@@ -115,10 +115,10 @@ impl Trail {
     }
 
     /// Returns the retained digests in revision order.
-    pub(crate) fn marks(&self) -> Vec<TrailMark> {
+    pub(crate) fn marks(&self) -> Vec<ChecksumMark> {
         let first = self.point.revision.0 - self.recent.len() as i64 + 1;
         let recent = (first..).zip(&self.recent);
-        let recent = recent.map(|(revision, &digest)| TrailMark {
+        let recent = recent.map(|(revision, &digest)| ChecksumMark {
             revision: Revision(revision),
             digest,
         });
@@ -156,13 +156,13 @@ impl Trail {
         let revisions: Vec<Revision> = revisions.collect::<Option<_>>()?;
         let marks = revisions.into_iter().map(|revision| {
             let digest = read_digest(reader)?;
-            Some(TrailMark { revision, digest })
+            Some(ChecksumMark { revision, digest })
         });
-        let sparse: VecDeque<TrailMark> = marks.collect::<Option<_>>()?;
+        let sparse: VecDeque<ChecksumMark> = marks.collect::<Option<_>>()?;
         let recent = (0..recent).map(|_| read_digest(reader));
         let recent: VecDeque<u64> = recent.collect::<Option<_>>()?;
         let first = revision.0.checked_sub(i64::try_from(recent.len()).ok()?)?;
-        let sane = reader.left() == 0
+        let valid = reader.remaining() == 0
             && Revision::FIRST <= origin
             && origin.0 <= first
             && recent.len() <= RECENT_MAX
@@ -171,8 +171,8 @@ impl Trail {
             && (recent.is_empty() == (revision == origin))
             && sparse.iter().all(|mark| mark.revision.0 <= first)
             && sparse.iter().is_sorted_by_key(|mark| mark.revision);
-        sane.then_some(Self {
-            point: TrailPoint {
+        valid.then_some(Self {
+            point: ChecksumPoint {
                 origin,
                 revision,
                 digest,
@@ -193,8 +193,8 @@ fn read_digest(reader: &mut Reader) -> Option<u64> {
 #[must_use]
 pub fn first_difference(
     origin: Revision,
-    one: &[TrailMark],
-    other: &[TrailMark],
+    one: &[ChecksumMark],
+    other: &[ChecksumMark],
 ) -> Option<RevisionRange> {
     let mut after = origin;
     let mut others = other.iter().peekable();
@@ -241,8 +241,8 @@ fn fold(digest: u64, event: &Event) -> u64 {
         kv.lease.0,
         (kv.key.len() as i64) << 32 | kv.value.len() as i64,
     ];
-    for (place, number) in head.chunks_exact_mut(8).zip(numbers) {
-        place.copy_from_slice(&number.to_le_bytes());
+    for (slot, number) in head.chunks_exact_mut(8).zip(numbers) {
+        slot.copy_from_slice(&number.to_le_bytes());
     }
     head[32] = u8::from(event.kind == EventKind::Delete);
     let crc = crc32c::crc32c(&head);
@@ -275,8 +275,8 @@ mod tests {
     use super::*;
 
     /// Builds a trail of dummy digests that diverge at `differs_from`.
-    fn trail(revisions: i64, differs_from: i64) -> Trail {
-        let mut trail = Trail::new(Revision::FIRST);
+    fn trail(revisions: i64, differs_from: i64) -> RunningChecksum {
+        let mut trail = RunningChecksum::new(Revision::FIRST);
         for revision in 2..=revisions {
             let other = u64::from(revision >= differs_from) << 40;
             trail.push(Revision(revision), revision.cast_unsigned() | other);
@@ -325,9 +325,9 @@ mod tests {
             assert!(trail.marks().is_sorted_by_key(|mark| mark.revision));
             let bytes = Bytes::from(trail.encode());
             for length in 0..bytes.len() {
-                assert_eq!(Trail::decode(bytes.slice(..length)), None);
+                assert_eq!(RunningChecksum::decode(bytes.slice(..length)), None);
             }
-            assert_eq!(Trail::decode(bytes), Some(trail));
+            assert_eq!(RunningChecksum::decode(bytes), Some(trail));
         }
     }
 }

@@ -78,7 +78,7 @@ pub enum Command {
 impl Command {
     /// Wraps the command in [`Command::As`] if there is an actor.
     #[must_use]
-    pub fn by(self, actor: Option<Actor>) -> Self {
+    pub fn with_actor(self, actor: Option<Actor>) -> Self {
         match actor {
             Some(actor) => Self::As {
                 actor,
@@ -90,7 +90,7 @@ impl Command {
 
     /// Returns the command without its [`Command::As`] wrapper.
     #[must_use]
-    pub fn bare(&self) -> &Self {
+    pub fn without_actor(&self) -> &Self {
         match self {
             Self::As { command, .. } => command,
             command => command,

@@ -24,12 +24,12 @@ const FANOUT_LOW: usize = FANOUT_MAX / 4;
 const VALUES_STEP: usize = 16;
 
 /// An entry's contribution to [`KeyMap::weight_below`].
-pub(crate) trait Weigh {
+pub(crate) trait Weighted {
     /// Returns 0 or 1.
     fn weight(&self) -> u64;
 }
 
-impl Weigh for () {
+impl Weighted for () {
     fn weight(&self) -> u64 {
         1
     }
@@ -74,7 +74,7 @@ struct Split<V> {
     right: Child<V>,
 }
 
-impl<V: Weigh + Default> KeyMap<V> {
+impl<V: Weighted + Default> KeyMap<V> {
     pub(crate) fn new() -> Self {
         Self {
             root: Node::Leaf(Box::new(Leaf::empty())),
@@ -182,7 +182,7 @@ impl<V: Weigh + Default> KeyMap<V> {
     }
 }
 
-impl<V: Weigh + Default> Node<V> {
+impl<V: Weighted + Default> Node<V> {
     /// Returns the number of entries or children.
     fn len(&self) -> usize {
         match self {
@@ -300,7 +300,7 @@ impl<V: Weigh + Default> Node<V> {
     }
 }
 
-impl<V: Weigh + Default> Leaf<V> {
+impl<V: Weighted + Default> Leaf<V> {
     fn empty() -> Self {
         Self {
             keys: PackedKeys::default(),
@@ -381,7 +381,7 @@ impl<V: Weigh + Default> Leaf<V> {
     }
 }
 
-impl<V: Weigh + Default> Inner<V> {
+impl<V: Weighted + Default> Inner<V> {
     /// Returns the position of the child that covers `key`.
     fn child_of(&self, key: &[u8]) -> usize {
         match self.bounds.search(key) {

@@ -30,7 +30,7 @@ use bytes::Bytes;
 
 use crate::alarm::{Alarm, AlarmKind, Alarms};
 use crate::auth::Auth;
-use crate::checksum::{Checksum, Trail, TrailMark, TrailPoint};
+use crate::checksum::{Checksum, RunningChecksum, ChecksumMark, ChecksumPoint};
 use crate::command::MemberChange;
 use crate::error::Refusal;
 pub use crate::lease::LeaseRecord;
@@ -70,7 +70,7 @@ pub struct Machine {
     members: Members,
     /// Copy-on-write, so that readers can keep a reference.
     auth: Arc<Auth>,
-    trail: Trail,
+    running_checksum: RunningChecksum,
 }
 
 impl Machine {
@@ -85,7 +85,7 @@ impl Machine {
             alarms: Alarms::default(),
             members: Members::default(),
             auth: Arc::default(),
-            trail: Trail::new(Revision::FIRST),
+            running_checksum: RunningChecksum::new(Revision::FIRST),
         }
     }
 
@@ -93,7 +93,7 @@ impl Machine {
     ///
     /// # Panics
     /// If `index` is not above [`Machine::applied`].
-    pub fn pass(&mut self, index: Index) {
+    pub fn skip_entry(&mut self, index: Index) {
         assert!(
             index > self.applied,
             "cannot apply entry {index} after entry {}",
@@ -190,7 +190,7 @@ impl Machine {
     /// either case.
     #[must_use]
     pub fn is_cluster_corrupt(&self) -> bool {
-        let mut corrupt = self.alarms.of(AlarmKind::Corrupt).peekable();
+        let mut corrupt = self.alarms.members_with(AlarmKind::Corrupt).peekable();
         if corrupt.peek().is_none() {
             return false;
         }
@@ -208,7 +208,7 @@ impl Machine {
     /// Whether a CORRUPT alarm names `member`, which must then not serve clients.
     #[must_use]
     pub fn is_corrupt(&self, member: u64) -> bool {
-        self.alarms.of(AlarmKind::Corrupt).any(|id| id == member)
+        self.alarms.members_with(AlarmKind::Corrupt).any(|id| id == member)
     }
 
     /// The members by id.
@@ -233,7 +233,7 @@ impl Machine {
     }
 
     /// Sets the initial members from a new cluster's bootstrap entry.
-    pub fn found(&mut self, members: Vec<MemberRecord>) {
+    pub fn bootstrap(&mut self, members: Vec<MemberRecord>) {
         self.members.restore(members, Vec::new());
     }
 
@@ -299,20 +299,20 @@ impl Machine {
 
     /// The running checksum of all changes.
     #[must_use]
-    pub const fn trail(&self) -> TrailPoint {
-        self.trail.point()
+    pub const fn running_checksum(&self) -> ChecksumPoint {
+        self.running_checksum.point()
     }
 
     /// Returns the retained past digests of the running checksum, in revision order.
     #[must_use]
-    pub fn trail_marks(&self) -> Vec<TrailMark> {
-        self.trail.marks()
+    pub fn checksum_marks(&self) -> Vec<ChecksumMark> {
+        self.running_checksum.marks()
     }
 
     /// Returns a checksum of the state outside the keyspace: leases, alarms, auth, membership and sizes. Takes a few
     /// nanoseconds per lease. Member names and URLs are excluded, because logs of early versions lack them.
     #[must_use]
-    pub fn rest_checksum(&self) -> u64 {
+    pub fn metadata_checksum(&self) -> u64 {
         let mut sum = Checksum::default();
         for number in [
             self.keys(),

@@ -68,7 +68,7 @@ impl Members {
 
     /// Validates a change without applying it.
     pub(crate) fn check(&self, change: &MemberChange) -> Result<(), Refusal> {
-        let known = |id: &u64| self.records.get(id).ok_or(Refusal::MemberNotFound);
+        let find = |id: &u64| self.records.get(id).ok_or(Refusal::MemberNotFound);
         match change {
             MemberChange::Add(member) => {
                 if self.records.contains_key(&member.id) || self.removed.contains(&member.id) {
@@ -76,12 +76,12 @@ impl Members {
                 }
                 self.check_urls(member.id, &member.peer_urls)
             }
-            MemberChange::Remove { id } => known(id).map(|_| ()),
+            MemberChange::Remove { id } => find(id).map(|_| ()),
             MemberChange::Update { id, peer_urls } => {
-                known(id)?;
+                find(id)?;
                 self.check_urls(*id, peer_urls)
             }
-            MemberChange::Promote { id } if known(id)?.learner => Ok(()),
+            MemberChange::Promote { id } if find(id)?.learner => Ok(()),
             MemberChange::Promote { .. } => Err(Refusal::NotLearner),
         }
     }

@@ -74,7 +74,7 @@ impl Keyspace {
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
-        self.account.kept()
+        self.account.retained()
     }
 
     /// Returns the packed bytes in memory, including dropped records that are not yet freed.
@@ -167,8 +167,8 @@ impl Keyspace {
         self.index.update(key, |versions| {
             let last = versions.as_ref().map(Versions::last);
             let prev = last
-                .filter(|last| !last.place.is_delete())
-                .map(|last| history.read(last.place).into_pair());
+                .filter(|last| !last.address.is_delete())
+                .map(|last| history.read(last.address).into_pair());
             let record = make(prev.as_ref());
             let modified = record.modified;
             if let Some(prev) = &prev {
@@ -183,7 +183,7 @@ impl Keyspace {
             }
             let version = Version {
                 modified,
-                place: history.append(record),
+                address: history.append(record),
             };
             match versions {
                 Some(versions) => versions.push(version),
@@ -212,7 +212,7 @@ impl Keyspace {
 
     /// Adds a record from a snapshot and returns the key's previous lease.
     pub(crate) fn restore(&mut self, mut record: Record) -> LeaseId {
-        if history::shares(&record) {
+        if history::shares_buffer(&record) {
             // Copy the value: sharing it would pin a snapshot chunk that holds much other data.
             record.value = Bytes::copy_from_slice(&record.value);
         }

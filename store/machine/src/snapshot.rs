@@ -40,7 +40,7 @@ const VERSION: u8 = 2;
 const VERSION_MIN: u8 = 1;
 
 /// Magic and version.
-const OPENING_BYTES: usize = MAGIC.len() + 1;
+const PREAMBLE_BYTES: usize = MAGIC.len() + 1;
 
 /// Kind and length of a frame.
 const FRAME_HEAD_BYTES: usize = 5;
@@ -52,7 +52,7 @@ mod kind {
     pub(super) const STATE: u8 = 1;
     pub(super) const RECORDS: u8 = 2;
     pub(super) const END: u8 = 3;
-    pub(super) const TRAIL: u8 = 4;
+    pub(super) const RUNNING_CHECKSUM: u8 = 4;
 }
 
 /// A snapshot being read out. It owns its data, so it can move to another thread. Until it is dropped, it keeps
@@ -64,7 +64,7 @@ pub struct SnapshotCursor {
     /// Content of the state frame.
     state: Bytes,
     /// The next output buffers, shared with the state machine where possible.
-    pieces: VecDeque<Bytes>,
+    buffers: VecDeque<Bytes>,
     segments: std::vec::IntoIter<Arc<Segment>>,
     /// CRC-32C of the output so far.
     checksum: u32,
@@ -79,14 +79,14 @@ impl Machine {
     pub fn snapshot_begin(&self) -> SnapshotCursor {
         let segments = self.keyspace.freeze();
         let state = state::encode(self);
-        let trail = self.trail.encode();
-        let frames = 2 * FRAME_HEAD_BYTES + state.len() + trail.len();
-        let mut opening = Vec::with_capacity(OPENING_BYTES + frames);
-        opening.extend_from_slice(MAGIC);
-        opening.push(VERSION);
-        for (kind, content) in [(kind::STATE, &state), (kind::TRAIL, &trail)] {
-            opening.extend_from_slice(&frame_head(kind, content.len()));
-            opening.extend_from_slice(content);
+        let running_checksum = self.running_checksum.encode();
+        let frames = 2 * FRAME_HEAD_BYTES + state.len() + running_checksum.len();
+        let mut preamble = Vec::with_capacity(PREAMBLE_BYTES + frames);
+        preamble.extend_from_slice(MAGIC);
+        preamble.push(VERSION);
+        for (kind, content) in [(kind::STATE, &state), (kind::RUNNING_CHECKSUM, &running_checksum)] {
+            preamble.extend_from_slice(&frame_head(kind, content.len()));
+            preamble.extend_from_slice(content);
         }
         let records: usize = segments
             .iter()
@@ -96,8 +96,8 @@ impl Machine {
             applied: self.applied,
             revision: self.revision(),
             state: Bytes::from(state),
-            bytes_left: (opening.len() + records + FRAME_HEAD_BYTES + END_BYTES) as u64,
-            pieces: VecDeque::from([Bytes::from(opening)]),
+            bytes_left: (preamble.len() + records + FRAME_HEAD_BYTES + END_BYTES) as u64,
+            buffers: VecDeque::from([Bytes::from(preamble)]),
             segments: segments.into_iter(),
             checksum: 0,
             ended: false,
@@ -114,16 +114,16 @@ impl SnapshotCursor {
             .min(bytes_max);
         let mut chunk = Vec::with_capacity(expected);
         while chunk.len() < bytes_max {
-            let Some(piece) = self.pieces.front_mut() else {
+            let Some(buffer) = self.buffers.front_mut() else {
                 if self.next_frame() {
                     continue;
                 } else {
                     break;
                 };
             };
-            let taken = piece.split_to(piece.len().min(bytes_max - chunk.len()));
-            if piece.is_empty() {
-                self.pieces.pop_front();
+            let taken = buffer.split_to(buffer.len().min(bytes_max - chunk.len()));
+            if buffer.is_empty() {
+                self.buffers.pop_front();
             }
             self.checksum = crc32c::crc32c_append(self.checksum, &taken);
             chunk.extend_from_slice(&taken);
@@ -132,16 +132,16 @@ impl SnapshotCursor {
         (!chunk.is_empty()).then_some(chunk)
     }
 
-    /// Queues the next frame once `pieces` is drained. Returns false at the end.
+    /// Queues the next frame once `buffers` is drained. Returns false at the end.
     fn next_frame(&mut self) -> bool {
         if let Some(segment) = self.segments.next() {
-            self.pieces
+            self.buffers
                 .push_back(frame_head(kind::RECORDS, segment.packed_len()));
-            self.pieces.extend(segment.packed());
+            self.buffers.extend(segment.packed());
         } else if !self.ended {
             self.ended = true;
-            self.pieces.push_back(frame_head(kind::END, END_BYTES));
-            self.pieces
+            self.buffers.push_back(frame_head(kind::END, END_BYTES));
+            self.buffers
                 .push_back(Bytes::copy_from_slice(&self.checksum.to_le_bytes()));
         } else {
             return false;

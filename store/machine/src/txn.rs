@@ -23,7 +23,7 @@ pub(crate) struct ChosenBranch<'a> {
 
 /// Evaluates every compare on the path, before anything is written.
 pub(crate) fn choose<'a>(txn: &'a TxnRequest, keyspace: &Keyspace) -> ChosenBranch<'a> {
-    let succeeded = txn.compare.iter().all(|compare| holds(compare, keyspace));
+    let succeeded = txn.compare.iter().all(|compare| evaluate(compare, keyspace));
     let ops = if succeeded {
         &txn.success
     } else {
@@ -44,36 +44,36 @@ pub(crate) fn choose<'a>(txn: &'a TxnRequest, keyspace: &Keyspace) -> ChosenBran
 }
 
 /// Whether the condition holds for every key of its range.
-fn holds(compare: &Compare, keyspace: &Keyspace) -> bool {
+fn evaluate(compare: &Compare, keyspace: &Keyspace) -> bool {
     if compare.keys.end == RangeEnd::Single {
-        return holds_for(compare, keyspace.get(&compare.keys.start).as_ref());
+        return evaluate_key(compare, keyspace.get(&compare.keys.start).as_ref());
     }
     let mut found = false;
     let mut all = true;
     keyspace.walk(&compare.keys, |kv| {
         found = true;
-        all = holds_for(compare, Some(&kv));
+        all = evaluate_key(compare, Some(&kv));
         if all {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(())
         }
     });
-    if found { all } else { holds_for(compare, None) }
+    if found { all } else { evaluate_key(compare, None) }
 }
 
 /// For a missing key, every value compare is false and the numeric fields are 0.
-fn holds_for(compare: &Compare, kv: Option<&KeyValue>) -> bool {
+fn evaluate_key(compare: &Compare, kv: Option<&KeyValue>) -> bool {
     let number = |of: fn(&KeyValue) -> i64| kv.map_or(0, of);
     let ordering = match &compare.target {
-        CompareTarget::Value(given) => match kv {
+        CompareTarget::Value(operand) => match kv {
             None => return false,
-            Some(kv) => kv.value.cmp(given),
+            Some(kv) => kv.value.cmp(operand),
         },
-        CompareTarget::Version(given) => number(|kv| kv.version).cmp(given),
-        CompareTarget::Create(given) => number(|kv| kv.create_revision.0).cmp(given),
-        CompareTarget::Mod(given) => number(|kv| kv.mod_revision.0).cmp(given),
-        CompareTarget::Lease(given) => number(|kv| kv.lease.0).cmp(given),
+        CompareTarget::Version(operand) => number(|kv| kv.version).cmp(operand),
+        CompareTarget::Create(operand) => number(|kv| kv.create_revision.0).cmp(operand),
+        CompareTarget::Mod(operand) => number(|kv| kv.mod_revision.0).cmp(operand),
+        CompareTarget::Lease(operand) => number(|kv| kv.lease.0).cmp(operand),
     };
     match compare.relation {
         Relation::Equal => ordering.is_eq(),

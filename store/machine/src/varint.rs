@@ -66,12 +66,12 @@ impl Reader {
     }
 
     /// Offset of the next unread byte.
-    pub(crate) fn at(&self) -> usize {
+    pub(crate) fn position(&self) -> usize {
         self.at
     }
 
     /// Bytes not yet read.
-    pub(crate) fn left(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.bytes.len() - self.at
     }
 
@@ -91,7 +91,7 @@ impl Reader {
 
     /// The next `len` bytes, sharing the buffer.
     pub(crate) fn take(&mut self, len: usize) -> Option<Bytes> {
-        if len > self.left() {
+        if len > self.remaining() {
             return None;
         }
         let taken = self.bytes.slice(self.at..self.at + len);
@@ -162,6 +162,6 @@ mod tests {
     fn a_length_beyond_the_end_takes_nothing() {
         let mut reader = Reader::new(Bytes::from_static(&[3, b'a', b'b']));
         assert_eq!(reader.bytes(), None);
-        assert_eq!(reader.at(), 0);
+        assert_eq!(reader.position(), 0);
     }
 }

@@ -55,7 +55,7 @@ impl Member {
             return;
         }
         if entry.data.is_empty() {
-            self.machine.pass(index);
+            self.machine.skip_entry(index);
             return;
         }
         let term = entry.term;
@@ -77,7 +77,7 @@ impl Member {
         if clock_term(&command).is_some_and(|decided| decided != term) {
             // The command was decided in one term and logged in another. A current leader never does that, and a
             // deposed leader's lease decisions must be ignored (etcd issue 15247).
-            self.machine.pass(index);
+            self.machine.skip_entry(index);
             if let Some(token) = token {
                 let refusal = Failure::Refused(Refusal::StaleTerm);
                 self.reply(token, Err(refusal), out);
@@ -154,7 +154,7 @@ impl Member {
 
 /// For a command triggered by a leader's clock (lease expiry or checkpoint), returns that leader's term.
 pub(crate) fn clock_term(command: &Command) -> Option<u64> {
-    match command.bare() {
+    match command.without_actor() {
         Command::LeaseRevoke { term, .. } | Command::LeaseCheckpoint { term, .. } if *term != 0 => {
             Some(*term)
         }
@@ -163,7 +163,7 @@ pub(crate) fn clock_term(command: &Command) -> Option<u64> {
 }
 
 fn follow_up(command: &Command) -> FollowUp {
-    match command.bare() {
+    match command.without_actor() {
         Command::LeaseRevoke { id, term } => FollowUp::Revoked {
             id: *id,
             expired: *term != 0,

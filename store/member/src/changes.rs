@@ -168,7 +168,7 @@ impl Member {
             Err(reason) => return self.unreadable(entry, reason, out),
         };
         if conf.context.is_empty() {
-            self.machine.pass(index);
+            self.machine.skip_entry(index);
             self.apply_conf(entry, &conf, out);
             return;
         }

@@ -147,7 +147,7 @@ impl Member {
     /// Whether an operator needs `command` for diagnosis or repair. Even a corrupt member accepts these.
     pub(crate) fn is_repair_command(command: &Command) -> bool {
         matches!(
-            command.bare(),
+            command.without_actor(),
             Command::AlarmRaise { .. } | Command::AlarmClear { .. } | Command::Members(_)
         )
     }
@@ -245,12 +245,12 @@ impl Member {
                 self.take_report(from, round, point.map(|point| *point));
             }
             CheckMessage::MarksWanted { round } => {
-                let marks = self.machine.trail_marks();
+                let marks = self.machine.checksum_marks();
                 send(from, CheckMessage::Marks { round, marks }, out);
             }
             CheckMessage::Marks { round, marks } => {
-                let origin = self.machine.trail().origin;
-                let own = self.machine.trail_marks();
+                let origin = self.machine.running_checksum().origin;
+                let own = self.machine.checksum_marks();
                 let answered = |it: &mut MarksRequest| it.round == round && it.from == from;
                 let answered: Vec<MarksRequest> = self
                     .checks
@@ -309,9 +309,9 @@ impl Member {
             return self.report(by, order.round, None, out);
         }
         let point = CheckPoint {
-            trail: self.machine.trail(),
+            trail: self.machine.running_checksum(),
             compacted: self.machine.compacted(),
-            rest: self.machine.rest_checksum(),
+            rest: self.machine.metadata_checksum(),
             sums: Vec::new(),
         };
         match order.contents {
@@ -336,7 +336,7 @@ impl Member {
         let (records_max, bytes_max) = (AUDIT_RECORDS_PER_TURN, AUDIT_BYTES_PER_TURN);
         let audit = &mut auditing.audit;
         match self.machine.audit(audit, records_max, bytes_max) {
-            AuditStep::Going => {
+            AuditStep::InProgress => {
                 self.checks.audit = Some(auditing);
                 self.more = true;
             }

@@ -139,7 +139,7 @@ impl Read {
             Self::Range(range) => Access::Range(range),
             Self::Txn(txn) | Self::Weigh { txn, .. } => Access::Txn(txn),
             Self::KeepAlive(id) => Access::LeaseRenew(*id),
-            Self::LeaseLife { keys: false, .. } => Access::LeaseLife,
+            Self::LeaseLife { keys: false, .. } => Access::LeaseTtl,
             Self::LeaseLife { id, keys: true } => Access::LeaseKeys(*id),
             Self::Leases => Access::Leases,
             // The RPC handlers authorize these. A nested `As` never occurs.
@@ -148,7 +148,7 @@ impl Read {
             | Self::HashKv(_)
             | Self::Snapshot
             | Self::Auth
-            | Self::As { .. } => Access::Guarded,
+            | Self::As { .. } => Access::Admin,
         }
     }
 }

@@ -127,11 +127,11 @@ impl Member {
         if let Some(members) =
             bootstrap_members.or_else(|| Some(bootstrap_entry.as_ref()?.members.clone()))
         {
-            machine.found(members);
+            machine.bootstrap(members);
         }
         let voters = start.voters.clone();
         if machine.applied().0 < start.index {
-            machine.pass(Index(start.index));
+            machine.skip_entry(Index(start.index));
         }
         let log = Log::open(recovered, &start);
         let last = log.last().0;
@@ -235,7 +235,7 @@ impl Member {
                 ttl_seconds,
                 actor,
             } => {
-                let command = self.lease_grant(id, ttl_seconds).by(actor);
+                let command = self.lease_grant(id, ttl_seconds).with_actor(actor);
                 self.propose(now, token, command, out);
             }
             Input::Read {

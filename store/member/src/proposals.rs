@@ -430,7 +430,7 @@ impl Proposals {
 pub fn command_bytes(command: &Command) -> u64 {
     /// Covers the entry itself and a small command.
     const REST: u64 = 64;
-    REST + match command.bare() {
+    REST + match command.without_actor() {
         Command::Put(put) => put_bytes(put),
         Command::Delete(delete) => keys_bytes(&delete.keys),
         Command::Txn(txn) => txn_bytes(txn),

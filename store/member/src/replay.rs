@@ -23,7 +23,7 @@ pub struct ReplayError {
 /// still in flight either outcome is valid.
 pub fn replay(machine: &mut Machine, recovered: &Recovered) -> Result<(), ReplayError> {
     if let Some(members) = recovered.bootstrap_members() {
-        machine.found(members);
+        machine.bootstrap(members);
     }
     for entry in &recovered.entries {
         if entry.index <= machine.applied().0 {
@@ -35,7 +35,7 @@ pub fn replay(machine: &mut Machine, recovered: &Recovered) -> Result<(), Replay
             Some(command) if clock_term(&command).is_none_or(|term| term == entry.term) => {
                 let _ = machine.apply(index, command);
             }
-            _ => machine.pass(index),
+            _ => machine.skip_entry(index),
         }
     }
     Ok(())

@@ -199,7 +199,7 @@ fn free_bytes(machine: &Machine) -> u64 {
 
 /// Whether `command` shrinks the state or may be needed to do so.
 pub(crate) fn frees_space(command: &Command) -> bool {
-    match command.bare() {
+    match command.without_actor() {
         Command::Delete(_)
         | Command::Compact { .. }
         | Command::LeaseRevoke { .. }

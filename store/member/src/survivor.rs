@@ -67,8 +67,8 @@ mod tests {
             learner: learner && id == 2,
             ..MemberRecord::default()
         };
-        machine.found([1, 2, 3].map(member).into());
-        machine.pass(Index(7));
+        machine.bootstrap([1, 2, 3].map(member).into());
+        machine.skip_entry(Index(7));
         machine
     }
 

@@ -117,13 +117,13 @@ pub(crate) fn first_differing(
 
 #[cfg(test)]
 mod tests {
-    use store_machine::checksum::TrailPoint;
+    use store_machine::checksum::ChecksumPoint;
 
     use super::*;
 
     fn point(digest: u64, sums: &[u64], rest: u64) -> CheckPoint {
         CheckPoint {
-            trail: TrailPoint {
+            trail: ChecksumPoint {
                 origin: Revision::FIRST,
                 revision: Revision(9),
                 digest,

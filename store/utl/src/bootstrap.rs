@@ -167,7 +167,7 @@ impl Plan {
             (name.to_owned(), parts)
         });
         let numbers = (auth.enabled(), auth.revision());
-        Auth::of_parts(
+        Auth::from_parts(
             numbers,
             key.finalize().into(),
             roles.collect(),

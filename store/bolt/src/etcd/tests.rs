@@ -84,7 +84,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 fn machine(steps: Vec<Step>) -> Machine {
     let mut machine = Machine::new(UNBOUNDED);
-    machine.found(vec![MemberRecord {
+    machine.bootstrap(vec![MemberRecord {
         id: 7,
         name: "seven".to_owned(),
         peer_urls: vec!["http://seven:2380".to_owned()],
@@ -273,7 +273,7 @@ fn users_and_roles_come_back() {
         ("root".to_owned(), (Some("hash".to_owned()), role("root"))),
         ("by certificate".to_owned(), (None, role("some"))),
     ]);
-    let auth = Auth::of_parts(
+    let auth = Auth::from_parts(
         (true, 9),
         [7; TOKEN_KEY_BYTES],
         roles.clone(),
@@ -288,6 +288,6 @@ fn users_and_roles_come_back() {
         "the key that signs tokens is not in a backup"
     );
     let again = import(&Tree::open(&file[..]).unwrap(), UNBOUNDED, |_| {}).unwrap();
-    let expected = Auth::of_parts((true, 9), [0; TOKEN_KEY_BYTES], roles, users);
+    let expected = Auth::from_parts((true, 9), [0; TOKEN_KEY_BYTES], roles, users);
     assert_eq!(again.machine.snapshot_begin().state().auth, expected);
 }

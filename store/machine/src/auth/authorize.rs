@@ -80,7 +80,7 @@ impl Auth {
             Need::Nothing | Need::Identity => true,
             Need::Root if user.is_none() => return Err(Refusal::UserNotFound),
             Need::Root => root,
-            Need::Oneself(wanted) => root || **wanted == **name,
+            Need::SelfOrRoot(requested) => root || **requested == **name,
             Need::OwnRole(role) => root || user.is_some_and(|user| user.roles.contains(&role[..])),
             Need::Read(..)
             | Need::Write(..)

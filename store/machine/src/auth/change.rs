@@ -83,14 +83,14 @@ impl fmt::Debug for AuthChange {
 
 impl Auth {
     pub(crate) fn change(&mut self, change: AuthChange) -> Result<(), Refusal> {
-        if self.make(change)? {
+        if self.apply_change(change)? {
             self.revision += 1;
         }
         Ok(())
     }
 
     /// Applies the change and returns whether the auth revision must be incremented.
-    fn make(&mut self, change: AuthChange) -> Result<bool, Refusal> {
+    fn apply_change(&mut self, change: AuthChange) -> Result<bool, Refusal> {
         match change {
             AuthChange::Enable { token_key } => self.enable(token_key),
             AuthChange::Disable => Ok(std::mem::take(&mut self.enabled)),
@@ -168,9 +168,9 @@ impl Auth {
     }
 
     fn user_grant(&mut self, user: &str, role: String) -> Result<bool, Refusal> {
-        let known = role == ROOT || self.roles.contains_key(&role);
+        let exists = role == ROOT || self.roles.contains_key(&role);
         let roles = &mut self.users.get_mut(user).ok_or(Refusal::UserNotFound)?.roles;
-        if !known {
+        if !exists {
             return Err(Refusal::RoleNotFound);
         }
         let changed = roles.insert(role);
@@ -191,11 +191,11 @@ impl Auth {
     fn role_delete(&mut self, name: &str) -> Result<bool, Refusal> {
         self.protect_root(name == ROOT)?;
         self.roles.remove(name).ok_or(Refusal::RoleNotFound)?;
-        let having = |user: &User| user.roles.contains(name);
+        let has_role = |user: &User| user.roles.contains(name);
         let users: Vec<String> = self
             .users
             .iter()
-            .filter(|(_, user)| having(user))
+            .filter(|(_, user)| has_role(user))
             .map(|(name, _)| name.clone())
             .collect();
         for user in users {

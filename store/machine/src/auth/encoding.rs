@@ -62,7 +62,7 @@ impl Actor {
     pub fn decode(bytes: bytes::Bytes) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let actor = Self::read(&mut reader)?;
-        (reader.left() == 0).then_some(actor)
+        (reader.remaining() == 0).then_some(actor)
     }
 }
 
@@ -190,7 +190,7 @@ impl Auth {
         for (user, grants) in auth.users.values_mut().zip(grants) {
             user.grants = grants;
         }
-        (reader.left() == 0).then_some(auth)
+        (reader.remaining() == 0).then_some(auth)
     }
 }
 

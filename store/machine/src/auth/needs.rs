@@ -17,13 +17,13 @@ pub enum Access<'a> {
     Txn(&'a TxnRequest),
     LeaseRenew(LeaseId),
     /// Query a lease's time to live.
-    LeaseLife,
+    LeaseTtl,
     /// List the keys attached to a lease.
     LeaseKeys(LeaseId),
     /// List all leases.
     Leases,
     /// An administrative read, which its RPC handler authorizes.
-    Guarded,
+    Admin,
 }
 
 /// One permission that a request needs.
@@ -35,7 +35,7 @@ pub enum Need<'a> {
     /// The root role.
     Root,
     /// The actor must be this user or have the root role.
-    Oneself(&'a str),
+    SelfOrRoot(&'a str),
     /// The actor must have this role or the root role.
     OwnRole(&'a str),
     /// Read permission for a key range.
@@ -56,14 +56,14 @@ type Visit<'v> = dyn FnMut(Need<'_>) -> Result<(), Refusal> + 'v;
 impl Access<'_> {
     pub(super) fn needs(self, visit: &mut Visit<'_>) -> Result<(), Refusal> {
         match self {
-            Self::Command(command) => of_command(command, visit),
-            Self::Range(range) => of_range(range, visit),
-            Self::Txn(txn) => of_txn(txn, visit),
+            Self::Command(command) => visit_command(command, visit),
+            Self::Range(range) => visit_range(range, visit),
+            Self::Txn(txn) => visit_txn(txn, visit),
             Self::LeaseRenew(id) => {
                 visit(Need::Identity)?;
                 visit(Need::WriteLease(id))
             }
-            Self::LeaseLife => visit(Need::Identity),
+            Self::LeaseTtl => visit(Need::Identity),
             Self::LeaseKeys(id) => {
                 visit(Need::Identity)?;
                 visit(Need::ReadLease(id))
@@ -72,17 +72,17 @@ impl Access<'_> {
                 visit(Need::Identity)?;
                 visit(Need::ReadAllLeases)
             }
-            Self::Guarded => Ok(()),
+            Self::Admin => Ok(()),
         }
     }
 }
 
-fn of_command(command: &Command, visit: &mut Visit<'_>) -> Result<(), Refusal> {
+fn visit_command(command: &Command, visit: &mut Visit<'_>) -> Result<(), Refusal> {
     match command {
-        Command::As { command, .. } => of_command(command, visit),
-        Command::Put(put) => of_put(put, visit),
-        Command::Delete(delete) => of_delete(delete, visit),
-        Command::Txn(txn) => of_txn(txn, visit),
+        Command::As { command, .. } => visit_command(command, visit),
+        Command::Put(put) => visit_put(put, visit),
+        Command::Delete(delete) => visit_delete(delete, visit),
+        Command::Txn(txn) => visit_txn(txn, visit),
         Command::LeaseGrant { .. } => visit(Need::Identity),
         // A non-zero term marks an expiry decided by the leader, not a client request.
         Command::LeaseRevoke { term, .. } if *term != 0 => Ok(()),
@@ -103,11 +103,11 @@ fn of_command(command: &Command, visit: &mut Visit<'_>) -> Result<(), Refusal> {
     }
 }
 
-fn of_range(range: &RangeRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
+fn visit_range(range: &RangeRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
     visit(Need::Read(&range.keys.start, &range.keys.end))
 }
 
-fn of_put(put: &PutRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
+fn visit_put(put: &PutRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
     visit(Need::Write(&put.key, &RangeEnd::Single))?;
     // A lease ties its keys together: revoking it deletes them all, and renewing it keeps other users' keys alive. So
     // attaching a key needs write permission for all of them.
@@ -120,7 +120,7 @@ fn of_put(put: &PutRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn of_delete(delete: &DeleteRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
+fn visit_delete(delete: &DeleteRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
     visit(Need::Write(&delete.keys.start, &delete.keys.end))?;
     if delete.prev_kv {
         visit(Need::Read(&delete.keys.start, &delete.keys.end))?;
@@ -130,17 +130,17 @@ fn of_delete(delete: &DeleteRequest, visit: &mut Visit<'_>) -> Result<(), Refusa
 
 /// Checks both branches, whichever would run. A compare reveals data, so it needs read permission. Even an empty
 /// transaction needs an authenticated user.
-fn of_txn(txn: &TxnRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
+fn visit_txn(txn: &TxnRequest, visit: &mut Visit<'_>) -> Result<(), Refusal> {
     visit(Need::Identity)?;
     for compare in &txn.compare {
         visit(Need::Read(&compare.keys.start, &compare.keys.end))?;
     }
     for op in txn.ops() {
         match op {
-            TxnOp::Range(range) => of_range(range, visit)?,
-            TxnOp::Put(put) => of_put(put, visit)?,
-            TxnOp::Delete(delete) => of_delete(delete, visit)?,
-            TxnOp::Txn(nested) => of_txn(nested, visit)?,
+            TxnOp::Range(range) => visit_range(range, visit)?,
+            TxnOp::Put(put) => visit_put(put, visit)?,
+            TxnOp::Delete(delete) => visit_delete(delete, visit)?,
+            TxnOp::Txn(nested) => visit_txn(nested, visit)?,
         }
     }
     Ok(())

@@ -243,7 +243,7 @@ fn each_need_is_judged_for_everybody() {
             [empty, Err(R::UserNotFound), denied, denied, denied, ok],
         ),
         (
-            Need::Oneself("reader"),
+            Need::SelfOrRoot("reader"),
             [empty, denied, denied, ok, denied, ok],
         ),
         (Need::OwnRole("w"), [empty, denied, denied, denied, ok, ok]),
@@ -507,11 +507,11 @@ fn each_request_needs_what_it_touches() {
         (Access::LeaseRenew(LeaseId(1)), writer),
         (Access::LeaseRenew(LeaseId(2)), none),
         (Access::LeaseRenew(LeaseId(3)), anybody),
-        (Access::LeaseLife, anybody),
+        (Access::LeaseTtl, anybody),
         (Access::LeaseKeys(LeaseId(1)), reader),
         (Access::LeaseKeys(LeaseId(2)), none),
         (Access::Leases, none),
-        (Access::Guarded, all),
+        (Access::Admin, all),
     ] {
         who_may(&machine, access, wanted);
     }
@@ -543,23 +543,23 @@ fn commands_are_judged_when_they_are_applied() {
     let write = || Command::Put(put("a", "v"));
     let refused = machine.apply(Index(20), write());
     assert_eq!(refused.reply, Err(Refusal::UserEmpty));
-    let refused = machine.apply(Index(21), write().by(by("reader")));
+    let refused = machine.apply(Index(21), write().with_actor(by("reader")));
     assert_eq!(refused.reply, Err(Refusal::PermissionDenied));
     assert_eq!((machine.revision(), refused.events), (revision, vec![]));
-    let done = machine.apply(Index(22), write().by(by("writer")));
+    let done = machine.apply(Index(22), write().with_actor(by("writer")));
     assert!(done.reply.is_ok());
     let revoke = AuthChange::UserRevoke {
         user: "writer".into(),
         role: "w".into(),
     };
     machine
-        .apply(Index(23), Command::Auth(revoke).by(by("root")))
+        .apply(Index(23), Command::Auth(revoke).with_actor(by("root")))
         .reply
         .unwrap();
-    let refused = machine.apply(Index(24), write().by(by("writer")));
+    let refused = machine.apply(Index(24), write().with_actor(by("writer")));
     assert_eq!(refused.reply, Err(Refusal::AuthOldRevision));
     let now = Some(actor(machine.auth(), "writer"));
-    let refused = machine.apply(Index(25), write().by(now));
+    let refused = machine.apply(Index(25), write().with_actor(now));
     assert_eq!(refused.reply, Err(Refusal::PermissionDenied));
     // Judged elsewhere: by what is no more, or by what is.
     let judged = |auth: &Auth| {
@@ -567,10 +567,10 @@ fn commands_are_judged_when_they_are_applied() {
             revision: auth.revision(),
         })
     };
-    let refused = machine.apply(Index(26), write().by(judged(&enabled())));
+    let refused = machine.apply(Index(26), write().with_actor(judged(&enabled())));
     assert_eq!(refused.reply, Err(Refusal::AuthOldRevision));
     let now = judged(machine.auth());
-    assert!(machine.apply(Index(27), write().by(now)).reply.is_ok());
+    assert!(machine.apply(Index(27), write().with_actor(now)).reply.is_ok());
 }
 
 /// These bytes stand in logs: a row may be added but never changed.
@@ -639,21 +639,21 @@ fn golden_bytes_of_changes_and_actors() {
             Command::Compact {
                 revision: Revision(5),
             }
-            .by(Some(Actor::Store)),
+            .with_actor(Some(Actor::Store)),
             vec![1, 20, 0, 4, 5],
         ),
         (
             Command::Compact {
                 revision: Revision(5),
             }
-            .by(Some(user)),
+            .with_actor(Some(user)),
             vec![1, 20, 1, 1, b'u', 0xac, 2, 4, 5],
         ),
         (
             Command::Compact {
                 revision: Revision(5),
             }
-            .by(Some(Actor::Preauthorized { revision: 300 })),
+            .with_actor(Some(Actor::Preauthorized { revision: 300 })),
             vec![1, 20, 2, 0xac, 2, 4, 5],
         ),
     ];

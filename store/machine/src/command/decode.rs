@@ -21,7 +21,7 @@ impl Command {
             reader: Reader::new(bytes),
         };
         let command = decoder.command()?;
-        if decoder.reader.left() > 0 {
+        if decoder.reader.remaining() > 0 {
             return Err(decoder.error("the end of the command"));
         }
         Ok(command)
@@ -45,7 +45,7 @@ impl Decoder {
         }
         let actor = Actor::read(&mut self.reader).ok_or_else(|| self.error("an actor"))?;
         let kind = self.byte("a command kind")?;
-        Ok(self.kind(kind)?.by(Some(actor)))
+        Ok(self.kind(kind)?.with_actor(Some(actor)))
     }
 
     /// Decodes a command other than `As`.
@@ -243,7 +243,7 @@ impl Decoder {
     fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Decoded<T>) -> Decoded<Vec<T>> {
         let count = self.u64()?;
         // Every item takes at least one byte, so reject a larger count before allocating.
-        if count > self.reader.left() as u64 {
+        if count > self.reader.remaining() as u64 {
             return Err(self.error("a count that fits the bytes left"));
         }
         // Items are larger in memory than encoded. Sixteen covers most lists and limits the cost of a false count.
@@ -299,7 +299,7 @@ impl Decoder {
 
     fn error(&self, expected: &'static str) -> DecodeError {
         DecodeError {
-            offset: self.reader.at(),
+            offset: self.reader.position(),
             expected,
         }
     }
@@ -307,7 +307,7 @@ impl Decoder {
     /// Returns an error that points at the last byte read.
     fn error_before(&self, expected: &'static str) -> DecodeError {
         DecodeError {
-            offset: self.reader.at() - 1,
+            offset: self.reader.position() - 1,
             expected,
         }
     }

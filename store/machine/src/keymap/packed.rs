@@ -32,7 +32,7 @@ pub(super) struct PackedKeys {
 /// Returns the first four bytes as a zero-padded number. Unequal heads compare like their suffixes.
 fn head(suffix: &[u8]) -> u32 {
     match suffix.first_chunk() {
-        Some(four) => u32::from_be_bytes(*four),
+        Some(bytes) => u32::from_be_bytes(*bytes),
         None => suffix.iter().enumerate().fold(0, |head, (position, byte)| {
             head | u32::from(*byte) << (24 - 8 * position)
         }),
@@ -49,11 +49,11 @@ impl PackedKeys {
         self.ends.len()
     }
 
-    /// Replaces the contents of `whole` with the key at `position`.
-    pub(super) fn read(&self, position: usize, whole: &mut Vec<u8>) {
-        whole.clear();
-        whole.extend_from_slice(&self.prefix);
-        whole.extend_from_slice(self.suffix(position));
+    /// Replaces the contents of `full_key` with the key at `position`.
+    pub(super) fn read(&self, position: usize, full_key: &mut Vec<u8>) {
+        full_key.clear();
+        full_key.extend_from_slice(&self.prefix);
+        full_key.extend_from_slice(self.suffix(position));
     }
 
     pub(super) fn key(&self, position: usize) -> Vec<u8> {
@@ -72,11 +72,11 @@ impl PackedKeys {
 
     /// Returns `Ok` with the position of `key`, or `Err` with its insertion point.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let Some((beginning, suffix)) = key.split_at_checked(self.prefix.len()) else {
+        let Some((key_prefix, suffix)) = key.split_at_checked(self.prefix.len()) else {
             // A key shorter than the prefix sorts before or after all stored keys.
             return Err(if *key <= *self.prefix { 0 } else { self.len() });
         };
-        match beginning.cmp(&self.prefix) {
+        match key_prefix.cmp(&self.prefix) {
             Ordering::Less => return Err(0),
             Ordering::Greater => return Err(self.len()),
             Ordering::Equal => {}
@@ -109,15 +109,15 @@ impl PackedKeys {
         }
         let shared = common(key, &self.prefix);
         if shared < self.prefix.len() {
-            self.share(shared);
+            self.set_prefix_len(shared);
         }
         let suffix = &key[shared..];
         let start = self.start(position);
         let len = self.suffixes.len();
         if self.suffixes.capacity() < len + suffix.len() {
             // Grow by an eighth: doubling would leave a quarter of all key memory unused.
-            let room = (len / 8).max(suffix.len() * 4).max(SUFFIXES_STEP);
-            self.suffixes.reserve_exact(room);
+            let additional = (len / 8).max(suffix.len() * 4).max(SUFFIXES_STEP);
+            self.suffixes.reserve_exact(additional);
         }
         self.suffixes.extend_from_slice(suffix);
         if start < len {
@@ -136,7 +136,7 @@ impl PackedKeys {
     }
 
     /// Repacks the keys with a prefix of length `bytes`, which all of them must share.
-    fn share(&mut self, bytes: usize) {
+    fn set_prefix_len(&mut self, bytes: usize) {
         let mut shared = Self {
             suffixes: Vec::with_capacity(
                 self.suffixes.len() + self.len() * self.prefix.len() - self.len() * bytes,
@@ -145,14 +145,14 @@ impl PackedKeys {
             heads: Vec::with_capacity(self.heads.capacity()),
             prefix: Vec::new(),
         };
-        let mut whole = Vec::new();
+        let mut full_key = Vec::new();
         for position in 0..self.len() {
-            self.read(position, &mut whole);
-            shared.push(&whole[bytes..]);
+            self.read(position, &mut full_key);
+            shared.push(&full_key[bytes..]);
         }
-        whole.truncate(bytes);
-        whole.shrink_to_fit();
-        shared.prefix = whole;
+        full_key.truncate(bytes);
+        full_key.shrink_to_fit();
+        shared.prefix = full_key;
         *self = shared;
     }
 
@@ -191,17 +191,17 @@ impl PackedKeys {
             half.suffixes.shrink_to_fit();
             half.ends.shrink_to_fit();
             half.heads.shrink_to_fit();
-            half.tighten();
+            half.extend_prefix();
         }
         other
     }
 
     /// Extends the prefix to the longest common one, which is that of the first and last keys.
-    fn tighten(&mut self) {
+    fn extend_prefix(&mut self) {
         if let Some(last) = self.len().checked_sub(1) {
             let more = common(self.suffix(0), self.suffix(last));
             if more > 0 {
-                self.share(self.prefix.len() + more);
+                self.set_prefix_len(self.prefix.len() + more);
             }
         }
     }
@@ -214,7 +214,7 @@ impl PackedKeys {
         }
         let shared = common(&self.prefix, &other.prefix);
         if shared < self.prefix.len() {
-            self.share(shared);
+            self.set_prefix_len(shared);
         }
         let more = &other.prefix[shared..];
         self.suffixes

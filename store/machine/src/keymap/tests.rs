@@ -9,7 +9,7 @@ use super::*;
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Weighed(u64, bool);
 
-impl Weigh for Weighed {
+impl Weighted for Weighed {
     fn weight(&self) -> u64 {
         u64::from(self.1)
     }
@@ -56,7 +56,7 @@ fn check_node(
                 assert!(low.is_none_or(|low| *key >= *low) && high.is_none_or(|high| *key < *high));
                 assert!(position == 0 || leaf.keys.key(position - 1) < key);
             }
-            assert_eq!(leaf.values.iter().map(Weigh::weight).sum::<u64>(), weight);
+            assert_eq!(leaf.values.iter().map(Weighted::weight).sum::<u64>(), weight);
             1
         }
         Node::Inner(inner) => {

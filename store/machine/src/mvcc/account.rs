@@ -17,7 +17,7 @@ pub(super) fn cost(key_len: usize, value_len: usize) -> u64 {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct SizeAccount {
     /// Bytes of all versions that can still be read or watched.
-    kept: u64,
+    retained: u64,
     /// Bytes of the live versions.
     current: u64,
     /// (revision, bytes) released by a compaction at or above that revision, ascending.
@@ -28,8 +28,8 @@ pub(super) struct SizeAccount {
 }
 
 impl SizeAccount {
-    pub(super) fn kept(&self) -> u64 {
-        self.kept
+    pub(super) fn retained(&self) -> u64 {
+        self.retained
     }
 
     pub(super) fn current(&self) -> u64 {
@@ -37,7 +37,7 @@ impl SizeAccount {
     }
 
     pub(super) fn put(&mut self, bytes: u64) {
-        self.kept += bytes;
+        self.retained += bytes;
         self.current += bytes;
     }
 
@@ -55,16 +55,16 @@ impl SizeAccount {
 
     /// A delete was recorded at `revision`.
     pub(super) fn delete(&mut self, bytes: u64, revision: i64) {
-        self.kept += bytes;
+        self.retained += bytes;
         add(&mut self.deletes, revision, bytes);
     }
 
     pub(super) fn compact(&mut self, revision: i64) {
         while let Some((_, bytes)) = self.superseded.pop_front_if(|(at, _)| *at <= revision) {
-            self.kept -= bytes;
+            self.retained -= bytes;
         }
         while let Some((_, bytes)) = self.deletes.pop_front_if(|(at, _)| *at < revision) {
-            self.kept -= bytes;
+            self.retained -= bytes;
         }
         for queue in [&mut self.superseded, &mut self.deletes] {
             // Release peak capacity, but leave enough to double.

@@ -33,18 +33,18 @@ pub struct Audit {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuditStep {
     /// More steps are needed.
-    Going,
+    InProgress,
     /// One sum per revision bucket; see [`sum_bounds`].
     Done(Vec<u64>),
     /// A compaction aborted the audit.
     Compacted,
 }
 
-/// Returns the first and last revision of bucket `place` in an audit of `from..=to`.
+/// Returns the first and last revision of `bucket` in an audit of `from..=to`.
 #[must_use]
-pub const fn sum_bounds(from: Revision, to: Revision, place: usize) -> (Revision, Revision) {
+pub const fn sum_bounds(from: Revision, to: Revision, bucket: usize) -> (Revision, Revision) {
     let width = sum_width(from, to);
-    let first = from.0.saturating_add(width.saturating_mul(place as i64));
+    let first = from.0.saturating_add(width.saturating_mul(bucket as i64));
     let last = first.saturating_add(width - 1);
     (
         Revision(first),
@@ -110,16 +110,16 @@ impl Keyspace {
                 if !(audit.from.0..=audit.to.0).contains(&version.modified) {
                     continue;
                 }
-                let record = self.history.read(version.place);
+                let record = self.history.read(version.address);
                 head.clear();
                 record.pack_head(&mut head);
                 let crc = crc32c::crc32c(key);
                 let crc = crc32c::crc32c_append(crc, &head);
                 let crc = crc32c::crc32c_append(crc, &record.value);
                 bytes_left = bytes_left.saturating_sub(key.len() + head.len() + record.value.len());
-                let place = (version.modified - audit.from.0) / width;
+                let bucket = (version.modified - audit.from.0) / width;
                 // Addition makes the sum order-independent; mixing spreads each record over all 64 bits.
-                let sum = &mut audit.sums[place as usize];
+                let sum = &mut audit.sums[bucket as usize];
                 *sum = sum.wrapping_add(mix(u64::from(crc) << 32 | u64::from(crc32c::crc32c(key))));
             }
             records_left = records_left.saturating_sub(1);
@@ -128,7 +128,7 @@ impl Keyspace {
         match stopped {
             Some((next, done)) => {
                 (audit.next, audit.versions_done) = (next, done);
-                AuditStep::Going
+                AuditStep::InProgress
             }
             None => AuditStep::Done(std::mem::take(&mut audit.sums)),
         }

@@ -44,14 +44,14 @@ impl Keyspace {
         let (history, compacted) = (&mut self.history, self.compacted);
         let mut left = records_max.max(1);
         let mut next = None;
-        let mut gone: Vec<Vec<u8>> = Vec::new();
+        let mut removed: Vec<Vec<u8>> = Vec::new();
         self.index.walk_mut(&scrub.next, |key, versions| {
             let superseded = versions.superseded(compacted);
             let dropped = superseded.min(left);
             let mut work = 1 + dropped;
-            let empty = !versions.trim(dropped, |v| work += history.drop_record(v.place));
+            let empty = !versions.trim(dropped, |v| work += history.drop_record(v.address));
             if empty {
-                gone.push(key.to_vec());
+                removed.push(key.to_vec());
             }
             if left == 0 || dropped < superseded {
                 next = Some(key.to_vec());
@@ -60,7 +60,7 @@ impl Keyspace {
             left = left.saturating_sub(work);
             ControlFlow::Continue(())
         });
-        for key in gone {
+        for key in removed {
             self.index.update(&key, |versions| *versions = None);
         }
         self.scrub = next.map(|next| Scrub { next });

@@ -25,7 +25,7 @@ impl Keyspace {
         // Events of the revision that is being gathered.
         let mut batch: Vec<Event> = Vec::new();
         let mut stopped = false;
-        self.history.walk(from.0, &mut |place, record| {
+        self.history.walk(from.0, &mut |address, record| {
             let revision = Revision(record.modified);
             if let Some(last) = batch.last()
                 && last.kv.mod_revision != revision
@@ -36,7 +36,7 @@ impl Keyspace {
             if stopped || revision > to {
                 return ControlFlow::Break(());
             }
-            batch.push(self.event(place, record));
+            batch.push(self.event(address, record));
             ControlFlow::Continue(())
         });
         if let Some(last) = batch.last()
@@ -47,12 +47,12 @@ impl Keyspace {
         Ok(())
     }
 
-    fn event(&self, place: RecordAddress, record: Record) -> Event {
+    fn event(&self, address: RecordAddress, record: Record) -> Event {
         // A previous value from before the compaction is hidden even if it has not been scrubbed yet.
         let prev = if record.modified > self.compacted {
             let version = Version {
                 modified: record.modified,
-                place,
+                address,
             };
             let versions = self.index.get(&record.key);
             versions
@@ -61,7 +61,7 @@ impl Keyspace {
         } else {
             None
         };
-        if place.is_delete() {
+        if address.is_delete() {
             return deleted(record.key, record.modified, prev);
         }
         Event {

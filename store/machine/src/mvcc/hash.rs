@@ -15,7 +15,7 @@ impl Keyspace {
         self.index.walk(&[], |_, versions| {
             let kept = versions.iter().skip(versions.superseded(revision.0));
             for version in kept.take_while(|version| version.modified <= revision.0) {
-                let record = self.history.read(version.place);
+                let record = self.history.read(version.address);
                 head.clear();
                 record.pack_head(&mut head);
                 crc = crc32c::crc32c_append(crc, &head);

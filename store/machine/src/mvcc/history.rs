@@ -48,7 +48,7 @@ impl RecordAddress {
 }
 
 /// Whether the value is kept in the buffer it came in.
-pub(super) fn shares(record: &Record) -> bool {
+pub(super) fn shares_buffer(record: &Record) -> bool {
     record.value.len() >= LARGE_VALUE_BYTES
 }
 
@@ -61,12 +61,12 @@ pub(super) struct History {
     /// Number of each segment by (first revision, serial).
     order: BTreeMap<(i64, u64), u32>,
     serial: u64,
-    young: Young,
+    unpacked: Unpacked,
 }
 
 /// The records not yet packed.
 #[derive(Clone, Debug, Default)]
-struct Young {
+struct Unpacked {
     /// The segment number reserved for these records.
     segment: u32,
     /// (address, record), ascending by address.
@@ -76,7 +76,7 @@ struct Young {
     dropped: BTreeSet<u32>,
 }
 
-impl Young {
+impl Unpacked {
     fn read(&self, at: u32) -> Record {
         match self.records.binary_search_by_key(&at, |(at, _)| *at) {
             Ok(position) => self.records[position].1.clone(),
@@ -92,47 +92,47 @@ impl History {
             free: Vec::new(),
             order: BTreeMap::new(),
             serial: 0,
-            young: Young::default(),
+            unpacked: Unpacked::default(),
         }
     }
 
     /// Appends a record. Revisions must not decrease.
     pub(super) fn append(&mut self, record: Record) -> RecordAddress {
-        if shares(&record) {
+        if shares_buffer(&record) {
             return self.append_large(record);
         }
         let len = record.packed_len();
-        if self.young.packed_bytes + len > SEGMENT_BYTES {
+        if self.unpacked.packed_bytes + len > SEGMENT_BYTES {
             self.seal();
         }
-        let at = self.young.packed_bytes as u32;
-        let place = RecordAddress::new(self.young.segment, at, &record);
-        self.young.packed_bytes += len;
-        self.young.records.push((at, record));
-        place
+        let at = self.unpacked.packed_bytes as u32;
+        let address = RecordAddress::new(self.unpacked.segment, at, &record);
+        self.unpacked.packed_bytes += len;
+        self.unpacked.records.push((at, record));
+        address
     }
 
     fn append_large(&mut self, record: Record) -> RecordAddress {
         self.seal();
         let number = self.number();
-        let place = RecordAddress::new(number, 0, &record);
+        let address = RecordAddress::new(number, 0, &record);
         let segment = Segment::large(record, self.serial());
         self.insert(number, segment);
-        place
+        address
     }
 
     /// Packs the young records.
     fn seal(&mut self) {
-        let young = std::mem::take(&mut self.young);
-        if young.dropped.len() == young.records.len() {
+        let unpacked = std::mem::take(&mut self.unpacked);
+        if unpacked.dropped.len() == unpacked.records.len() {
             // No record needs packing, so reuse the segment number.
-            self.young.segment = young.segment;
+            self.unpacked.segment = unpacked.segment;
             return;
         }
-        self.young.segment = self.number();
-        self.young.records = Vec::with_capacity(young.records.len());
-        let segment = Segment::pack(&young.records, &young.dropped, self.serial());
-        self.insert(young.segment, segment);
+        self.unpacked.segment = self.number();
+        self.unpacked.records = Vec::with_capacity(unpacked.records.len());
+        let segment = Segment::pack(&unpacked.records, &unpacked.dropped, self.serial());
+        self.insert(unpacked.segment, segment);
     }
 
     fn insert(&mut self, number: u32, segment: Segment) {
@@ -153,20 +153,20 @@ impl History {
         self.serial
     }
 
-    /// Returns the record at `place`, which must not have been dropped.
-    pub(super) fn read(&self, place: RecordAddress) -> Record {
-        let at = place.at & !DELETE_BIT;
-        match &self.segments[place.segment as usize] {
+    /// Returns the record at `address`, which must not have been dropped.
+    pub(super) fn read(&self, address: RecordAddress) -> Record {
+        let at = address.at & !DELETE_BIT;
+        match &self.segments[address.segment as usize] {
             Some(segment) => segment.read(at),
-            None => self.young.read(at),
+            None => self.unpacked.read(at),
         }
     }
 
     /// Drops a record and invalidates its address. Returns the number of other records that were moved.
-    pub(super) fn drop_record(&mut self, place: RecordAddress) -> usize {
-        let at = place.at & !DELETE_BIT;
-        let Some(segment) = &mut self.segments[place.segment as usize] else {
-            self.young.dropped.insert(at);
+    pub(super) fn drop_record(&mut self, address: RecordAddress) -> usize {
+        let at = address.at & !DELETE_BIT;
+        let Some(segment) = &mut self.segments[address.segment as usize] else {
+            self.unpacked.dropped.insert(at);
             return 0;
         };
         // Copy on write, because a snapshot in progress may share the segment.
@@ -175,8 +175,8 @@ impl History {
             Dropped::Kept { moved } => moved,
             Dropped::Last => {
                 self.order.remove(&(segment.first, segment.serial));
-                self.segments[place.segment as usize] = None;
-                self.free.push(place.segment);
+                self.segments[address.segment as usize] = None;
+                self.free.push(address.segment);
                 0
             }
         }
@@ -207,11 +207,11 @@ impl History {
                 return;
             }
         }
-        for (at, record) in &self.young.records {
+        for (at, record) in &self.unpacked.records {
             if record.modified >= from
-                && !self.young.dropped.contains(at)
+                && !self.unpacked.dropped.contains(at)
                 && visit(
-                    RecordAddress::new(self.young.segment, *at, record),
+                    RecordAddress::new(self.unpacked.segment, *at, record),
                     record.clone(),
                 )
                 .is_break()
@@ -224,7 +224,7 @@ impl History {
     #[cfg(test)]
     pub(super) fn held_bytes(&self) -> usize {
         let held = |segment: &Arc<Segment>| segment.held_bytes();
-        self.segments.iter().flatten().map(held).sum::<usize>() + self.young.packed_bytes
+        self.segments.iter().flatten().map(held).sum::<usize>() + self.unpacked.packed_bytes
     }
 
     #[cfg(test)]
@@ -239,13 +239,13 @@ impl History {
             .order
             .values()
             .filter_map(|number| self.segments[*number as usize].clone());
-        let young = (self.young.dropped.len() < self.young.records.len()).then(|| {
+        let unpacked = (self.unpacked.dropped.len() < self.unpacked.records.len()).then(|| {
             Arc::new(Segment::pack(
-                &self.young.records,
-                &self.young.dropped,
+                &self.unpacked.records,
+                &self.unpacked.dropped,
                 self.serial + 1,
             ))
         });
-        packed.chain(young).collect()
+        packed.chain(unpacked).collect()
     }
 }

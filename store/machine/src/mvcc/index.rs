@@ -5,14 +5,14 @@
 use std::collections::VecDeque;
 
 use super::history::RecordAddress;
-use crate::keymap::Weigh;
+use crate::keymap::Weighted;
 
 /// One put or delete of the key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Version {
     /// The revision of the put or delete.
     pub(super) modified: i64,
-    pub(super) place: RecordAddress,
+    pub(super) address: RecordAddress,
 }
 
 /// All kept versions of one key, by revision; at least one.
@@ -25,9 +25,9 @@ pub(super) struct Versions {
 }
 
 /// Only live keys are counted.
-impl Weigh for Versions {
+impl Weighted for Versions {
     fn weight(&self) -> u64 {
-        u64::from(!self.last.place.is_delete())
+        u64::from(!self.last.address.is_delete())
     }
 }
 
@@ -72,7 +72,7 @@ impl Versions {
     }
 
     /// How many versions lie below `revision`.
-    fn below(&self, revision: i64) -> usize {
+    fn count_below(&self, revision: i64) -> usize {
         if self.last.modified < revision {
             return self.len();
         }
@@ -83,14 +83,14 @@ impl Versions {
 
     /// The last version at or below `revision`.
     pub(super) fn at(&self, revision: i64) -> Option<Version> {
-        self.below(revision.saturating_add(1))
+        self.count_below(revision.saturating_add(1))
             .checked_sub(1)
             .map(|position| self.get(position))
     }
 
     /// Returns the version that precedes `version`.
     pub(super) fn before(&self, version: Version) -> Option<Version> {
-        let first = self.below(version.modified);
+        let first = self.count_below(version.modified);
         let position = (first..self.len()).find(|&position| self.get(position) == version)?;
         position.checked_sub(1).map(|position| self.get(position))
     }
@@ -99,9 +99,9 @@ impl Versions {
     /// the one still visible at `compacted`. Puts and deletes at exactly `compacted` are kept, because a watch may
     /// start there (etcd issues 18089, 19179).
     pub(super) fn superseded(&self, compacted: i64) -> usize {
-        let below = self.below(compacted);
+        let below = self.count_below(compacted);
         let at_compacted = below < self.len() && self.get(below).modified == compacted;
-        if below == 0 || at_compacted || self.get(below - 1).place.is_delete() {
+        if below == 0 || at_compacted || self.get(below - 1).address.is_delete() {
             below
         } else {
             below - 1

@@ -82,8 +82,8 @@ impl Keyspace {
         if limit == 0 || collected.count == 0 {
             return collected;
         }
-        let known = usize::try_from(collected.count).unwrap_or(usize::MAX);
-        collected.kvs.reserve_exact(known.min(limit));
+        let total = usize::try_from(collected.count).unwrap_or(usize::MAX);
+        collected.kvs.reserve_exact(total.min(limit));
         self.walk_latest(request, |version| {
             if let Some(kv) = self.pair(version) {
                 collected.kvs.push(kv);
@@ -153,14 +153,14 @@ impl Keyspace {
                 return ControlFlow::Break(());
             }
             match versions.at(revision) {
-                Some(version) if !version.place.is_delete() => visit(version),
+                Some(version) if !version.address.is_delete() => visit(version),
                 _ => ControlFlow::Continue(()),
             }
         });
     }
 
     /// Adds the sizes of the pairs that `request` would collect; adds nothing if it would be refused.
-    pub(crate) fn weigh(&self, request: &RangeRequest, counter: &mut SizeCounter) {
+    pub(crate) fn estimate_size(&self, request: &RangeRequest, counter: &mut SizeCounter) {
         if self.check(request.revision).is_err() {
             return;
         }
@@ -201,12 +201,12 @@ impl Keyspace {
     pub(crate) fn exists(&self, key: &[u8]) -> bool {
         self.index
             .get(key)
-            .is_some_and(|versions| !versions.last().place.is_delete())
+            .is_some_and(|versions| !versions.last().address.is_delete())
     }
 
     /// Returns the version's key-value pair; `None` for a tombstone.
     pub(super) fn pair(&self, version: Version) -> Option<KeyValue> {
-        (!version.place.is_delete()).then(|| self.history.read(version.place).into_pair())
+        (!version.address.is_delete()).then(|| self.history.read(version.address).into_pair())
     }
 }
 

@@ -44,7 +44,7 @@ impl RangeRequest {
     /// removed any pair.
     pub fn finish(&self, kvs: &mut Vec<KeyValue>) -> bool {
         if self.filters() {
-            kvs.retain(|kv| self.passes(kv));
+            kvs.retain(|kv| self.matches_filters(kv));
         }
         let more = self.sort_and_cut(kvs);
         if self.keys_only {
@@ -80,7 +80,7 @@ impl RangeRequest {
 
     /// Whether `kv` passes the revision filters.
     #[must_use]
-    pub fn passes(&self, kv: &KeyValue) -> bool {
+    pub fn matches_filters(&self, kv: &KeyValue) -> bool {
         let within = |number: i64, min: i64, max: i64| {
             (min == 0 || number >= min) && (max == 0 || number <= max)
         };

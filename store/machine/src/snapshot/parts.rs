@@ -56,11 +56,11 @@ impl Rebuild {
     /// Adds a key version; a delete has version 0. Call in write order. The error describes what was expected.
     pub fn record(&mut self, pair: KeyValue) -> Result<(), &'static str> {
         let (created, modified) = (pair.create_revision.0, pair.mod_revision.0);
-        let sane = match pair.version {
+        let valid = match pair.version {
             0 => modified > 0,
             version => version > 0 && (1..=modified).contains(&created),
         };
-        if !sane {
+        if !valid {
             return Err("a key with a valid version and revisions");
         }
         if pair.version == 0 {

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::state::{self, SnapshotState};
-use super::{END_BYTES, FRAME_HEAD_BYTES, MAGIC, OPENING_BYTES, VERSION, VERSION_MIN, kind};
+use super::{END_BYTES, FRAME_HEAD_BYTES, MAGIC, PREAMBLE_BYTES, VERSION, VERSION_MIN, kind};
 use crate::alarm::AlarmKind;
-use crate::checksum::Trail;
+use crate::checksum::RunningChecksum;
 use crate::mvcc::Record;
 use crate::revision::Revision;
 use crate::{Limits, Machine};
@@ -33,7 +33,7 @@ pub enum RestoreError {
     /// All frames are well formed, but the checksum does not match.
     Checksum { stored: u32, computed: u32 },
     /// The input ends before the end frame.
-    CutOff {
+    Truncated {
         /// Bytes received.
         length: u64,
     },
@@ -54,7 +54,7 @@ impl RestoreError {
             Self::Damaged { .. } | Self::Checksum { .. } => {
                 "use another copy of the snapshot, or a snapshot from another member".to_owned()
             }
-            Self::CutOff { .. } => {
+            Self::Truncated { .. } => {
                 "copy the snapshot again: saving or copying it was interrupted".to_owned()
             }
         })
@@ -81,7 +81,7 @@ impl fmt::Display for RestoreError {
                     "checksum mismatch: stored {stored:08x}, computed {computed:08x}"
                 )
             }
-            Self::CutOff { length } => write!(f, "truncated after {length} bytes"),
+            Self::Truncated { length } => write!(f, "truncated after {length} bytes"),
         }
     }
 }
@@ -114,7 +114,7 @@ pub(super) struct PartialMachine {
     /// Revision of the last record.
     last: i64,
     /// A trail or records frame has been read, so no trail frame may follow.
-    begun: bool,
+    body_started: bool,
 }
 
 impl Restore {
@@ -143,11 +143,11 @@ impl Restore {
         if self.pending.len() < self.needed {
             return Ok(());
         }
-        let fed = self.take_frames();
-        if let Err(error) = &fed {
+        let result = self.take_frames();
+        if let Err(error) = &result {
             self.failed = Some(error.clone());
         }
-        fed
+        result
     }
 
     /// Returns the state machine. Fails if the end frame is missing or [`Restore::feed`] has failed.
@@ -158,7 +158,7 @@ impl Restore {
         let length = self.offset + self.pending.len() as u64;
         match self.building {
             Some(building) if self.ended => Ok(building.machine),
-            _ => Err(RestoreError::CutOff { length }),
+            _ => Err(RestoreError::Truncated { length }),
         }
     }
 
@@ -196,16 +196,16 @@ impl Restore {
         if bytes[..seen] != MAGIC[..seen] {
             return Err(RestoreError::NotASnapshot);
         }
-        if bytes.len() < OPENING_BYTES {
+        if bytes.len() < PREAMBLE_BYTES {
             return Ok(false);
         }
-        let opening = bytes.split_to(OPENING_BYTES);
-        let found = opening[MAGIC.len()];
+        let preamble = bytes.split_to(PREAMBLE_BYTES);
+        let found = preamble[MAGIC.len()];
         if !(VERSION_MIN..=VERSION).contains(&found) {
             return Err(RestoreError::Version { found });
         }
-        self.checksum = crc32c::crc32c(&opening);
-        self.offset = OPENING_BYTES as u64;
+        self.checksum = crc32c::crc32c(&preamble);
+        self.offset = PREAMBLE_BYTES as u64;
         self.opened = true;
         Ok(true)
     }
@@ -216,15 +216,15 @@ impl Restore {
                 Some(state) => self.building = Some(PartialMachine::new(self.limits, state)),
                 None => return Err(self.damaged("valid revisions, leases, alarms and members")),
             },
-            (kind::TRAIL, Some(building)) if !building.begun => match Trail::decode(content) {
-                Some(trail) if trail.point().revision == building.revision => {
-                    building.machine.trail = trail;
-                    building.begun = true;
+            (kind::RUNNING_CHECKSUM, Some(building)) if !building.body_started => match RunningChecksum::decode(content) {
+                Some(running_checksum) if running_checksum.point().revision == building.revision => {
+                    building.machine.running_checksum = running_checksum;
+                    building.body_started = true;
                 }
                 _ => return Err(self.damaged("a running checksum for the snapshot's revision")),
             },
             (kind::RECORDS, Some(building)) => {
-                building.begun = true;
+                building.body_started = true;
                 if let Err(expected) = building.records(&content) {
                     return Err(self.damaged(expected));
                 }
@@ -274,7 +274,7 @@ impl PartialMachine {
         machine.leases.restore(state.lease_term, state.leases);
         for alarm in state.alarms {
             if alarm.kind == AlarmKind::NoSpace && state.full.contains(&alarm.member) {
-                machine.alarms.fill(alarm.member);
+                machine.alarms.raise_full(alarm.member);
             } else {
                 machine.alarms.raise(alarm);
             }
@@ -282,12 +282,12 @@ impl PartialMachine {
         machine.members.restore(state.members, state.removed);
         machine.auth = Arc::new(state.auth);
         machine.keyspace.restore_begin(state.compacted);
-        machine.trail = Trail::new(state.revision);
+        machine.running_checksum = RunningChecksum::new(state.revision);
         Self {
             machine,
             revision: state.revision,
             last: 0,
-            begun: false,
+            body_started: false,
         }
     }
 

@@ -178,7 +178,7 @@ pub(super) fn decode(bytes: Bytes) -> Option<SnapshotState> {
                 },
             })
         })?,
-        removed: if reader.left() > 0 {
+        removed: if reader.remaining() > 0 {
             list(reader, Reader::u64)?
         } else {
             Vec::new()
@@ -187,14 +187,14 @@ pub(super) fn decode(bytes: Bytes) -> Option<SnapshotState> {
         quota_bytes: None,
         full: Vec::new(),
     };
-    while reader.left() > 0 {
+    while reader.remaining() > 0 {
         match reader.u8()? {
             section::AUTH => state.auth = Auth::read(reader.bytes()?)?,
             section::SPACE => {
                 let reader = &mut Reader::new(reader.bytes()?);
                 state.quota_bytes = Some(reader.u64()?);
                 state.full = list(reader, Reader::u64)?;
-                if reader.left() > 0 {
+                if reader.remaining() > 0 {
                     return None;
                 }
             }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::Limits;
-use crate::checksum::Trail;
+use crate::checksum::RunningChecksum;
 use crate::command::Command;
 use crate::tests::dump::dump;
 use crate::tests::strategies::command;
@@ -82,8 +82,8 @@ proptest! {
         }
         let mut restored = restore.finish().unwrap();
         prop_assert_eq!(dump(&restored), dump(&copy));
-        prop_assert_eq!(restored.trail_marks(), copy.trail_marks());
-        prop_assert_eq!(restored.trail(), copy.trail());
+        prop_assert_eq!(restored.checksum_marks(), copy.checksum_marks());
+        prop_assert_eq!(restored.running_checksum(), copy.running_checksum());
         // And it goes on as the copy does, which a forgotten counter would show.
         for command in after {
             let index = Index(copy.applied().0 + 1);
@@ -91,8 +91,8 @@ proptest! {
             restored.scrub(2);
         }
         prop_assert_eq!(dump(&restored), dump(&copy));
-        prop_assert_eq!(restored.trail_marks(), copy.trail_marks());
-        prop_assert_eq!(restored.trail(), copy.trail());
+        prop_assert_eq!(restored.checksum_marks(), copy.checksum_marks());
+        prop_assert_eq!(restored.running_checksum(), copy.running_checksum());
         while !restored.scrub(10) {}
         while !copy.scrub(10) {}
         prop_assert_eq!(restored.keyspace.versions(), copy.keyspace.versions());
@@ -180,7 +180,7 @@ fn golden(version: u8, trail: &[u8]) -> Vec<u8> {
 fn golden_bytes() {
     let machine = golden_machine();
     let digests = [0x7cc1_78bf_de2f_58bcu64, 0x8aad_e65d_b468_c4f0];
-    let mut trail = vec![kind::TRAIL, 28, 0, 0, 0];
+    let mut trail = vec![kind::RUNNING_CHECKSUM, 28, 0, 0, 0];
     trail.extend([1, 3]); // from revision 1 to 3
     trail.extend(digests[1].to_le_bytes());
     trail.extend([2, 0]); // two revisions, none below
@@ -188,13 +188,13 @@ fn golden_bytes() {
         trail.extend(digest.to_le_bytes());
     }
     let bytes = golden(2, &trail);
-    let trail = machine.trail();
+    let trail = machine.running_checksum();
     assert_eq!((trail.origin, trail.revision), (Revision(1), Revision(3)));
     assert_eq!(trail.digest, digests[1]);
     assert_eq!(whole(&machine), bytes);
     let restored = restored(&bytes).unwrap();
     assert_eq!(dump(&restored), dump(&machine));
-    assert_eq!(restored.trail_marks(), machine.trail_marks());
+    assert_eq!(restored.checksum_marks(), machine.checksum_marks());
 }
 
 /// A snapshot of version 1 knows no trail: it begins there, and is compared with no other.
@@ -202,7 +202,7 @@ fn golden_bytes() {
 fn golden_bytes_of_version_1() {
     let restored = restored(&golden(1, &[])).unwrap();
     assert_eq!(dump(&restored), dump(&golden_machine()));
-    assert_eq!(restored.trail(), Trail::new(Revision(3)).point());
+    assert_eq!(restored.running_checksum(), RunningChecksum::new(Revision(3)).point());
 }
 
 /// What the member had not scrubbed yet comes along, and the restored one scrubs it.

@@ -38,7 +38,7 @@ pub(crate) fn dump(machine: &Machine) -> String {
         out += &format!("{:?}\n", machine.hash_kv(Revision(revision)));
     }
     out += &format!("{:?}\n", events(&machine, machine.compacted().0, i64::MAX));
-    out += &format!("{} {:?}\n", machine.rest_checksum(), audit(&machine));
+    out += &format!("{} {:?}\n", machine.metadata_checksum(), audit(&machine));
     out
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn audit(machine: &Machine) -> Vec<u64> {
     let mut audit = machine.audit_begin(Revision::FIRST, machine.revision());
     loop {
         match machine.audit(&mut audit, 3, 100) {
-            AuditStep::Going => {}
+            AuditStep::InProgress => {}
             AuditStep::Done(sums) => return sums,
             AuditStep::Compacted => panic!("nothing was compacted"),
         }

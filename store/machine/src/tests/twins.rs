@@ -66,7 +66,7 @@ proptest! {
             prop_assert_eq!(machine.size_bytes(), twin.size_bytes());
             if applied.reply.is_err() {
                 let mut passed = before;
-                passed.pass(index);
+                passed.skip_entry(index);
                 prop_assert_eq!(dump(&passed), dump(&machine), "{:?}", command);
             }
             if *scrub > 0 {

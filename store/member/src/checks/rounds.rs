@@ -182,7 +182,7 @@ impl Member {
             let known = self.machine.is_corrupt(member);
             if !known {
                 let kind = AlarmKind::Corrupt;
-                let command = Command::AlarmRaise { member, kind }.by(Some(Actor::Store));
+                let command = Command::AlarmRaise { member, kind }.with_actor(Some(Actor::Store));
                 self.proposals.queue(None, Moment::NEVER, command);
                 self.more = true;
             }

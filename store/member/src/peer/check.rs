@@ -1,7 +1,7 @@
 //! Corruption check messages and their encoding.
 //! The protocol is described in `checks.rs`.
 
-use store_machine::checksum::{RevisionRange, TrailMark, TrailPoint};
+use store_machine::checksum::{RevisionRange, ChecksumMark, ChecksumPoint};
 use store_machine::revision::Revision;
 
 use super::decode::{Decoded, Reader};
@@ -29,7 +29,7 @@ pub enum CheckMessage {
     Marks {
         round: u64,
         /// In ascending order of revision.
-        marks: Vec<TrailMark>,
+        marks: Vec<ChecksumMark>,
     },
     /// From the leader: the recipient's contents match the majority's.
     Sound,
@@ -52,7 +52,7 @@ pub struct CheckRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckPoint {
     /// The running checksum and its revision.
-    pub trail: TrailPoint,
+    pub trail: ChecksumPoint,
     pub compacted: Revision,
     /// Checksum of leases, alarms, members and sizes.
     pub rest: u64,
@@ -164,7 +164,7 @@ impl CheckMessage {
             tag::MARKS => Self::Marks {
                 round: reader.u64()?,
                 marks: reader.list(|reader| {
-                    Ok(TrailMark {
+                    Ok(ChecksumMark {
                         revision: Revision(reader.i64()?),
                         digest: reader.u64()?,
                     })
@@ -199,7 +199,7 @@ fn put_point(point: &CheckPoint, out: &mut Vec<u8>) {
 
 fn take_point(reader: &mut Reader) -> Decoded<CheckPoint> {
     Ok(CheckPoint {
-        trail: TrailPoint {
+        trail: ChecksumPoint {
             origin: Revision(reader.i64()?),
             revision: Revision(reader.i64()?),
             digest: reader.u64()?,

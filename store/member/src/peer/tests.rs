@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use raft::eraftpb::{Entry, Message, MessageType};
 use store_machine::auth::Actor;
-use store_machine::checksum::{RevisionRange, TrailMark, TrailPoint};
+use store_machine::checksum::{RevisionRange, ChecksumMark, ChecksumPoint};
 use store_machine::command::Command;
 use store_machine::error::Refusal;
 use store_machine::revision::{LeaseId, Revision};
@@ -219,7 +219,7 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
 fn golden_checks() -> Vec<(PeerMessage, Vec<u8>)> {
     let bytes = |rest: &[&[u8]]| [&[1, 9][..], &rest.concat()].concat();
     let point = CheckPoint {
-        trail: TrailPoint {
+        trail: ChecksumPoint {
             origin: Revision(1),
             revision: Revision(2),
             digest: 3,
@@ -266,7 +266,7 @@ fn golden_checks() -> Vec<(PeerMessage, Vec<u8>)> {
         (
             CheckMessage::Marks {
                 round: 1,
-                marks: vec![TrailMark {
+                marks: vec![ChecksumMark {
                     revision: Revision(2),
                     digest: 3,
                 }],

@@ -287,7 +287,7 @@ fn a_member_that_joins_by_snapshot_is_compared_too() {
     }
     world.start(behind);
     world.pass(5_000);
-    let trail = |world: &World, id| world.member(id).machine().trail();
+    let trail = |world: &World, id| world.member(id).machine().running_checksum();
     assert_eq!(trail(&world, behind), trail(&world, leader));
     assert_eq!(trail(&world, behind).origin, Revision::FIRST);
     assert_eq!(differences(&world), []);

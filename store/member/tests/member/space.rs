@@ -143,7 +143,7 @@ fn members_started_with_another_quota_refuse_by_the_leaders() {
     }
     world.pass(2_000);
     let sums: Vec<u64> = (1..=3)
-        .map(|id| world.member(id).machine().rest_checksum())
+        .map(|id| world.member(id).machine().metadata_checksum())
         .collect();
     assert_eq!(sums, [sums[0]; 3]);
     for id in 1..=3 {

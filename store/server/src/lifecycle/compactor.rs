@@ -144,7 +144,7 @@ fn oldest(samples: &mut VecDeque<Revision>, now: Revision, kept: usize) -> Optio
 }
 
 async fn compact(api: &Api, revision: Revision) {
-    let command = Command::Compact { revision }.by(Some(Actor::Store));
+    let command = Command::Compact { revision }.with_actor(Some(Actor::Store));
     match api.handle.propose(command).await {
         Ok(_) => tracing::info!(%revision, "compacted history automatically"),
         // Nothing was written since the last run, or a client compacted first.

@@ -126,7 +126,7 @@ impl Handle {
     /// After `LeaderChanged` or `TimedOut`, the command may still be applied.
     pub async fn propose(&self, command: Command) -> Result<WithHeader<Reply>, Failure> {
         let bytes = command_bytes(&command);
-        let command = command.by(self.actor.clone());
+        let command = command.with_actor(self.actor.clone());
         self.ask(Request::Propose(command), bytes, reply).await
     }
 

@@ -48,12 +48,12 @@ fn altered(store: &Store, old: &str, new: &str) -> Store {
 #[test]
 fn the_same_changes_give_the_same_checksums_and_others_do_not() {
     let (one, mut other) = (busy(), busy());
-    assert_eq!(one.machine.trail(), other.machine.trail());
-    assert_eq!(one.machine.rest_checksum(), other.machine.rest_checksum());
+    assert_eq!(one.machine.running_checksum(), other.machine.running_checksum());
+    assert_eq!(one.machine.metadata_checksum(), other.machine.metadata_checksum());
     assert_eq!(audit(&one.machine), audit(&other.machine));
     other.grant(2).unwrap();
-    assert_eq!(one.machine.trail(), other.machine.trail());
-    assert_ne!(one.machine.rest_checksum(), other.machine.rest_checksum());
+    assert_eq!(one.machine.running_checksum(), other.machine.running_checksum());
+    assert_ne!(one.machine.metadata_checksum(), other.machine.metadata_checksum());
 }
 
 #[test]
@@ -66,11 +66,11 @@ fn once_different_always_different() {
         one.put(key, "same");
         other.put(key, "same");
     }
-    assert_ne!(one.machine.trail().digest, other.machine.trail().digest);
+    assert_ne!(one.machine.running_checksum().digest, other.machine.running_checksum().digest);
     let span = crate::checksum::first_difference(
         Revision::FIRST,
-        &one.machine.trail_marks(),
-        &other.machine.trail_marks(),
+        &one.machine.checksum_marks(),
+        &other.machine.checksum_marks(),
     );
     assert_eq!(span.and_then(|span| span.exact()), Some(parted));
 }
@@ -80,10 +80,10 @@ fn a_changed_byte_in_memory_is_found_and_its_revision_named() {
     let store = busy();
     // "b9" was written at revision 48; it is the current value.
     let faulty = altered(&store, "b9", "b8");
-    assert_eq!(store.machine.trail(), faulty.machine.trail());
+    assert_eq!(store.machine.running_checksum(), faulty.machine.running_checksum());
     assert_eq!(
-        store.machine.rest_checksum(),
-        faulty.machine.rest_checksum()
+        store.machine.metadata_checksum(),
+        faulty.machine.metadata_checksum()
     );
     let (mut from, mut to) = (Revision::FIRST, Revision(1_000_000));
     let mut rounds = 0;
@@ -118,7 +118,7 @@ fn what_happens_during_an_audit_does_not_matter_but_for_a_compaction() {
     let mut slices = 0;
     let sums = loop {
         match store.machine.audit(&mut audit, 2, 1_000) {
-            AuditStep::Going => {}
+            AuditStep::InProgress => {}
             AuditStep::Done(sums) => break sums,
             AuditStep::Compacted => panic!("not yet"),
         }
@@ -135,7 +135,7 @@ fn what_happens_during_an_audit_does_not_matter_but_for_a_compaction() {
     let mut audit = store
         .machine
         .audit_begin(Revision::FIRST, store.machine.revision());
-    assert_eq!(store.machine.audit(&mut audit, 2, 1_000), AuditStep::Going);
+    assert_eq!(store.machine.audit(&mut audit, 2, 1_000), AuditStep::InProgress);
     store.compact(store.machine.revision().0).unwrap();
     let step = store.machine.audit(&mut audit, 2, 1_000);
     assert_eq!(step, AuditStep::Compacted);
@@ -151,7 +151,7 @@ fn large_values_take_more_slices() {
         .machine
         .audit_begin(Revision::FIRST, store.machine.revision());
     let mut slices = 1;
-    while store.machine.audit(&mut audit, 1_000, 1_500) == AuditStep::Going {
+    while store.machine.audit(&mut audit, 1_000, 1_500) == AuditStep::InProgress {
         slices += 1;
     }
     assert_eq!(slices, 3);

@@ -291,6 +291,6 @@ fn the_quota_is_replicated() {
         );
     }
     assert_eq!(stores[0].machine.quota_bytes(), 950);
-    let sums = stores.map(|store| store.machine.rest_checksum());
+    let sums = stores.map(|store| store.machine.metadata_checksum());
     assert_eq!(sums[0], sums[1]);
 }

@@ -306,7 +306,7 @@ fn all_or_nothing() {
         );
         if expected.is_err() {
             let mut passed = before;
-            passed.pass(store.machine.applied());
+            passed.skip_entry(store.machine.applied());
             assert_eq!(dump(&store.machine), dump(&passed));
             assert!(applied.events.is_empty());
         }

@@ -149,7 +149,7 @@ fn an_entry_is_not_applied_twice() {
 #[test]
 fn a_passed_entry_moves_the_index_only() {
     let mut store = Store::new();
-    store.machine.pass(Index(4));
+    store.machine.skip_entry(Index(4));
     assert_eq!(
         (store.machine.applied(), store.machine.revision()),
         (Index(4), Revision(1))
@@ -197,7 +197,7 @@ fn members_change() {
         peer_urls: vec![url.into()],
     };
     let mut store = Store::new();
-    store.machine.found(vec![member(1, "a", false)]);
+    store.machine.bootstrap(vec![member(1, "a", false)]);
     let rows: Vec<(MemberChange, Result<usize, Refusal>)> = vec![
         (Add(member(2, "b", true)), Ok(2)),
         (Add(member(2, "c", false)), Err(Refusal::MemberExists)),

@@ -151,7 +151,7 @@ pub(crate) async fn user_get(
     call: Call,
     request: pb::AuthUserGetRequest,
 ) -> Result<pb::AuthUserGetResponse, Status> {
-    let (header, auth) = read_checked(&call, Need::Oneself(&request.name)).await?;
+    let (header, auth) = read_checked(&call, Need::SelfOrRoot(&request.name)).await?;
     let user = auth.user(&request.name).ok_or(ApiError::UserNotFound)?;
     Ok(pb::AuthUserGetResponse {
         header,

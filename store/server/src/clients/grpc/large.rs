@@ -252,7 +252,7 @@ impl Selection {
     /// Filters and appends the next chunk.
     fn add(&mut self, mut kvs: Vec<KeyValue>) {
         if self.request.filters() {
-            kvs.retain(|kv| self.request.passes(kv));
+            kvs.retain(|kv| self.request.matches_filters(kv));
         }
         self.bytes += kvs.iter().map(KeyValue::weight).sum::<u64>();
         if self.kvs.is_empty() {

@@ -12,8 +12,8 @@ use crate::promises::example::{
 /// A machine that has applied these from index 2 on.
 fn machine(commands: &[Command]) -> Machine {
     let mut machine = Machine::new(Limits::NONE);
-    machine.found(members(3).list());
-    machine.pass(Index(1));
+    machine.bootstrap(members(3).list());
+    machine.skip_entry(Index(1));
     for (index, command) in (2..).zip(commands) {
         // A refusal is as good: the model refuses it, too.
         let _ = machine.apply(Index(index), command.clone());

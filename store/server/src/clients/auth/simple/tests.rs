@@ -40,7 +40,7 @@ impl Users {
 
     fn change(&mut self, change: AuthChange) {
         let index = Index(self.machine.applied().0 + 1);
-        let command = Command::Auth(change).by(Some(Actor::Store));
+        let command = Command::Auth(change).with_actor(Some(Actor::Store));
         self.machine.apply(index, command).reply.unwrap();
     }
 
