@@ -89,7 +89,7 @@ pub struct Hub {
     revision: Revision,
     streams: Vec<Option<Stream>>,
     streams_free: Vec<u32>,
-    places: BTreeMap<StreamId, u32>,
+    stream_slots: BTreeMap<StreamId, u32>,
     watchers: Vec<Option<Watcher>>,
     watchers_free: Vec<u32>,
     index: Index,
@@ -98,13 +98,13 @@ pub struct Hub {
     /// Streams that the next drain must flush, in the order they were marked.
     dirty: Vec<u32>,
     /// Streams that have spare credit and lagging watchers. Each is listed under the two revisions from
-    /// [`Stream::wanted`].
+    /// [`Stream::next_revisions`].
     catching_up: BTreeSet<(Revision, u32)>,
     /// (start revision, stream) for watchers that start in the future. Reaching that revision may unblock a progress
     /// response.
     waiting_for: BTreeSet<(Revision, u32)>,
     /// The revision that round-robin catch-up served last.
-    turn: Revision,
+    cursor: Revision,
     /// Whether the next window is chosen round-robin instead of for the watcher furthest behind.
     round_robin: bool,
     windows: VecDeque<Window>,
@@ -125,67 +125,67 @@ impl Hub {
     pub fn open(&mut self, stream: StreamId, credit: usize) {
         self.close(stream);
         let opened = Some(Stream::new(stream, credit));
-        let place = match self.streams_free.pop() {
-            Some(place) => {
-                self.streams[place as usize] = opened;
-                place
+        let slot = match self.streams_free.pop() {
+            Some(slot) => {
+                self.streams[slot as usize] = opened;
+                slot
             }
             None => {
                 self.streams.push(opened);
                 as_u32(self.streams.len() - 1)
             }
         };
-        self.places.insert(stream, place);
+        self.stream_slots.insert(stream, slot);
     }
 
     /// Closes a stream and removes all its watchers.
     pub fn close(&mut self, stream: StreamId) {
-        let Some(place) = self.places.remove(&stream) else {
+        let Some(slot) = self.stream_slots.remove(&stream) else {
             return;
         };
-        let Some(stream) = self.streams[place as usize].take() else {
+        let Some(stream) = self.streams[slot as usize].take() else {
             return;
         };
         if let Some((oldest, turn)) = stream.catching_up {
-            self.catching_up.remove(&(oldest, place));
-            self.catching_up.remove(&(turn, place));
+            self.catching_up.remove(&(oldest, slot));
+            self.catching_up.remove(&(turn, slot));
         }
         for (start, _) in &stream.starts {
-            self.waiting_for.remove(&(*start, place));
+            self.waiting_for.remove(&(*start, slot));
         }
         self.lagging_count -= stream.lagging.len();
         for watcher in stream.watchers.into_values() {
-            self.forget(watcher);
+            self.free_watcher(watcher);
         }
         // Remove the slot from `dirty`, because a new stream may reuse it.
         if stream.dirty {
-            self.dirty.retain(|dirty| *dirty != place);
+            self.dirty.retain(|dirty| *dirty != slot);
         }
-        self.streams_free.push(place);
+        self.streams_free.push(slot);
     }
 
     /// Allows the stream `responses` more responses.
     pub fn credit(&mut self, stream: StreamId, responses: usize) {
-        let Some(place) = self.places.get(&stream).copied() else {
+        let Some(slot) = self.stream_slots.get(&stream).copied() else {
             return;
         };
-        let Some(stream) = &mut self.streams[place as usize] else {
+        let Some(stream) = &mut self.streams[slot as usize] else {
             return;
         };
         stream.credit = stream.credit.saturating_add(responses);
         if !stream.queue.is_empty() || stream.progress_requests.is_some() {
-            self.touch(place);
+            self.touch(slot);
         }
-        self.update_catching_up(place);
+        self.update_catching_up(slot);
     }
 
     /// Creates a watcher. The next `drain` yields the response: `Created`, `Refused` or `Compacted`.
     pub fn create(&mut self, stream: StreamId, spec: WatchSpec, history: &dyn History) {
         self.observe(history.revision());
-        let Some(place) = self.places.get(&stream).copied() else {
+        let Some(slot) = self.stream_slots.get(&stream).copied() else {
             return;
         };
-        let Some(stream) = &mut self.streams[place as usize] else {
+        let Some(stream) = &mut self.streams[slot as usize] else {
             return;
         };
         let revision = self.revision;
@@ -207,15 +207,15 @@ impl Hub {
                     stream.queue.push_back(Batch::Compacted { id, compacted });
                     stream.ended.insert(id);
                 } else {
-                    self.add(place, id, spec);
+                    self.add(slot, id, spec);
                 }
             }
         }
-        self.touch(place);
-        self.update_catching_up(place);
+        self.touch(slot);
+        self.update_catching_up(slot);
     }
 
-    fn add(&mut self, place: u32, id: WatchId, spec: WatchSpec) {
+    fn add(&mut self, stream_slot: u32, id: WatchId, spec: WatchSpec) {
         let at = self.watchers_free.pop().unwrap_or_else(|| {
             self.watchers.push(None);
             as_u32(self.watchers.len() - 1)
@@ -227,13 +227,13 @@ impl Hub {
         } else {
             Position::Synced
         };
-        if let Some(stream) = &mut self.streams[place as usize] {
+        if let Some(stream) = &mut self.streams[stream_slot as usize] {
             stream.watchers.insert(id, at);
             if lags {
                 stream.lagging.insert((spec.start, at));
                 self.lagging_count += 1;
             } else if spec.start != Revision(0) {
-                self.waiting_for.insert((spec.start, place));
+                self.waiting_for.insert((spec.start, stream_slot));
             }
             if spec.start != Revision(0) {
                 stream.starts.insert((spec.start, at));
@@ -245,7 +245,7 @@ impl Hub {
         self.watcher_count += 1;
         self.watchers[at as usize] = Some(Watcher {
             id,
-            stream: place,
+            stream: stream_slot,
             slot,
             keys: spec.keys,
             start: spec.start,
@@ -262,25 +262,25 @@ impl Hub {
 
     /// Cancels; an unknown id is ignored, as in etcd.
     pub fn cancel(&mut self, stream: StreamId, id: WatchId) {
-        let Some(place) = self.places.get(&stream).copied() else {
+        let Some(slot) = self.stream_slots.get(&stream).copied() else {
             return;
         };
-        let watched = self.remove(place, id);
-        if let Some(stream) = &mut self.streams[place as usize]
+        let watched = self.remove(slot, id);
+        if let Some(stream) = &mut self.streams[slot as usize]
             && (watched || stream.ended.remove(&id))
         {
             stream.queue.push_back(Batch::Canceled {
                 id,
                 revision: self.revision,
             });
-            self.touch(place);
-            self.update_catching_up(place);
+            self.touch(slot);
+            self.update_catching_up(slot);
         }
     }
 
     /// Removes a watcher from its stream. Returns false if the id is unknown.
-    fn remove(&mut self, place: u32, id: WatchId) -> bool {
-        let Some(stream) = &mut self.streams[place as usize] else {
+    fn remove(&mut self, slot: u32, id: WatchId) -> bool {
+        let Some(stream) = &mut self.streams[slot as usize] else {
             return false;
         };
         let Some(at) = stream.watchers.remove(&id) else {
@@ -299,15 +299,15 @@ impl Hub {
                 .next()
                 .is_none()
             {
-                self.waiting_for.remove(&(start, place));
+                self.waiting_for.remove(&(start, slot));
             }
         }
-        self.forget(at);
+        self.free_watcher(at);
         true
     }
 
     /// Frees a watcher that has been removed from its stream.
-    fn forget(&mut self, at: u32) {
+    fn free_watcher(&mut self, at: u32) {
         let Some(watcher) = self.watchers[at as usize].take() else {
             return;
         };
@@ -326,10 +326,10 @@ impl Hub {
     /// Handles a progress request. The response is sent once all of the stream's watchers have caught up to the
     /// revision that is current now.
     pub fn progress(&mut self, stream: StreamId) {
-        let Some(place) = self.places.get(&stream).copied() else {
+        let Some(slot) = self.stream_slots.get(&stream).copied() else {
             return;
         };
-        let Some(stream) = &mut self.streams[place as usize] else {
+        let Some(stream) = &mut self.streams[slot as usize] else {
             return;
         };
         let oldest = stream
@@ -339,7 +339,7 @@ impl Hub {
             oldest,
             newest: self.revision,
         });
-        self.touch(place);
+        self.touch(slot);
     }
 
     /// Sends periodic progress notifications to the synced watchers that requested them and had no events in the last
@@ -354,8 +354,8 @@ impl Hub {
             let Some(stream) = &mut self.streams[watcher.stream as usize] else {
                 continue;
             };
-            let shown = watcher.position == Position::Synced && watcher.start <= revision;
-            if was_quiet && shown && stream.has_credit() {
+            let caught_up = watcher.position == Position::Synced && watcher.start <= revision;
+            if was_quiet && caught_up && stream.has_credit() {
                 stream.queue.push_back(Batch::Progress {
                     id: watcher.id,
                     revision,
@@ -366,28 +366,28 @@ impl Hub {
     }
 
     /// Updates the stream's entries in `catching_up`.
-    fn update_catching_up(&mut self, place: u32) {
-        let Some(stream) = &mut self.streams[place as usize] else {
+    fn update_catching_up(&mut self, slot: u32) {
+        let Some(stream) = &mut self.streams[slot as usize] else {
             return;
         };
-        let wanted = stream.wanted();
-        if wanted == stream.catching_up {
+        let next_revisions = stream.next_revisions();
+        if next_revisions == stream.catching_up {
             return;
         }
-        if let Some((oldest, turn)) = std::mem::replace(&mut stream.catching_up, wanted) {
-            self.catching_up.remove(&(oldest, place));
-            self.catching_up.remove(&(turn, place));
+        if let Some((oldest, turn)) = std::mem::replace(&mut stream.catching_up, next_revisions) {
+            self.catching_up.remove(&(oldest, slot));
+            self.catching_up.remove(&(turn, slot));
         }
-        if let Some((oldest, turn)) = wanted {
-            self.catching_up.insert((oldest, place));
-            self.catching_up.insert((turn, place));
+        if let Some((oldest, turn)) = next_revisions {
+            self.catching_up.insert((oldest, slot));
+            self.catching_up.insert((turn, slot));
         }
     }
 
     /// Marks the stream for the next drain.
-    fn touch(&mut self, place: u32) {
-        if let Some(stream) = &mut self.streams[place as usize] {
-            mark_dirty(&mut self.dirty, place, stream);
+    fn touch(&mut self, slot: u32) {
+        if let Some(stream) = &mut self.streams[slot as usize] {
+            mark_dirty(&mut self.dirty, slot, stream);
         }
     }
 
@@ -395,16 +395,16 @@ impl Hub {
     /// caller must stop reading requests while it is high.
     #[must_use]
     pub fn backlog(&self, stream: StreamId) -> usize {
-        let place = self.places.get(&stream).copied();
-        place
-            .and_then(|place| self.streams[place as usize].as_ref())
+        let slot = self.stream_slots.get(&stream).copied();
+        slot
+            .and_then(|slot| self.streams[slot as usize].as_ref())
             .map_or(0, |stream| stream.queue.len())
     }
 
     #[must_use]
     pub fn counts(&self) -> Counts {
         Counts {
-            streams: self.places.len(),
+            streams: self.stream_slots.len(),
             watchers: self.watcher_count,
             lagging: self.lagging_count,
         }
@@ -421,10 +421,10 @@ fn batch(watcher: &Watcher, revision: Revision, events: Vec<Arc<SharedEvent>>) -
     }
 }
 
-fn mark_dirty(dirty: &mut Vec<u32>, place: u32, stream: &mut Stream) {
+fn mark_dirty(dirty: &mut Vec<u32>, slot: u32, stream: &mut Stream) {
     if !stream.dirty {
         stream.dirty = true;
-        dirty.push(place);
+        dirty.push(slot);
     }
 }
 

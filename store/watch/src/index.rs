@@ -37,11 +37,11 @@ pub(crate) struct Index {
 
 impl Index {
     pub(crate) fn insert(&mut self, keys: &KeyRange, watcher: u32) -> IndexSlot {
-        let there = match end(keys) {
+        let existing = match end(keys) {
             None => self.single.get(&keys.start).copied(),
             Some(end) => self.ranges.get(&keys.start, &end),
         };
-        let group = there.unwrap_or_else(|| self.add_group(keys));
+        let group = existing.unwrap_or_else(|| self.add_group(keys));
         let watchers = &mut self.groups[group as usize].watchers;
         watchers.push(watcher);
         IndexSlot {

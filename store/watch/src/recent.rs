@@ -42,7 +42,7 @@ impl Recent {
     }
 
     /// Drops the revisions up to and including `last`.
-    pub(crate) fn forget(&mut self, last: Revision) {
+    pub(crate) fn compact(&mut self, last: Revision) {
         while self
             .revisions
             .front()
@@ -71,7 +71,7 @@ impl Recent {
             .skip(skip)
             .flat_map(|(_, events)| events.iter().cloned())
             .collect();
-        Some(Window::of(from, to, events))
+        Some(Window::new(from, to, events))
     }
 }
 

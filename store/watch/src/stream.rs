@@ -27,8 +27,8 @@ pub(crate) struct Stream {
     /// Progress requests not yet answered.
     pub(crate) progress_requests: Option<ProgressRequests>,
     /// The revision that round-robin catch-up served last. The rotation goes from newest to oldest.
-    pub(crate) turn: Revision,
-    /// The stream's current keys in the hub's `catching_up` set; see [`Stream::wanted`].
+    pub(crate) cursor: Revision,
+    /// The stream's current keys in the hub's `catching_up` set; see [`Stream::next_revisions`].
     pub(crate) catching_up: Option<(Revision, Revision)>,
     /// The next drain must flush this stream.
     pub(crate) dirty: bool,
@@ -55,7 +55,7 @@ impl Stream {
             lagging: BTreeSet::new(),
             starts: BTreeSet::new(),
             progress_requests: None,
-            turn: Revision(0),
+            cursor: Revision(0),
             catching_up: None,
             dirty: false,
             id_next: 0,
@@ -70,21 +70,21 @@ impl Stream {
     /// Returns the next revisions of the watcher furthest behind and of the next one in the rotation; `None` if no
     /// watcher lags or there is no credit. The second keeps a nearly synced watcher from waiting for a distant one on
     /// the same stream.
-    pub(crate) fn wanted(&self) -> Option<(Revision, Revision)> {
+    pub(crate) fn next_revisions(&self) -> Option<(Revision, Revision)> {
         let (oldest, _) = *self.lagging.first().filter(|_| self.has_credit())?;
         let (newest, _) = *self.lagging.last()?;
         let turn = self
             .lagging
-            .range(..(self.turn, 0))
+            .range(..(self.cursor, 0))
             .next_back()
             .map_or(newest, |(next, _)| *next);
         Some((oldest, turn))
     }
 
     /// Returns the id for a new watcher; `None` if the requested id is taken or reserved.
-    pub(crate) fn pick_id(&mut self, wanted: WatchId) -> Option<WatchId> {
-        if wanted.0 != 0 {
-            return (wanted != WatchId::NONE && !self.is_taken(wanted)).then_some(wanted);
+    pub(crate) fn pick_id(&mut self, requested: WatchId) -> Option<WatchId> {
+        if requested.0 != 0 {
+            return (requested != WatchId::NONE && !self.is_taken(requested)).then_some(requested);
         }
         while self.is_taken(WatchId(self.id_next)) {
             self.id_next += 1;
@@ -104,7 +104,7 @@ impl Stream {
     /// blocks all progress responses (etcd issue 20242). Here the target revision is fixed and takes finite work to
     /// reach. A watcher with a future start does delay the response, because it must not see a revision below its start
     /// (etcd issue 20221).
-    pub(crate) fn answer_progress(&mut self, current: Revision) {
+    pub(crate) fn respond_to_progress(&mut self, current: Revision) {
         let Some(progress_requests) = self.progress_requests else {
             return;
         };
@@ -116,25 +116,25 @@ impl Stream {
         if !self.has_credit() {
             return;
         }
-        let handed = self
+        let delivered = self
             .lagging
             .first()
             .map_or(current, |(next, _)| Revision(next.0 - 1));
         while self
             .starts
             .first()
-            .is_some_and(|(start, _)| *start <= handed)
+            .is_some_and(|(start, _)| *start <= delivered)
         {
             self.starts.pop_first();
         }
-        if handed < progress_requests.oldest || !self.starts.is_empty() {
+        if delivered < progress_requests.oldest || !self.starts.is_empty() {
             return;
         }
         self.queue.push_back(Batch::Progress {
             id: WatchId::NONE,
-            revision: handed,
+            revision: delivered,
         });
-        self.progress_requests = (handed < progress_requests.newest).then_some(ProgressRequests {
+        self.progress_requests = (delivered < progress_requests.newest).then_some(ProgressRequests {
             oldest: progress_requests.newest,
             ..progress_requests
         });

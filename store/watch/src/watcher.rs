@@ -78,7 +78,7 @@ pub(crate) struct Watcher {
 
 impl Watcher {
     /// Whether `event` passes the watcher's filters.
-    pub(crate) const fn wants(&self, event: &Event) -> bool {
+    pub(crate) const fn accepts(&self, event: &Event) -> bool {
         match event.kind {
             EventKind::Put => !self.no_put,
             EventKind::Delete => !self.no_delete,

@@ -53,24 +53,24 @@ impl Window {
         let mut events = Vec::new();
         let (mut revisions, mut bytes) = (0, 0);
         let mut end = to;
-        history.events(from, to, &mut |revision, of_revision| {
+        history.events(from, to, &mut |revision, revision_events| {
             if revisions == WINDOW_REVISIONS_MAX || bytes >= WINDOW_BYTES_MAX {
                 end = Revision(revision.0 - 1);
                 return false;
             }
             revisions += 1;
-            for event in of_revision {
+            for event in revision_events {
                 let event = SharedEvent::new(event.clone());
                 bytes += event.bytes();
                 events.push(Arc::new(event));
             }
             true
         })?;
-        Ok(Self::of(from, end, events))
+        Ok(Self::new(from, end, events))
     }
 
     /// Builds a window from existing shared events.
-    pub(crate) fn of(from: Revision, to: Revision, events: Vec<Arc<SharedEvent>>) -> Self {
+    pub(crate) fn new(from: Revision, to: Revision, events: Vec<Arc<SharedEvent>>) -> Self {
         let mut by_key: Vec<u32> = (0..crate::index::as_u32(events.len())).collect();
         // The sort is stable, so the events of one key stay in revision order.
         by_key.sort_by(|a, b| {
@@ -101,12 +101,12 @@ impl Window {
     }
 
     /// The next batch for a watcher that has everything below `next`.
-    pub(crate) fn portion(&self, watcher: &Watcher, next: Revision) -> WatcherBatch {
-        let matches = self.on(&watcher.keys);
+    pub(crate) fn batch_for(&self, watcher: &Watcher, next: Revision) -> WatcherBatch {
+        let matches = self.positions_in(&watcher.keys);
         let mut batch = BatchBuilder {
             window: self,
             watcher,
-            portion: WatcherBatch::default(),
+            batch: WatcherBatch::default(),
             revisions: 0,
             bytes: 0,
         };
@@ -118,7 +118,7 @@ impl Window {
             let range = &watcher.keys;
             for shared in &self.events[first..] {
                 if covers(range, &shared.event.kv.key) && !batch.add(shared) {
-                    return batch.portion;
+                    return batch.batch;
                 }
             }
         } else {
@@ -130,18 +130,18 @@ impl Window {
             positions.sort_unstable();
             for at in positions {
                 if !batch.add(&self.events[at as usize]) {
-                    return batch.portion;
+                    return batch.batch;
                 }
             }
         }
         WatcherBatch {
             to: self.to,
-            ..batch.portion
+            ..batch.batch
         }
     }
 
     /// Positions of the events on these keys, by key.
-    fn on(&self, keys: &KeyRange) -> &[u32] {
+    fn positions_in(&self, keys: &KeyRange) -> &[u32] {
         let key = |at: &u32| self.events[*at as usize].event.kv.key.as_ref();
         let first = self
             .by_key
@@ -160,7 +160,7 @@ impl Window {
 struct BatchBuilder<'a> {
     window: &'a Window,
     watcher: &'a Watcher,
-    portion: WatcherBatch,
+    batch: WatcherBatch,
     revisions: usize,
     bytes: usize,
 }
@@ -169,19 +169,19 @@ impl BatchBuilder<'_> {
     /// Adds the event if it passes the filters. Returns false if it starts a new revision and the batch is full.
     fn add(&mut self, shared: &Arc<SharedEvent>) -> bool {
         debug_assert!(self.window.contains(shared.event.kv.mod_revision));
-        if !self.watcher.wants(&shared.event) {
+        if !self.watcher.accepts(&shared.event) {
             return true;
         }
         let revision = shared.event.kv.mod_revision;
-        if revision != self.portion.to {
+        if revision != self.batch.to {
             if self.revisions == BATCH_REVISIONS_MAX || self.bytes >= BATCH_BYTES_MAX {
                 return false;
             }
             self.revisions += 1;
-            self.portion.to = revision;
+            self.batch.to = revision;
         }
         self.bytes += shared.bytes();
-        self.portion.events.push(Arc::clone(shared));
+        self.batch.events.push(Arc::clone(shared));
         true
     }
 }

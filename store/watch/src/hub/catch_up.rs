@@ -50,30 +50,30 @@ impl Hub {
     /// Moves the queued responses of dirty streams into `out`, up to their credit.
     fn flush(&mut self, out: &mut Vec<(StreamId, Batch)>) {
         let mut dirty = std::mem::take(&mut self.dirty);
-        for place in dirty.drain(..) {
-            let Some(stream) = &mut self.streams[place as usize] else {
+        for slot in dirty.drain(..) {
+            let Some(stream) = &mut self.streams[slot as usize] else {
                 continue;
             };
             stream.dirty = false;
-            stream.answer_progress(self.revision);
+            stream.respond_to_progress(self.revision);
             let count = stream.queue.len().min(stream.credit);
             stream.credit -= count;
             let id = stream.id;
             out.extend(stream.queue.drain(..count).map(|batch| (id, batch)));
-            self.update_catching_up(place);
+            self.update_catching_up(slot);
         }
         self.dirty = dirty;
     }
 
     /// Cancels watchers whose next revision has been compacted. Streams without credit are handled once they get some.
     fn drop_compacted(&mut self, compacted: Revision) {
-        while let Some((next, place)) = self
+        while let Some((next, slot)) = self
             .catching_up
             .first()
             .copied()
             .filter(|(next, _)| *next < compacted)
         {
-            let Some(stream) = &mut self.streams[place as usize] else {
+            let Some(stream) = &mut self.streams[slot as usize] else {
                 return;
             };
             let lost = stream
@@ -88,17 +88,17 @@ impl Hub {
                 else {
                     continue;
                 };
-                self.remove(place, id);
-                if let Some(stream) = &mut self.streams[place as usize] {
+                self.remove(slot, id);
+                if let Some(stream) = &mut self.streams[slot as usize] {
                     stream.queue.push_back(Batch::Compacted { id, compacted });
                     stream.ended.insert(id);
                 }
             }
-            self.touch(place);
-            self.update_catching_up(place);
+            self.touch(slot);
+            self.update_catching_up(slot);
             debug_assert!(
-                !self.catching_up.contains(&(next, place)),
-                "stream {place} still needs {next}"
+                !self.catching_up.contains(&(next, slot)),
+                "stream {slot} still needs {next}"
             );
         }
     }
@@ -115,9 +115,9 @@ impl Hub {
         if self.round_robin || newest.0 - oldest.0 <= NEAR_REVISIONS {
             return Some((oldest, false));
         }
-        let next = self.catching_up.range(..(self.turn, 0)).next_back();
-        self.turn = next.map_or(newest, |(next, _)| *next);
-        Some((self.turn, true))
+        let next = self.catching_up.range(..(self.cursor, 0)).next_back();
+        self.cursor = next.map_or(newest, |(next, _)| *next);
+        Some((self.cursor, true))
     }
 
     /// Puts a window that contains `from` at the front of the cache. Returns the number of events read, or `None` if
@@ -145,7 +145,7 @@ impl Hub {
         if compacted > self.compacted {
             self.compacted = compacted;
             self.windows.retain(|window| window.from > compacted);
-            self.recent.forget(compacted);
+            self.recent.compact(compacted);
         }
     }
 
@@ -161,11 +161,11 @@ impl Hub {
                 .range((from, 0)..=(window.to, u32::MAX))
                 .next()
                 .copied();
-            let Some((next, place)) = next else { break };
-            if round_robin && let Some(stream) = &mut self.streams[place as usize] {
-                stream.turn = next;
+            let Some((next, slot)) = next else { break };
+            if round_robin && let Some(stream) = &mut self.streams[slot as usize] {
+                stream.cursor = next;
             }
-            self.feed_stream(place, &window, work);
+            self.feed_stream(slot, &window, work);
             if *work >= DRAIN_WORK_MAX {
                 break;
             }
@@ -173,9 +173,9 @@ impl Hub {
         self.windows.push_front(window);
     }
 
-    fn feed_stream(&mut self, place: u32, window: &Window, work: &mut usize) {
+    fn feed_stream(&mut self, slot: u32, window: &Window, work: &mut usize) {
         let revision = self.revision;
-        let Some(stream) = &mut self.streams[place as usize] else {
+        let Some(stream) = &mut self.streams[slot as usize] else {
             return;
         };
         while stream.has_credit() {
@@ -188,15 +188,15 @@ impl Hub {
                 break;
             };
             stream.lagging.remove(&(next, at));
-            let portion = window.portion(watcher, next);
-            *work += WATCHER_WORK + portion.events.len();
-            if !portion.events.is_empty() {
+            let watcher_batch = window.batch_for(watcher, next);
+            *work += WATCHER_WORK + watcher_batch.events.len();
+            if !watcher_batch.events.is_empty() {
                 watcher.quiet = false;
                 stream
                     .queue
-                    .push_back(batch(watcher, revision, portion.events));
+                    .push_back(batch(watcher, revision, watcher_batch.events));
             }
-            let next = portion.to.next();
+            let next = watcher_batch.to.next();
             if next > revision {
                 watcher.position = Position::Synced;
                 self.lagging_count -= 1;
@@ -208,7 +208,7 @@ impl Hub {
                 break;
             }
         }
-        mark_dirty(&mut self.dirty, place, stream);
-        self.update_catching_up(place);
+        mark_dirty(&mut self.dirty, slot, stream);
+        self.update_catching_up(slot);
     }
 }

@@ -33,14 +33,14 @@ impl Hub {
         for (at, events) in built {
             self.offer(at, events);
         }
-        while let Some((_, place)) = self
+        while let Some((_, slot)) = self
             .waiting_for
             .first()
             .copied()
             .filter(|(start, _)| *start <= revision)
         {
             self.waiting_for.pop_first();
-            self.touch(place);
+            self.touch(slot);
         }
         self.recent.push(revision, events);
     }
@@ -57,12 +57,12 @@ impl Hub {
                 };
                 if watcher.position != Position::Synced
                     || watcher.start > revision
-                    || !watcher.wants(&shared.event)
+                    || !watcher.accepts(&shared.event)
                 {
                     return;
                 }
-                if let Some(place) = watcher.building {
-                    built[place as usize].1.push(Arc::clone(shared));
+                if let Some(slot) = watcher.building {
+                    built[slot as usize].1.push(Arc::clone(shared));
                 } else {
                     watcher.building = Some(as_u32(built.len()));
                     built.push((at, vec![Arc::clone(shared)]));
@@ -79,14 +79,14 @@ impl Hub {
             return;
         };
         watcher.building = None;
-        let place = watcher.stream;
-        let Some(stream) = &mut self.streams[place as usize] else {
+        let slot = watcher.stream;
+        let Some(stream) = &mut self.streams[slot as usize] else {
             return;
         };
         if stream.has_credit() {
             watcher.quiet = false;
             stream.queue.push_back(batch(watcher, revision, events));
-            mark_dirty(&mut self.dirty, place, stream);
+            mark_dirty(&mut self.dirty, slot, stream);
         } else {
             watcher.position = Position::Lagging { next: revision };
             stream.lagging.insert((revision, at));
@@ -103,7 +103,7 @@ impl Hub {
         let before = self.revision;
         self.revision = revision;
         self.recent.clear();
-        let mut places = BTreeSet::new();
+        let mut slots = BTreeSet::new();
         for (at, watcher) in self.watchers.iter_mut().enumerate() {
             let Some(watcher) = watcher else { continue };
             let next = watcher.start.max(before.next());
@@ -114,12 +114,12 @@ impl Hub {
                 watcher.position = Position::Lagging { next };
                 stream.lagging.insert((next, as_u32(at)));
                 self.lagging_count += 1;
-                places.insert(watcher.stream);
+                slots.insert(watcher.stream);
             }
         }
-        for place in places {
-            self.touch(place);
-            self.update_catching_up(place);
+        for slot in slots {
+            self.touch(slot);
+            self.update_catching_up(slot);
         }
     }
 }
