@@ -177,7 +177,7 @@ impl Plan {
 
     /// Fails early if the target folder is not empty.
     pub(crate) fn check_vacant(&self, flag: &str) -> Result<(), Failure> {
-        let found = Wal::occupant(&RealDisk, &self.wal());
+        let found = Wal::conflicting_file(&RealDisk, &self.wal());
         let found =
             found.map_err(|error| Failure::of(self.doing, &error).maybe_hint(error.hint()))?;
         let Some(found) = found else {

@@ -14,7 +14,7 @@ pub enum OpenError {
     Locked { dir: PathBuf },
     /// The folder contains etcd's data, which a new store would ignore.
     #[error("data folder {} contains etcd data", .dir.display())]
-    OfEtcd { dir: PathBuf },
+    EtcdData { dir: PathBuf },
     #[error("data folder {} has format version {found}, this program reads version {supported}", .dir.display())]
     Version {
         dir: PathBuf,
@@ -31,7 +31,7 @@ pub enum OpenError {
         expected: Identity,
     },
     #[error("data folder {} contains an interrupted restore", .dir.display())]
-    HalfRestored { dir: PathBuf },
+    IncompleteRestore { dir: PathBuf },
     /// A file or a part of the log is missing.
     #[error("data folder {}: {what} is missing", .dir.display())]
     Missing { dir: PathBuf, what: String },
@@ -72,7 +72,7 @@ impl OpenError {
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         Some(match self {
-            Self::OfEtcd { dir } => format!(
+            Self::EtcdData { dir } => format!(
                 "stop etcd cleanly (restart it first if it was killed), then import its data into a new folder: \
                  muster utl snapshot restore {}/member/snap/db --skip-hash-check --data-dir NEW; \
                  for clusters, see docs/migration.md",
@@ -90,7 +90,7 @@ impl OpenError {
                  was created with"
                     .to_owned()
             }
-            Self::HalfRestored { .. } => {
+            Self::IncompleteRestore { .. } => {
                 "restore again into the same folder (it is cleared first), or remove the folder".to_owned()
             }
             Self::NoLog { .. } => {

@@ -46,7 +46,7 @@ impl Folder {
         }
     }
     /// `log` is the separate log folder, if any.
-    pub(crate) fn of(dir: PathBuf, log: Option<PathBuf>) -> Self {
+    pub(crate) fn with_log(dir: PathBuf, log: Option<PathBuf>) -> Self {
         Self {
             log: log.unwrap_or_else(|| dir.clone()),
             dir,
@@ -60,7 +60,7 @@ impl Folder {
         &self.log
     }
     /// Returns the data folder and, if it differs, the log folder.
-    pub(crate) fn all(&self) -> Vec<PathBuf> {
+    pub(crate) fn dirs(&self) -> Vec<PathBuf> {
         let mut all = vec![self.dir.clone()];
         if self.log != self.dir {
             all.push(self.log.clone());
@@ -81,7 +81,7 @@ impl Folder {
 
     /// Creates and locks the folders, so that two stores cannot write to the same one.
     pub(crate) fn create_and_lock<D: Disk>(&self, disk: &D) -> Result<Vec<D::Lock>, OpenError> {
-        self.all()
+        self.dirs()
             .into_iter()
             .map(|dir| {
                 disk.create_dir(&dir)
@@ -179,14 +179,14 @@ impl Folder {
             .map_err(|e| OpenError::io("list", &self.dir, e))?;
         if names.iter().any(|name| name == IDENTITY_RESTORING) {
             let dir = self.dir.clone();
-            return Err(OpenError::HalfRestored { dir });
+            return Err(OpenError::IncompleteRestore { dir });
         }
         if names.iter().any(|name| name == ETCD_MEMBER_DIR) {
             let dir = self.dir.clone();
-            return Err(OpenError::OfEtcd { dir });
+            return Err(OpenError::EtcdData { dir });
         }
         let interrupted = names.iter().any(|name| name == IDENTITY_NEW);
-        for dir in self.all() {
+        for dir in self.dirs() {
             let names = disk
                 .list(&dir)
                 .map_err(|e| OpenError::io("list", &dir, e))?;
@@ -204,7 +204,7 @@ impl Folder {
 
     /// Returns the name of a file that prevents a restore. Leftovers of an interrupted restore are ignored, and a
     /// missing folder counts as empty.
-    pub(crate) fn occupant<D: Disk>(&self, disk: &D) -> Result<Option<String>, OpenError> {
+    pub(crate) fn conflicting_file<D: Disk>(&self, disk: &D) -> Result<Option<String>, OpenError> {
         let list = |dir: &Path| match disk.list(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             names => names.map_err(|e| OpenError::io("list", dir, e)),
@@ -213,8 +213,8 @@ impl Folder {
         if names.iter().any(|name| name == IDENTITY_RESTORING) {
             return Ok(None);
         }
-        let harmless = [LOCK, LOST_AND_FOUND];
-        let found = names.into_iter().find(|name| !harmless.contains(&&**name));
+        let ignored = [LOCK, LOST_AND_FOUND];
+        let found = names.into_iter().find(|name| !ignored.contains(&&**name));
         if found.is_some() {
             return Ok(found);
         }

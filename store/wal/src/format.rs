@@ -137,7 +137,7 @@ impl Item<'_> {
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        let mut lead = |tag: u8, kind: u8, length: u32, fields: &[u64]| {
+        let mut put = |tag: u8, kind: u8, length: u32, fields: &[u64]| {
             out.extend_from_slice(&[tag, kind, 0, 0]);
             out.extend_from_slice(&length.to_le_bytes());
             for field in fields {
@@ -151,23 +151,23 @@ impl Item<'_> {
                 kind,
                 body,
             } => {
-                lead(TAG_ENTRY, kind, length_u32(body.len()), &[index, term]);
+                put(TAG_ENTRY, kind, length_u32(body.len()), &[index, term]);
                 out.extend_from_slice(body);
             }
-            Item::Vote(Vote { term, vote, commit }) => lead(TAG_VOTE, 0, 0, &[term, vote, commit]),
+            Item::Vote(Vote { term, vote, commit }) => put(TAG_VOTE, 0, 0, &[term, vote, commit]),
             Item::Start(Start {
                 number,
                 previous_end,
                 recycled,
             }) => {
-                lead(
+                put(
                     TAG_START,
                     0,
                     0,
                     &[number, previous_end, u64::from(recycled)],
                 );
             }
-            Item::Mark(Mark { index, term }, kind) => lead(TAG_MARK, kind as u8, 0, &[index, term]),
+            Item::Mark(Mark { index, term }, kind) => put(TAG_MARK, kind as u8, 0, &[index, term]),
         }
     }
 }
@@ -190,8 +190,8 @@ impl<'a> Items<'a> {
             };
         }
         self.left -= 1;
-        let lead = self.take(8)?;
-        let (tag, kind, length) = (lead[0], lead[1], read_u32(lead, 4) as usize);
+        let prefix = self.take(8)?;
+        let (tag, kind, length) = (prefix[0], prefix[1], read_u32(prefix, 4) as usize);
         let item = match tag {
             TAG_ENTRY => {
                 let fields = self.take(16)?;
@@ -290,7 +290,7 @@ pub(crate) fn encode_frame<'a>(
     out: &mut Vec<u8>,
     seed: Seed,
     offset: u64,
-    place: FramePosition,
+    position: FramePosition,
     items: impl Iterator<Item = Item<'a>>,
 ) {
     out.clear();
@@ -302,10 +302,10 @@ pub(crate) fn encode_frame<'a>(
     }
     let length = length_u32(out.len() - HEAD_BYTES);
     out.resize(out.len().next_multiple_of(ALIGN), 0);
-    let window = u32::try_from(place.sequence - place.durable).unwrap_or(u32::MAX);
+    let window = u32::try_from(position.sequence - position.durable).unwrap_or(u32::MAX);
     let body_crc = seed.body(&out[HEAD_BYTES..]);
     out[..4].copy_from_slice(&MAGIC);
-    out[8..16].copy_from_slice(&place.sequence.to_le_bytes());
+    out[8..16].copy_from_slice(&position.sequence.to_le_bytes());
     out[16..20].copy_from_slice(&window.to_le_bytes());
     out[20..24].copy_from_slice(&length.to_le_bytes());
     out[24..28].copy_from_slice(&records.to_le_bytes());
@@ -316,24 +316,24 @@ pub(crate) fn encode_frame<'a>(
 
 /// A frame header whose checksum is valid for its segment and offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
-    pub(crate) place: FramePosition,
+pub(crate) struct FrameHeader {
+    pub(crate) position: FramePosition,
     length: usize,
     records: u32,
     body_crc: u32,
 }
 
-impl Head {
+impl FrameHeader {
     /// The head at `offset` of the segment `bytes`.
-    pub(crate) fn at(bytes: &[u8], seed: Seed, offset: usize) -> Option<Self> {
+    pub(crate) fn parse_at(bytes: &[u8], seed: Seed, offset: usize) -> Option<Self> {
         let head = bytes.get(offset..offset.checked_add(HEAD_BYTES)?)?;
-        let whole = || checksum::matches(read_u32(head, 4), seed.head(offset as u64, head));
-        if head[..4] != MAGIC || !whole() {
+        let is_intact = || checksum::matches(read_u32(head, 4), seed.head(offset as u64, head));
+        if head[..4] != MAGIC || !is_intact() {
             return None;
         }
         let (sequence, window) = (read_u64(head, 8), u64::from(read_u32(head, 16)));
         Some(Self {
-            place: FramePosition {
+            position: FramePosition {
                 sequence,
                 durable: sequence.checked_sub(window)?,
             },
@@ -374,15 +374,15 @@ fn length_u32(bytes: usize) -> u32 {
 }
 
 pub(crate) fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    let mut four = [0; 4];
-    four.copy_from_slice(&bytes[at..at + 4]);
-    u32::from_le_bytes(four)
+    let mut array = [0; 4];
+    array.copy_from_slice(&bytes[at..at + 4]);
+    u32::from_le_bytes(array)
 }
 
 pub(crate) fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    let mut eight = [0; 8];
-    eight.copy_from_slice(&bytes[at..at + 8]);
-    u64::from_le_bytes(eight)
+    let mut array = [0; 8];
+    array.copy_from_slice(&bytes[at..at + 8]);
+    u64::from_le_bytes(array)
 }
 
 #[cfg(test)]

@@ -9,9 +9,9 @@ use memmap2::{Advice, MmapMut};
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
 use crate::folder::Folder;
-use crate::format::{ALIGN, FramePosition, Head, Item, Items, Seed, Start};
+use crate::format::{ALIGN, FramePosition, FrameHeader, Item, Items, Seed, Start};
 use crate::replay::Replay;
-use crate::wal::{Cut, Identity};
+use crate::wal::{TornTail, Identity};
 
 /// A segment that is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(crate) struct LogScan {
     /// The last segment.
     pub(crate) active: Sealed,
     /// Offset in the last segment of the first frame that is not proven durable by a later one.
-    pub(crate) unsure: u64,
+    pub(crate) unconfirmed: u64,
     /// Where the next frame goes in the last segment.
     pub(crate) end: u64,
     /// File size of the last segment.
@@ -38,7 +38,7 @@ pub(crate) struct LogScan {
     /// Sequence of the next frame.
     pub(crate) sequence_next: u64,
     /// The torn tail after `end`, if any.
-    pub(crate) cut: Option<Cut>,
+    pub(crate) torn_tail: Option<TornTail>,
 }
 
 /// Reads all segments.
@@ -90,7 +90,7 @@ pub(crate) fn read<D: Disk>(
     let torn_bytes = tail(&path, &bytes, seed, &scan)?;
     let end = scan.end as u64;
     Ok(LogScan {
-        unsure: scan.unsure.front().map_or(end, |at| *at as u64),
+        unconfirmed: scan.unconfirmed.front().map_or(end, |at| *at as u64),
         replay,
         sealed,
         active: Sealed {
@@ -100,7 +100,7 @@ pub(crate) fn read<D: Disk>(
         end,
         active_bytes: bytes.len() as u64,
         sequence_next: scan.sequence_next,
-        cut: torn_bytes.map(|bytes| Cut {
+        torn_tail: torn_bytes.map(|bytes| TornTail {
             file: path,
             offset: end,
             bytes,
@@ -109,7 +109,7 @@ pub(crate) fn read<D: Disk>(
 }
 
 /// Read size: large enough for any disk, and small compared with a member's other memory.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// Reads a segment into an anonymous mapping, which is returned to the system on drop. The allocator would keep a heap
 /// buffer, costing an idle member 60 MiB after startup.
@@ -126,13 +126,13 @@ fn load<D: Disk>(disk: &D, path: &Path) -> Result<MmapMut, OpenError> {
     let _ = bytes.advise(Advice::HugePage);
     // Skip all-zero pieces so that their pages use no memory. That is most of a new segment, and matters on small
     // machines.
-    let mut piece = vec![0; PIECE_BYTES];
-    for (number, place) in bytes.chunks_mut(PIECE_BYTES).enumerate() {
-        let piece = &mut piece[..place.len()];
-        let offset = (number * PIECE_BYTES) as u64;
-        file.read_at(piece, offset).map_err(read)?;
-        if last_written(piece).is_some() {
-            place.copy_from_slice(piece);
+    let mut chunk = vec![0; CHUNK_BYTES];
+    for (number, target) in bytes.chunks_mut(CHUNK_BYTES).enumerate() {
+        let chunk = &mut chunk[..target.len()];
+        let offset = (number * CHUNK_BYTES) as u64;
+        file.read_at(chunk, offset).map_err(read)?;
+        if last_written(chunk).is_some() {
+            target.copy_from_slice(chunk);
         }
     }
     Ok(bytes)
@@ -142,7 +142,7 @@ fn load<D: Disk>(disk: &D, path: &Path) -> Result<MmapMut, OpenError> {
 struct SegmentScan {
     end: usize,
     /// Offsets of the frames that are not proven durable by a later one.
-    unsure: VecDeque<usize>,
+    unconfirmed: VecDeque<usize>,
     records: u64,
     last_index: u64,
     sequence_next: u64,
@@ -176,13 +176,13 @@ fn walk(
             ));
         }
     };
-    follows(previous, &start, head.place)?;
+    check_continuity(previous, &start, head.position)?;
     let mut scan = SegmentScan {
         end: 0,
-        unsure: VecDeque::new(),
+        unconfirmed: VecDeque::new(),
         records: 1,
         last_index: 0,
-        sequence_next: head.place.sequence,
+        sequence_next: head.position.sequence,
         recycled: start.recycled,
     };
     let mut next = Some((items, head));
@@ -192,38 +192,38 @@ fn walk(
             .map_err(|r| damaged(scan.records, scan.end, r))?
         {
             replay
-                .take(item)
+                .apply(item)
                 .map_err(|r| damaged(scan.records, scan.end, r))?;
             scan.records += 1;
             if let Item::Entry { index, .. } = item {
                 scan.last_index = scan.last_index.max(index);
             }
         }
-        scan.unsure.push_back(scan.end);
+        scan.unconfirmed.push_back(scan.end);
         scan.end += head.frame_bytes();
         scan.sequence_next += 1;
-        let unsure = scan.sequence_next - 1 - head.place.durable;
-        while scan.unsure.len() as u64 > unsure {
-            scan.unsure.pop_front();
+        let unconfirmed = scan.sequence_next - 1 - head.position.durable;
+        while scan.unconfirmed.len() as u64 > unconfirmed {
+            scan.unconfirmed.pop_front();
         }
         next = frame(bytes, seed, scan.end)
-            .filter(|(_, head)| head.place.sequence == scan.sequence_next);
+            .filter(|(_, head)| head.position.sequence == scan.sequence_next);
     }
     Ok(scan)
 }
 
 /// Checks that a segment continues exactly where `previous` ends. The previous segment was fully durable, so a mismatch
 /// is corruption, not a torn tail.
-fn follows(
+fn check_continuity(
     previous: Option<(PathBuf, SegmentScan)>,
     start: &Start,
-    place: FramePosition,
+    position: FramePosition,
 ) -> Result<(), OpenError> {
     let Some((file, previous)) = previous else {
         return Ok(());
     };
     let end = previous.end as u64;
-    if start.previous_end == end && place.sequence == previous.sequence_next {
+    if start.previous_end == end && position.sequence == previous.sequence_next {
         return Ok(());
     }
     Err(OpenError::Damaged {
@@ -234,8 +234,8 @@ fn follows(
     })
 }
 
-fn frame<'a>(bytes: &'a [u8], seed: Seed, offset: usize) -> Option<(Items<'a>, Head)> {
-    let head = Head::at(bytes, seed, offset)?;
+fn frame<'a>(bytes: &'a [u8], seed: Seed, offset: usize) -> Option<(Items<'a>, FrameHeader)> {
+    let head = FrameHeader::parse_at(bytes, seed, offset)?;
     Some((head.items(bytes, seed, offset)?, head))
 }
 
@@ -253,8 +253,8 @@ fn tail(
     let written = scan.end + written + 1;
     let mut torn_end = None;
     for offset in (scan.end..written).step_by(ALIGN) {
-        if let Some(head) = Head::at(bytes, seed, offset) {
-            if head.place.durable >= scan.sequence_next {
+        if let Some(head) = FrameHeader::parse_at(bytes, seed, offset) {
+            if head.position.durable >= scan.sequence_next {
                 return Err(OpenError::Damaged {
                     file: path.to_owned(),
                     record: scan.records,

@@ -19,7 +19,7 @@ pub(crate) struct Replay {
 
 impl Replay {
     /// Applies one record. Fails if it cannot occur at this position in a valid log.
-    pub(crate) fn take(&mut self, item: Item<'_>) -> Result<(), &'static str> {
+    pub(crate) fn apply(&mut self, item: Item<'_>) -> Result<(), &'static str> {
         match item {
             Item::Entry {
                 index,

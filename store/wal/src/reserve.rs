@@ -22,7 +22,7 @@ static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 pub(crate) enum Reserve<F> {
     None,
     /// The file has its full size, but still its temporary name.
-    Making {
+    Preparing {
         zeros: Zeros<F>,
         /// Whether preallocation worked. If not, the space is reserved only once the whole file is written.
         allocated: bool,
@@ -55,7 +55,7 @@ impl<F: DiskFile> Zeros<F> {
 
 impl<F: DiskFile> Reserve<F> {
     /// Adopts the spare left by an earlier run. Any file of the right size is usable, whatever it contains.
-    pub(crate) fn found<D: Disk<File = F>>(disk: &D, folder: &Folder, segment_bytes: u64) -> Self {
+    pub(crate) fn adopt<D: Disk<File = F>>(disk: &D, folder: &Folder, segment_bytes: u64) -> Self {
         let mut first = [0; 8];
         let usable = disk.open(&folder.reserve()).and_then(|file| {
             file.read_at(&mut first, 0)?;
@@ -117,12 +117,12 @@ impl<F: DiskFile> Reserve<F> {
                     }
                 };
                 let zeros = Zeros { file, end: 0 };
-                *self = Self::Making { zeros, allocated };
+                *self = Self::Preparing { zeros, allocated };
             }
-            Self::Making { zeros, allocated } => {
+            Self::Preparing { zeros, allocated } => {
                 let filled = match zeros.write_slice(segment_bytes) {
                     Ok(filled) => filled,
-                    Err(error) => return Err(self.give_up(disk, &path, error)),
+                    Err(error) => return Err(self.discard(disk, &path, error)),
                 };
                 if !filled && !*allocated {
                     return Ok(());
@@ -131,7 +131,7 @@ impl<F: DiskFile> Reserve<F> {
                 disk.rename(&path, &name)
                     .and_then(|()| disk.sync_dir(folder.log()))
                     .map_err(|e| WalError::io("rename", &name, e))?;
-                let Self::Making { zeros, .. } = std::mem::replace(self, Self::None) else {
+                let Self::Preparing { zeros, .. } = std::mem::replace(self, Self::None) else {
                     unreachable!("matched above");
                 };
                 *self = Self::Ready {
@@ -144,7 +144,7 @@ impl<F: DiskFile> Reserve<F> {
                 match left.write_slice(segment_bytes) {
                     Ok(true) => *zeros = None,
                     Ok(false) => {}
-                    Err(error) => return Err(self.give_up(disk, &folder.reserve(), error)),
+                    Err(error) => return Err(self.discard(disk, &folder.reserve(), error)),
                 }
             }
         }
@@ -152,7 +152,7 @@ impl<F: DiskFile> Reserve<F> {
     }
 
     /// Removes a file that could not be written.
-    fn give_up<D: Disk<File = F>>(
+    fn discard<D: Disk<File = F>>(
         &mut self,
         disk: &D,
         path: &Path,

@@ -136,7 +136,7 @@ impl SimDisk {
             .inodes
             .iter()
             .map(|inode| {
-                let bytes = inode.survivor(tear, &mut random);
+                let bytes = inode.surviving_content(tear, &mut random);
                 Inode {
                     live: bytes.clone(),
                     durable: bytes,
@@ -214,7 +214,7 @@ fn apply(names: &mut BTreeMap<PathBuf, usize>, change: &NameChange) {
 }
 
 impl DiskState {
-    fn alive(&self) -> io::Result<()> {
+    fn check_powered(&self) -> io::Result<()> {
         match self.power_cut_at {
             Some(at) if self.operations >= at => Err(io::Error::other("the power is cut")),
             _ => Ok(()),
@@ -223,7 +223,7 @@ impl DiskState {
 
     /// Counts a mutating operation and returns any injected fault.
     fn begin(&mut self, operation: Operation) -> io::Result<()> {
-        self.alive()?;
+        self.check_powered()?;
         self.operations += 1;
         if let Some((left, kind)) = self.faults.get_mut(&operation) {
             *left -= 1;
@@ -271,7 +271,7 @@ impl DiskState {
         self.names_pending.push(change);
     }
 
-    fn named(&self, path: &Path) -> io::Result<usize> {
+    fn inode_of(&self, path: &Path) -> io::Result<usize> {
         self.names
             .get(path)
             .copied()
@@ -297,7 +297,7 @@ impl Inode {
     }
 
     /// Returns the file's contents after a power failure.
-    fn survivor(&self, tear: Tear, random: &mut Random) -> Vec<u8> {
+    fn surviving_content(&self, tear: Tear, random: &mut Random) -> Vec<u8> {
         match tear {
             Tear::Lose => return self.durable.clone(),
             Tear::Keep => return self.live.clone(),
@@ -316,11 +316,11 @@ impl Inode {
                     let odds = random.below(4);
                     let mut at = 0;
                     while at < bytes.len() {
-                        let piece = match tear {
+                        let chunk = match tear {
                             Tear::Sectors => SECTOR_BYTES - (offset + at) % SECTOR_BYTES,
                             _ => 1 + random.below(64) as usize,
                         };
-                        let end = (at + piece).min(bytes.len());
+                        let end = (at + chunk).min(bytes.len());
                         if odds == 0 || (odds != 1 && random.flip()) {
                             if after.len() < offset + end {
                                 after.resize(offset + end, 0);
@@ -342,14 +342,14 @@ impl Disk for SimDisk {
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
-        state.alive()?;
+        state.check_powered()?;
         state.dirs.extend(path.ancestors().map(Path::to_owned));
         Ok(())
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let state = self.state();
-        state.alive()?;
+        state.check_powered()?;
         if !state.dirs.contains(dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -379,8 +379,8 @@ impl Disk for SimDisk {
 
     fn open(&self, path: &Path) -> io::Result<SimFile> {
         let state = self.state();
-        state.alive()?;
-        let inode = state.named(path)?;
+        state.check_powered()?;
+        let inode = state.inode_of(path)?;
         Ok(SimFile {
             disk: self.clone(),
             inode,
@@ -390,7 +390,7 @@ impl Disk for SimDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.begin(Operation::Rename)?;
-        let inode = state.named(from)?;
+        let inode = state.inode_of(from)?;
         let dir = from.parent().unwrap_or(Path::new("")).to_owned();
         state.change_names(
             &dir,
@@ -402,7 +402,7 @@ impl Disk for SimDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.begin(Operation::Remove)?;
-        let inode = state.named(path)?;
+        let inode = state.inode_of(path)?;
         let bytes = state.inodes[inode].live.len() as u64;
         if let Some(free) = &mut state.free_bytes {
             *free += bytes;
@@ -428,7 +428,7 @@ impl Disk for SimDisk {
 
     fn lock(&self, path: &Path) -> io::Result<Option<SimLock>> {
         let mut state = self.state();
-        state.alive()?;
+        state.check_powered()?;
         let ours = state.locks.insert(path.to_owned());
         drop(state);
         Ok(ours.then(|| SimLock {
@@ -441,13 +441,13 @@ impl Disk for SimDisk {
 impl DiskFile for SimFile {
     fn bytes(&self) -> io::Result<u64> {
         let state = self.disk.state();
-        state.alive()?;
+        state.check_powered()?;
         Ok(state.inodes[self.inode].live.len() as u64)
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.disk.state();
-        state.alive()?;
+        state.check_powered()?;
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         let live = &state.inodes[self.inode].live;
         let bytes = offset
@@ -463,7 +463,7 @@ impl DiskFile for SimFile {
         match state.begin(Operation::Write) {
             Ok(()) => state.write(self.inode, offset, buffer),
             Err(error) => {
-                if state.alive().is_ok() {
+                if state.check_powered().is_ok() {
                     state.write(self.inode, offset, &buffer[..buffer.len() / 2])?;
                 }
                 Err(error)
@@ -480,16 +480,16 @@ impl DiskFile for SimFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.disk.state();
-        let begun = state.begin(Operation::Sync);
-        let alive = state.alive().is_ok() || begun.is_ok();
+        let started = state.begin(Operation::Sync);
+        let alive = state.check_powered().is_ok() || started.is_ok();
         let inode = &mut state.inodes[self.inode];
-        if begun.is_ok() {
+        if started.is_ok() {
             inode.settle();
         }
         if alive {
             inode.pending.clear();
         }
-        begun
+        started
     }
 }
 

@@ -277,11 +277,11 @@ impl<D: Disk> SnapshotReader<D> {
         if length == 0 {
             head.extend_from_slice(&self.take(TRAILER_BYTES - CHUNK_HEAD_BYTES)?);
             let crc = crc32c::crc32c_append(self.crc, &head[..24]);
-            let whole = checksum::matches(read_u32(&head, 4), self.crc)
+            let is_intact = checksum::matches(read_u32(&head, 4), self.crc)
                 && checksum::matches(read_u32(&head, 24), crc)
                 && (read_u64(&head, 8), read_u64(&head, 16)) == (self.chunks, self.bytes)
                 && self.offset == self.length;
-            if !whole {
+            if !is_intact {
                 return Err(self.damaged("invalid snapshot trailer"));
             }
             self.done = true;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 #[derive(Debug, Default)]
 pub(crate) struct Terms {
     /// Where a term begins: (index, term), both ascending.
-    begins: VecDeque<(u64, u64)>,
+    starts: VecDeque<(u64, u64)>,
     /// Index of the next entry; `None` for a new log, which accepts any index.
     next: Option<u64>,
 }
@@ -19,35 +19,35 @@ impl Terms {
     }
 
     /// Term of an entry, if it is in the log.
-    pub(crate) fn of(&self, index: u64) -> Option<u64> {
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         if self.next.is_none_or(|next| index >= next) {
             return None;
         }
-        let above = self.begins.partition_point(|(begin, _)| *begin <= index);
-        Some(self.begins.get(above.checked_sub(1)?)?.1)
+        let above = self.starts.partition_point(|(begin, _)| *begin <= index);
+        Some(self.starts.get(above.checked_sub(1)?)?.1)
     }
 
     /// Records an entry, replacing all entries from `index` on.
     pub(crate) fn push(&mut self, index: u64, term: u64) {
-        while self.begins.back().is_some_and(|(begin, _)| *begin >= index) {
-            self.begins.pop_back();
+        while self.starts.back().is_some_and(|(begin, _)| *begin >= index) {
+            self.starts.pop_back();
         }
-        if self.begins.back().is_none_or(|(_, last)| *last != term) {
-            self.begins.push_back((index, term));
+        if self.starts.back().is_none_or(|(_, last)| *last != term) {
+            self.starts.push_back((index, term));
         }
         self.next = Some(index + 1);
     }
 
     /// Clears the log; the next entry is `index`.
     pub(crate) fn restart(&mut self, index: u64) {
-        self.begins.clear();
+        self.starts.clear();
         self.next = Some(index);
     }
 
     /// Drops the terms that only cover entries below `index`.
-    pub(crate) fn forget_below(&mut self, index: u64) {
-        while self.begins.get(1).is_some_and(|(begin, _)| *begin <= index) {
-            self.begins.pop_front();
+    pub(crate) fn compact(&mut self, index: u64) {
+        while self.starts.get(1).is_some_and(|(begin, _)| *begin <= index) {
+            self.starts.pop_front();
         }
     }
 }
@@ -78,7 +78,7 @@ mod tests {
                     }
                     1 => {
                         floor = floor.max(next.saturating_sub(number));
-                        terms.forget_below(floor);
+                        terms.compact(floor);
                     }
                     _ => {
                         term += u64::from(number == 1);
@@ -90,7 +90,7 @@ mod tests {
                     }
                 }
                 for index in floor..next + 2 {
-                    prop_assert_eq!(terms.of(index), map.get(&index).copied(), "entry {}", index);
+                    prop_assert_eq!(terms.term_at(index), map.get(&index).copied(), "entry {}", index);
                 }
                 prop_assert_eq!(terms.next_index(), Some(next));
             }

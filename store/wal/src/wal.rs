@@ -103,10 +103,10 @@ pub struct Recovered<D: Disk> {
     /// Entries above the snapshot, without a gap.
     pub entries: Vec<Entry>,
     /// The torn tail that was removed.
-    pub cut: Option<Cut>,
+    pub torn_tail: Option<TornTail>,
 }
 
-/// The result of [`Wal::look`].
+/// The result of [`Wal::inspect`].
 pub struct Inspection<D: Disk> {
     pub identity: Identity,
     pub recovered: Recovered<D>,
@@ -116,7 +116,7 @@ pub struct Inspection<D: Disk> {
 
 /// A torn tail: unacknowledged writes that were in flight at a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct TornTail {
     pub file: PathBuf,
     pub offset: u64,
     pub bytes: u64,
@@ -167,7 +167,7 @@ struct Active<F> {
 impl<F> Active<F> {
     /// Whether more zero-filling is due. It runs to twice the used length, which is early enough for a busy store and
     /// wastes little in a small one.
-    fn lacks_zeros(&self) -> bool {
+    fn needs_zero_fill(&self) -> bool {
         self.zeroed < self.bytes.min(2 * self.end)
     }
 
@@ -261,7 +261,7 @@ impl<D: Disk> Wal<D> {
     /// Whether the spare segment is ready and zero-filling is far enough ahead.
     #[must_use]
     pub fn has_reserve(&self) -> bool {
-        !self.active.lacks_zeros()
+        !self.active.needs_zero_fill()
             && if self.active.is_quarter_full() {
                 self.reserve.is_filled()
             } else {
@@ -276,7 +276,7 @@ impl<D: Disk> Wal<D> {
     /// `NoSpace`: close admission and try again later. Others are fatal.
     pub fn prepare_reserve(&mut self) -> Result<bool, WalError> {
         self.check()?;
-        if self.active.lacks_zeros() {
+        if self.active.needs_zero_fill() {
             self.zero_ahead()?;
         } else if !self.has_reserve() {
             let prepared = self
@@ -323,15 +323,15 @@ impl<D: Disk> Wal<D> {
         while let Some(oldest) = self.sealed.front().filter(|s| s.last_index <= index) {
             let path = self.folder.segment(oldest.number);
             let recycle = matches!(self.reserve, Reserve::None) && self.has_segment_size(&path);
-            let gone = if recycle {
+            let result = if recycle {
                 self.disk.rename(&path, &self.folder.reserve())
             } else {
                 self.disk.remove(&path)
             };
             // Sync after each removal, oldest first, so that a power failure cannot leave a gap.
-            let gone = gone.and_then(|()| self.disk.sync_dir(self.folder.log()));
-            self.poisoned |= gone.is_err();
-            gone.map_err(|source| WalError::Io {
+            let result = result.and_then(|()| self.disk.sync_dir(self.folder.log()));
+            self.poisoned |= result.is_err();
+            result.map_err(|source| WalError::Io {
                 operation: "remove",
                 file: path,
                 source,
@@ -415,7 +415,7 @@ impl<D: Disk> Wal<D> {
 
     /// Appends one frame to the active segment, which must have space for it.
     fn write_frame<'a>(&mut self, items: impl Iterator<Item = Item<'a>>) -> Result<(), WalError> {
-        let place = FramePosition {
+        let position = FramePosition {
             sequence: self.sequence_next,
             durable: self.durable,
         };
@@ -423,7 +423,7 @@ impl<D: Disk> Wal<D> {
             &mut self.buffer,
             self.active.seed,
             self.active.end,
-            place,
+            position,
             items,
         );
         let written = self.active.file.write_at(&self.buffer, self.active.end);
@@ -447,7 +447,7 @@ impl<D: Disk> Wal<D> {
         let number = self.active.number + 1;
         let recycled = matches!(self.reserve, Reserve::Ready { recycled: true, .. });
         let seed = Seed::new(self.identity, number);
-        let place = FramePosition {
+        let position = FramePosition {
             sequence: self.sequence_next,
             durable: self.durable,
         };
@@ -461,18 +461,18 @@ impl<D: Disk> Wal<D> {
             &mut self.buffer,
             seed,
             0,
-            place,
+            position,
             first_frame_items(start, self.mark, self.vote),
         );
-        let begun = self.disk.open(&spare).and_then(|file| {
+        let started = self.disk.open(&spare).and_then(|file| {
             file.write_at(&self.buffer, 0)?;
             file.sync_data()?;
             self.disk.rename(&spare, &path)?;
             self.disk.sync_dir(self.folder.log())?;
             Ok(file)
         });
-        self.poisoned |= begun.is_err();
-        let file = begun.map_err(|source| WalError::Io {
+        self.poisoned |= started.is_err();
+        let file = started.map_err(|source| WalError::Io {
             operation: "begin",
             file: path.clone(),
             source,

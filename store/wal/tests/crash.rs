@@ -156,7 +156,7 @@ fn run_until(operations: Option<u64>) -> (SimDisk, History, bool) {
 fn check(image: &SimDisk, history: &History, context: &str) -> bool {
     let (mut wal, recovered) =
         try_open(image).unwrap_or_else(|error| panic!("{context}: refused: {error}"));
-    let cut = recovered.cut.is_some();
+    let cut = recovered.torn_tail.is_some();
     let found = Twin::of(recovered);
     let allowed = &history.states[history.durable..];
     assert!(
@@ -167,7 +167,7 @@ fn check(image: &SimDisk, history: &History, context: &str) -> bool {
     // Opened twice is the same, even if the power is cut right after the first.
     let again = image.after_power_cut(Tear::Lose, 0);
     let (_, recovered) = open(&again);
-    assert!(recovered.cut.is_none(), "{context}: cut again");
+    assert!(recovered.torn_tail.is_none(), "{context}: cut again");
     assert_eq!(Twin::of(recovered), found, "{context}: opened again");
     // The log goes on where it stopped: with frames as long as those cut off, so that what is left of these would fit.
     let mut twin = found;
@@ -288,7 +288,7 @@ fn a_segment_used_again_shows_no_torn_tail() {
     wal.close().expect("a clean end");
     for restarts in 0..2 {
         let (mut wal, recovered) = open(&disk);
-        assert_eq!(recovered.cut, None, "after {restarts} restarts");
+        assert_eq!(recovered.torn_tail, None, "after {restarts} restarts");
         assert_eq!(
             wal.has_reserve(),
             restarts == 0,
@@ -302,7 +302,7 @@ fn a_segment_used_again_shows_no_torn_tail() {
         }
     }
     let (_, recovered) = open(&disk);
-    assert_eq!((recovered.cut, recovered.entries.len()), (None, 6));
+    assert_eq!((recovered.torn_tail, recovered.entries.len()), (None, 6));
 }
 
 const SECTOR_BYTES: usize = 512;

@@ -88,7 +88,7 @@ fn a_changed_byte_is_refused_or_cuts_what_was_written_last() {
                         }
                         Err(error) => panic!("{context}: {error:?}"),
                         Ok((_, recovered)) => {
-                            let was_cut = recovered.cut.is_some();
+                            let was_cut = recovered.torn_tail.is_some();
                             let refused_snapshot = !recovered.snapshots_refused.is_empty();
                             let found = Twin::of(recovered);
                             cut += usize::from(was_cut);

@@ -69,7 +69,7 @@ fn no_store_starts_on_part_of_a_restore() {
                         assert!(recovered.fresh && !begun && !done, "cut at {at}, {tear:?}");
                         untouched += 1;
                     }
-                    Err(OpenError::HalfRestored { .. }) => {
+                    Err(OpenError::IncompleteRestore { .. }) => {
                         assert!(!done, "cut at {at}, {tear:?}");
                         refused += 1;
                     }
@@ -110,7 +110,7 @@ fn the_log_of_another_is_left_alone() {
         drop(wal);
         let log_dir = config().log_dir.unwrap_or(config().dir);
         let other = WalConfig::new("/new").with_log(Some(&log_dir));
-        let found = Wal::occupant(&disk, &other).unwrap();
+        let found = Wal::conflicting_file(&disk, &other).unwrap();
         assert!(found.is_some_and(|name| name.ends_with(".wal")));
 
         let refused = Wal::restore(&disk, other, IDENTITY, (1, 1), b"", VOTE, &mut || None);

@@ -148,7 +148,7 @@ fn a_full_disk_does_not_keep_a_log_from_opening() {
     });
     image.set_free_bytes(Some(0));
     let (_, recovered) = open(&image);
-    assert!(recovered.cut.is_some() && recovered.entries.is_empty());
+    assert!(recovered.torn_tail.is_some() && recovered.entries.is_empty());
 }
 
 /// A segment is used before all of it is zeros; they are written ahead of what is appended.
@@ -177,7 +177,7 @@ fn a_log_is_used_while_its_zeros_are_written() {
         let image = disk.after_power_cut(Tear::Lose, slices);
         let (_, recovered) = open(&image);
         assert_eq!(
-            (recovered.cut.is_some(), Twin::of(recovered)),
+            (recovered.torn_tail.is_some(), Twin::of(recovered)),
             (false, twin.clone())
         );
     }

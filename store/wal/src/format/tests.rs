@@ -57,9 +57,9 @@ fn golden_bytes() {
     assert_eq!(hex(&out), GOLDEN);
     let bytes = [vec![0; 0x40], out].concat();
     let seed = Seed::new(IDENTITY, 2);
-    let head = Head::at(&bytes, seed, 0x40).unwrap();
+    let head = FrameHeader::parse_at(&bytes, seed, 0x40).unwrap();
     assert_eq!(
-        (head.place, head.frame_bytes()),
+        (head.position, head.frame_bytes()),
         (place, bytes.len() - 0x40)
     );
     let mut found = Vec::new();
@@ -87,16 +87,16 @@ fn a_frame_is_valid_only_at_its_offset_of_its_segment_of_its_member() {
         durable: 0,
     };
     encode_frame(&mut out, seed, 0, place, std::iter::empty());
-    assert!(Head::at(&out, seed, 0).is_some());
+    assert!(FrameHeader::parse_at(&out, seed, 0).is_some());
     for number in (0..2).chain(3..10_000) {
         assert_eq!(
-            Head::at(&out, Seed::new(IDENTITY, number), 0),
+            FrameHeader::parse_at(&out, Seed::new(IDENTITY, number), 0),
             None,
             "segment {number}"
         );
     }
     assert_eq!(
-        Head::at(
+        FrameHeader::parse_at(
             &out,
             Seed::new(
                 Identity {
@@ -111,7 +111,7 @@ fn a_frame_is_valid_only_at_its_offset_of_its_segment_of_its_member() {
     );
     for offset in (8..4096).step_by(8) {
         let moved = [vec![0; offset], out.clone()].concat();
-        assert_eq!(Head::at(&moved, seed, offset), None, "offset {offset}");
+        assert_eq!(FrameHeader::parse_at(&moved, seed, offset), None, "offset {offset}");
     }
 }
 
@@ -141,7 +141,7 @@ proptest! {
         let mut out = Vec::new();
         encode_frame(&mut out, seed, 0, FramePosition { sequence: 9, durable: 3 }, records.iter().map(Item::from));
         prop_assert_eq!(out.len(), frame_bytes(records.iter().map(|r| Item::from(r).bytes()).sum()));
-        let head = Head::at(&out, seed, 0).unwrap();
+        let head = FrameHeader::parse_at(&out, seed, 0).unwrap();
         let mut items = head.items(&out, seed, 0).unwrap();
         for record in &records {
             prop_assert_eq!(items.next(), Ok(Some(Item::from(record))));

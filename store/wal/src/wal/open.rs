@@ -27,7 +27,7 @@ impl<D: Disk> Wal<D> {
         identity: Identity,
     ) -> Result<(Self, Recovered<D>), OpenError> {
         let segment_bytes = segment_bytes(&config);
-        let folder = Folder::of(config.dir, config.log_dir);
+        let folder = Folder::with_log(config.dir, config.log_dir);
         let dir = folder.dir().to_owned();
         let locks = folder.create_and_lock(&disk)?;
         let found = folder.identity(&disk)?;
@@ -61,13 +61,13 @@ impl<D: Disk> Wal<D> {
 
     /// Reads a stopped member's folder without repairing it; a torn tail is left in place. Returns `None` if the folder
     /// has no identity file.
-    pub fn look(disk: &D, config: &WalConfig) -> Result<Option<Inspection<D>>, OpenError> {
-        let folder = Folder::of(config.dir.clone(), config.log_dir.clone());
+    pub fn inspect(disk: &D, config: &WalConfig) -> Result<Option<Inspection<D>>, OpenError> {
+        let folder = Folder::with_log(config.dir.clone(), config.log_dir.clone());
         let Some(identity) = folder.identity(disk)? else {
             return Ok(None);
         };
         let locks = folder.create_and_lock(disk)?;
-        let LogScan { replay, cut, .. } = recovery::read(disk, &folder, identity)?;
+        let LogScan { replay, torn_tail, .. } = recovery::read(disk, &folder, identity)?;
         let (snapshot, snapshots_refused) = choose_snapshot(disk, &folder, identity, &replay)?;
         let above = snapshot.as_ref().map_or(0, |s| s.index);
         let entries = replay.entries.into_iter();
@@ -77,7 +77,7 @@ impl<D: Disk> Wal<D> {
             snapshots_refused,
             vote: replay.vote,
             entries: entries.skip_while(|e| e.index <= above).collect(),
-            cut,
+            torn_tail,
         };
         Ok(Some(Inspection {
             identity,
@@ -97,11 +97,11 @@ impl<D: Disk> Wal<D> {
             replay,
             sealed,
             active,
-            unsure,
+            unconfirmed,
             end,
             active_bytes,
             sequence_next,
-            cut,
+            torn_tail,
         } = recovery::read(&disk, &folder, identity)?;
         let (snapshot, snapshots_refused) = choose_snapshot(&disk, &folder, identity, &replay)?;
         let path = folder.segment(active.number);
@@ -131,7 +131,7 @@ impl<D: Disk> Wal<D> {
             terms.push(entry.index, entry.term);
         }
         let mut wal = Self {
-            reserve: Reserve::found(&disk, &folder, segment_bytes),
+            reserve: Reserve::adopt(&disk, &folder, segment_bytes),
             disk,
             folder,
             identity,
@@ -148,7 +148,7 @@ impl<D: Disk> Wal<D> {
             buffer: Vec::new(),
             _locks: locks,
         };
-        wal.repair_and_sync(unsure, cut.is_some())?;
+        wal.repair_and_sync(unconfirmed, torn_tail.is_some())?;
         let above = snapshot.as_ref().map_or(0, |s| s.index);
         let entries = entries
             .into_iter()
@@ -162,7 +162,7 @@ impl<D: Disk> Wal<D> {
                 snapshots_refused,
                 vote,
                 entries,
-                cut,
+                torn_tail,
             },
         ))
     }
@@ -170,10 +170,10 @@ impl<D: Disk> Wal<D> {
     /// Makes the recovered data durable, because a killed process may have left its last writes only in the page cache.
     /// Removes a torn tail and unfinished files.
     ///
-    /// The data from `unsure` on is rewritten before the sync. After a failed sync, the kernel still serves those pages
+    /// The data from `unconfirmed` on is rewritten before the sync. After a failed sync, the kernel still serves those pages
     /// but treats them as clean, so a sync alone would report success for data that the next power failure loses
     /// (Rebello et al., "Can applications recover from fsync failures?", USENIX ATC 2020).
-    fn repair_and_sync(&mut self, unsure: u64, torn: bool) -> Result<(), OpenError> {
+    fn repair_and_sync(&mut self, unconfirmed: u64, torn: bool) -> Result<(), OpenError> {
         let Active {
             path,
             file,
@@ -181,7 +181,7 @@ impl<D: Disk> Wal<D> {
             bytes,
             ..
         } = &self.active;
-        let synced = rewrite(file, unsure, *end).and_then(|()| {
+        let synced = rewrite(file, unconfirmed, *end).and_then(|()| {
             if torn {
                 fill(file, *end, bytes - end)
             } else {
@@ -189,7 +189,7 @@ impl<D: Disk> Wal<D> {
             }
         });
         synced.map_err(|e| OpenError::io("sync", path, e))?;
-        let mut folders = self.folder.all();
+        let mut folders = self.folder.dirs();
         folders.push(self.folder.snapshots());
         for dir in &folders {
             self.disk
@@ -259,7 +259,7 @@ pub(super) fn create_first_segment<D: Disk>(
         recycled: false,
     };
     let mut frame = Vec::new();
-    let place = FramePosition {
+    let position = FramePosition {
         sequence: 1,
         durable: 0,
     };
@@ -267,7 +267,7 @@ pub(super) fn create_first_segment<D: Disk>(
         &mut frame,
         Seed::new(identity, 1),
         0,
-        place,
+        position,
         first_frame_items(start, None, None),
     );
     let write = || {
@@ -294,7 +294,7 @@ fn choose_snapshot<D: Disk>(
         return if replay.continues(0) {
             Ok((None, refused))
         } else {
-            Err(missing(folder, None))
+            Err(missing_error(folder, None))
         };
     };
     let dir = folder.snapshots();
@@ -303,7 +303,7 @@ fn choose_snapshot<D: Disk>(
         .map_err(|e| OpenError::io("list", &dir, e))?;
     let found = Folder::snapshot_names(&names);
     if !found.contains(&(mark.index, mark.term)) {
-        refused.push(missing(folder, Some(mark)));
+        refused.push(missing_error(folder, Some(mark)));
     }
     // A snapshot newer than the mark was never completed and is ignored.
     for name in found
@@ -323,13 +323,13 @@ fn choose_snapshot<D: Disk>(
         return Ok((None, refused));
     }
     Err(if refused.is_empty() {
-        missing(folder, Some(mark))
+        missing_error(folder, Some(mark))
     } else {
         refused.swap_remove(0)
     })
 }
 
-fn missing(folder: &Folder, mark: Option<Mark>) -> OpenError {
+fn missing_error(folder: &Folder, mark: Option<Mark>) -> OpenError {
     let what = match mark {
         Some(mark) => {
             let path = folder.snapshot(mark.term, mark.index);

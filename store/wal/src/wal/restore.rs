@@ -48,8 +48,8 @@ impl RestoreError {
 impl<D: Disk> Wal<D> {
     /// Returns the name of a file that prevents a restore. Returns `None` if the folder is missing, empty or contains
     /// an interrupted restore.
-    pub fn occupant(disk: &D, config: &WalConfig) -> Result<Option<String>, OpenError> {
-        Folder::of(config.dir.clone(), config.log_dir.clone()).occupant(disk)
+    pub fn conflicting_file(disk: &D, config: &WalConfig) -> Result<Option<String>, OpenError> {
+        Folder::with_log(config.dir.clone(), config.log_dir.clone()).conflicting_file(disk)
     }
 
     /// Creates a data folder whose log starts with a snapshot at `index` and `term`, followed by `vote`. `chunks`
@@ -64,11 +64,11 @@ impl<D: Disk> Wal<D> {
         chunks: &mut dyn FnMut() -> Option<Bytes>,
     ) -> Result<(), RestoreError> {
         let segment_bytes = segment_bytes(&config);
-        if let Some(found) = Self::occupant(disk, &config)? {
+        if let Some(found) = Self::conflicting_file(disk, &config)? {
             let dir = config.dir;
             return Err(RestoreError::Occupied { dir, found });
         }
-        let folder = Folder::of(config.dir, config.log_dir);
+        let folder = Folder::with_log(config.dir, config.log_dir);
         let locks = folder.create_and_lock(disk)?;
         folder.begin_restore(disk, identity)?;
         create_first_segment(disk, &folder, identity, (segment_bytes, SLICE_BYTES))?;

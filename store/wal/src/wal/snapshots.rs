@@ -38,7 +38,7 @@ impl<D: Disk> Wal<D> {
         if self.mark.is_some_and(|newest| newest.index >= mark.index) {
             return Ok(());
         }
-        let kind = if self.terms.of(mark.index) == Some(mark.term) {
+        let kind = if self.terms.term_at(mark.index) == Some(mark.term) {
             MarkKind::Continues
         } else {
             MarkKind::Replaces
@@ -52,7 +52,7 @@ impl<D: Disk> Wal<D> {
         if kind == MarkKind::Replaces {
             self.terms.restart(mark.index + 1);
         }
-        self.terms.forget_below(mark.index);
+        self.terms.compact(mark.index);
         self.drop_snapshots()
     }
 

@@ -31,7 +31,7 @@ pub(super) fn whole<D: Disk>(
     disk: &D,
     config: &WalConfig,
 ) -> Result<Option<(store_wal::Identity, Machine, Recovered)>, StartError> {
-    let Some(seen) = Wal::look(disk, config)? else {
+    let Some(seen) = Wal::inspect(disk, config)? else {
         return Ok(None);
     };
     let dir = &config.dir;
@@ -49,7 +49,7 @@ pub(super) fn recover<D: Disk>(
     dir: &Path,
     found: store_wal::Recovered<D>,
 ) -> Result<(Machine, Recovered), StartError> {
-    if let Some(cut) = &found.cut {
+    if let Some(cut) = &found.torn_tail {
         tracing::warn!(
             file = %cut.file.display(),
             offset = cut.offset,
