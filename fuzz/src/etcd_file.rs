@@ -35,7 +35,7 @@ fn machine(file: &[u8]) -> Option<Machine> {
 pub(crate) fn file(machine: &Machine) -> Vec<u8> {
     let mut export = Export::new(machine.snapshot_begin(), 1);
     let mut file = Vec::new();
-    while let Some(piece) = export.piece(4096) {
+    while let Some(piece) = export.next_chunk(4096) {
         file.extend(piece);
     }
     file

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::page::{BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, Head, Meta, flag};
+use crate::page::{BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, PageHeader, Meta, flag};
 
 /// The page size on nearly all of etcd's platforms. etcd reads files with any page size.
 const PAGE_BYTES: usize = 4096;
@@ -59,7 +59,7 @@ struct Node {
     /// Key of its first element.
     first: Vec<u8>,
     /// An earlier page exists on this level, so this one is not the root.
-    follows: bool,
+    has_previous: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,16 +75,16 @@ struct Element {
 impl Loader {
     /// Starts a dry run, which only counts pages.
     #[must_use]
-    pub fn dry() -> Self {
+    pub fn dry_run() -> Self {
         Self::new(PAGE_BYTES, None)
     }
 
     /// Starts the writing run. It must receive the same pairs as the dry run.
     #[must_use]
-    pub fn writing(layout: Layout) -> Self {
+    pub fn with_layout(layout: Layout) -> Self {
         let mut loader = Self::new(layout.page_bytes, Some(layout));
         for transaction in 0..2 {
-            let head = Head {
+            let head = PageHeader {
                 id: transaction,
                 flags: flag::META,
                 count: 0,
@@ -101,7 +101,7 @@ impl Loader {
             loader.out.extend_from_slice(&meta.encode());
             loader.pad();
         }
-        let head = Head {
+        let head = PageHeader {
             id: FREELIST_PAGE,
             flags: flag::FREELIST,
             count: 0,
@@ -136,18 +136,18 @@ impl Loader {
         self.add_pair(key, 0, value_bytes, write);
     }
 
-    /// Returns the number of bytes that [`Loader::take`] would return.
+    /// Returns the number of bytes that [`Loader::take_output`] would return.
     #[must_use]
     pub fn ready(&self) -> usize {
         self.out.len()
     }
 
     /// Returns the output produced since the last call.
-    pub fn take(&mut self) -> Vec<u8> {
+    pub fn take_output(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.out)
     }
 
-    /// Finishes the file. Call [`Loader::take`] afterwards for the last bytes.
+    /// Finishes the file. Call [`Loader::take_output`] afterwards for the last bytes.
     ///
     /// # Panics
     /// If the layout differs from the dry run's.
@@ -160,7 +160,7 @@ impl Loader {
                 out.extend_from_slice(&root.unwrap_or(0).to_le_bytes());
                 out.extend_from_slice(&0_u64.to_le_bytes());
                 if root.is_none() {
-                    let head = Head {
+                    let head = PageHeader {
                         id: 0,
                         flags: flag::LEAF,
                         count: 0,
@@ -241,7 +241,7 @@ impl Loader {
     fn close(&mut self, level: usize) {
         let child = self.write(level);
         let node = &mut self.levels[level];
-        node.follows = true;
+        node.has_previous = true;
         let first = std::mem::take(&mut node.first);
         let element = Element {
             flags: 0,
@@ -256,7 +256,7 @@ impl Loader {
     fn end_tree(&mut self) -> Option<u64> {
         let mut level = 0;
         while level < self.levels.len() {
-            if !self.levels[level].follows {
+            if !self.levels[level].has_previous {
                 let root = self.write(level);
                 self.levels.clear();
                 return Some(root);
@@ -281,7 +281,7 @@ impl Loader {
         if self.layout.is_none() {
             return id;
         }
-        let head = Head {
+        let head = PageHeader {
             id,
             flags: if level == 0 { flag::LEAF } else { flag::BRANCH },
             // `add` bounds the count, and the store accepts no value near 4 GiB.

@@ -49,7 +49,7 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 
 /// A page header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct PageHeader {
     pub(crate) id: u64,
     pub(crate) flags: u16,
     pub(crate) count: u16,
@@ -57,7 +57,7 @@ pub(crate) struct Head {
     pub(crate) overflow: u32,
 }
 
-impl Head {
+impl PageHeader {
     pub(crate) fn encode(self) -> [u8; HEAD_BYTES] {
         let mut bytes = [0; HEAD_BYTES];
         bytes[..8].copy_from_slice(&self.id.to_le_bytes());
@@ -94,7 +94,7 @@ pub(crate) struct Meta {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MetaError {
     /// The magic number is wrong.
-    Foreign,
+    BadMagic,
     /// Written by a machine of the other byte order.
     ByteOrder,
     /// The format version is not supported.
@@ -123,7 +123,7 @@ impl Meta {
         match u32_at(bytes, 0) {
             Some(MAGIC) => {}
             Some(magic) if magic.swap_bytes() == MAGIC => return Err(MetaError::ByteOrder),
-            _ => return Err(MetaError::Foreign),
+            _ => return Err(MetaError::BadMagic),
         }
         match u32_at(bytes, 4) {
             Some(VERSION) => {}
@@ -133,10 +133,10 @@ impl Meta {
         let read = || {
             let sum = fnv_1a(bytes.get(..56)?);
             let page_bytes = u32_at(bytes, 8)?;
-            let sane = sum == u64_at(bytes, 56)?
+            let valid = sum == u64_at(bytes, 56)?
                 && page_bytes.is_power_of_two()
                 && (PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&page_bytes);
-            sane.then_some(Self {
+            valid.then_some(Self {
                 page_bytes,
                 root: u64_at(bytes, 16)?,
                 freelist: u64_at(bytes, 32)?,

@@ -21,11 +21,11 @@ fn load(buckets: &Buckets) -> Vec<u8> {
                 loader.put(key, value.len(), |out| out.extend_from_slice(value));
             }
         }
-        (loader.finish(), loader.take())
+        (loader.finish(), loader.take_output())
     };
     let (layout, nothing) = run(Loader::new(PAGE_BYTES, None));
     assert!(nothing.is_empty());
-    let (written, bytes) = run(Loader::writing(layout));
+    let (written, bytes) = run(Loader::with_layout(layout));
     assert_eq!(written, layout);
     assert_eq!(bytes.len() as u64, layout.bytes());
     assert_eq!(layout.bytes() % PAGE_BYTES as u64, 0);

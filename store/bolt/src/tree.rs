@@ -7,7 +7,7 @@
 use std::io;
 
 use crate::page::{
-    BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, Head, META_BYTES, Meta, MetaError, flag, u32_at,
+    BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, PageHeader, META_BYTES, Meta, MetaError, flag, u32_at,
     u64_at,
 };
 use crate::source::Source;
@@ -29,7 +29,7 @@ pub enum TreeError {
     #[error("neither meta page has a valid checksum and page size")]
     Meta,
     #[error("truncated after {found} bytes, expected {expected}")]
-    CutOff {
+    Truncated {
         /// The size according to the meta page.
         expected: u64,
         found: u64,
@@ -85,7 +85,7 @@ impl<S: Source> Tree<S> {
         let expected = meta.pages.saturating_mul(u64::from(meta.page_bytes));
         let found = source.bytes();
         if expected > found {
-            return Err(TreeError::CutOff { expected, found });
+            return Err(TreeError::Truncated { expected, found });
         }
         Ok(Self { source, meta })
     }
@@ -206,7 +206,7 @@ impl<S: Source> Tree<S> {
         let page_bytes = u64::from(self.meta.page_bytes);
         let mut head = [0; HEAD_BYTES];
         self.source.read_at(&mut head, id * page_bytes)?;
-        let head = Head::decode(&head).ok_or_else(|| damaged("a page header"))?;
+        let head = PageHeader::decode(&head).ok_or_else(|| damaged("a page header"))?;
         if head.id != id {
             return Err(damaged("a matching page id"));
         }
@@ -231,7 +231,7 @@ fn newest_meta(source: &impl Source) -> Result<Meta, TreeError> {
         match source.read_at(&mut bytes, offset) {
             Ok(()) => Ok(Meta::decode(&bytes[HEAD_BYTES..])),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Ok(Err(MetaError::Foreign))
+                Ok(Err(MetaError::BadMagic))
             }
             Err(error) => Err(error.into()),
         }
@@ -252,7 +252,7 @@ fn newest_meta(source: &impl Source) -> Result<Meta, TreeError> {
     match (first, second) {
         (Ok(first), Some(second)) if second.transaction > first.transaction => Ok(second),
         (Ok(meta), _) | (Err(_), Some(meta)) => Ok(meta),
-        (Err(MetaError::Foreign), None) => Err(TreeError::NotBolt),
+        (Err(MetaError::BadMagic), None) => Err(TreeError::NotBolt),
         (Err(MetaError::ByteOrder), None) => Err(TreeError::ByteOrder),
         (Err(MetaError::Version(found)), None) => Err(TreeError::Version { found }),
         (Err(MetaError::Damaged), None) => Err(TreeError::Meta),
@@ -277,7 +277,7 @@ impl Element<'_> {
 }
 
 impl Page {
-    fn new(id: u64, bytes: Vec<u8>, head: Head) -> Result<Self, TreeError> {
+    fn new(id: u64, bytes: Vec<u8>, head: PageHeader) -> Result<Self, TreeError> {
         let damaged = |expected| TreeError::Damaged { page: id, expected };
         let leaf = match head.flags {
             flag::LEAF => true,
@@ -301,7 +301,7 @@ impl Page {
 
     fn inline(bytes: Vec<u8>, page: u64) -> Result<Self, TreeError> {
         let damaged = |expected| TreeError::Damaged { page, expected };
-        let head = Head::decode(&bytes).ok_or_else(|| damaged("a complete inline bucket"))?;
+        let head = PageHeader::decode(&bytes).ok_or_else(|| damaged("a complete inline bucket"))?;
         if head.flags != flag::LEAF {
             return Err(damaged("an inline bucket to be a leaf"));
         }

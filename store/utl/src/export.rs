@@ -76,7 +76,7 @@ fn write(machine: &Machine, out: &Path) -> io::Result<()> {
         .tempfile_in(folder)?;
     let mut pages = Pages::new(machine.snapshot_begin(), TERM);
     let mut digest = Sha256::new();
-    while let Some(piece) = pages.piece(PIECE_BYTES) {
+    while let Some(piece) = pages.next_chunk(PIECE_BYTES) {
         digest.update(&piece);
         file.write_all(&piece)?;
     }

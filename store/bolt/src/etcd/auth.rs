@@ -72,7 +72,7 @@ fn permission_message(permission: &Permission) -> message::Permission {
 /// Reads the auth state. Its token signing key is all zeros.
 pub(super) fn read<S: Source>(tree: &Tree<S>, buckets: &[Bucket]) -> Result<Auth, ImportError> {
     let (mut enabled, mut revision) = (false, None);
-    each(tree, buckets, bucket::AUTH, |key, value| {
+    for_each_pair(tree, buckets, bucket::AUTH, |key, value| {
         match key {
             ENABLED => enabled = value == [1],
             REVISION => {
@@ -84,14 +84,14 @@ pub(super) fn read<S: Source>(tree: &Tree<S>, buckets: &[Bucket]) -> Result<Auth
         Some(())
     })?;
     let mut roles = BTreeMap::new();
-    each(tree, buckets, bucket::AUTH_ROLES, |key, value| {
+    for_each_pair(tree, buckets, bucket::AUTH_ROLES, |key, value| {
         let role = message::Role::decode(value).ok()?;
         let permissions = role.permissions.into_iter().map(permission);
         roles.insert(name(key)?, permissions.collect::<Option<_>>()?);
         Some(())
     })?;
     let mut users = BTreeMap::new();
-    each(tree, buckets, bucket::AUTH_USERS, |key, value| {
+    for_each_pair(tree, buckets, bucket::AUTH_USERS, |key, value| {
         let user = message::User::decode(value).ok()?;
         let password = String::from_utf8(user.password).ok()?;
         let password = Some(password).filter(|password| !password.is_empty());
@@ -107,7 +107,7 @@ pub(super) fn read<S: Source>(tree: &Tree<S>, buckets: &[Bucket]) -> Result<Auth
 }
 
 /// Calls `take` for each pair of the bucket, if it exists. `take` returns `None` for an invalid pair.
-fn each<S: Source>(
+fn for_each_pair<S: Source>(
     tree: &Tree<S>,
     buckets: &[Bucket],
     name: &'static [u8],

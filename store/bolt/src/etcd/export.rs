@@ -40,13 +40,13 @@ impl Export {
     /// included entry.
     #[must_use]
     pub fn new(content: SnapshotCursor, term: u64) -> Self {
-        let mut loader = Loader::dry();
+        let mut loader = Loader::dry_run();
         let mut pairs = Pairs::new(content.clone());
         loader.bucket(bucket::KEY);
         while pairs.write(&mut loader) {}
         pairs.end(&mut loader, term);
         let layout = loader.finish();
-        let mut loader = Loader::writing(layout);
+        let mut loader = Loader::with_layout(layout);
         loader.bucket(bucket::KEY);
         Self {
             pairs: Pairs::new(content),
@@ -63,17 +63,17 @@ impl Export {
         self.bytes
     }
 
-    /// Returns the next chunk of about `bytes_aim` bytes (more for a large pair), or `None` at the end.
-    pub fn piece(&mut self, bytes_aim: usize) -> Option<Vec<u8>> {
-        while self.loader.ready() < bytes_aim && !self.ended {
+    /// Returns the next chunk of about `target_bytes` bytes (more for a large pair), or `None` at the end.
+    pub fn next_chunk(&mut self, target_bytes: usize) -> Option<Vec<u8>> {
+        while self.loader.ready() < target_bytes && !self.ended {
             if !self.pairs.write(&mut self.loader) {
                 self.pairs.end(&mut self.loader, self.term);
                 self.loader.finish();
                 self.ended = true;
             }
         }
-        let piece = self.loader.take();
-        (!piece.is_empty()).then_some(piece)
+        let chunk = self.loader.take_output();
+        (!chunk.is_empty()).then_some(chunk)
     }
 }
 
@@ -116,7 +116,7 @@ impl Pairs {
             let key = self.numbering.next(revision, false).encode();
             loader.put(&key, 0, |_| {});
         }
-        let voters = json(&Voters::of(&state.members));
+        let voters = json(&Voters::from_members(&state.members));
         let mut numbers = SmallBucket::from([
             (
                 meta::CONSISTENT_INDEX.to_vec(),

@@ -25,7 +25,7 @@ pub enum ImportError {
     Tree(#[from] TreeError),
     /// A bbolt database that is not etcd's.
     #[error("not an etcd snapshot: bucket {:?} is missing", String::from_utf8_lossy(.name))]
-    Foreign { name: &'static [u8] },
+    NotEtcd { name: &'static [u8] },
     /// A bucket contains an invalid pair.
     #[error(
         "expected {expected} at {:02x?} in bucket {:?}", .key, String::from_utf8_lossy(.name)
@@ -39,7 +39,7 @@ pub enum ImportError {
     },
     /// The buckets are inconsistent with each other.
     #[error("expected {expected}")]
-    Whole { expected: &'static str },
+    Inconsistent { expected: &'static str },
 }
 
 /// Keys in error messages are truncated to this length.
@@ -58,7 +58,7 @@ impl ImportError {
     #[must_use]
     pub const fn hint(&self) -> &'static str {
         match self {
-            Self::Tree(TreeError::NotBolt) | Self::Foreign { .. } => {
+            Self::Tree(TreeError::NotBolt) | Self::NotEtcd { .. } => {
                 "use a file written by `snapshot save`, or member/snap/db of a stopped etcd"
             }
             Self::Tree(TreeError::ByteOrder) => {
@@ -66,10 +66,10 @@ impl ImportError {
             }
             Self::Tree(TreeError::Version { .. }) => "save the snapshot with etcd 3.4 to 3.7",
             Self::Tree(TreeError::Io(_)) => "check that the file can be read",
-            Self::Tree(TreeError::CutOff { .. }) => {
+            Self::Tree(TreeError::Truncated { .. }) => {
                 "copy the file again: saving or copying it was interrupted"
             }
-            Self::Tree(_) | Self::Pair { .. } | Self::Whole { .. } => {
+            Self::Tree(_) | Self::Pair { .. } | Self::Inconsistent { .. } => {
                 "use another copy of the snapshot, or a snapshot from another member"
             }
         }
@@ -92,19 +92,19 @@ pub fn import<S: Source>(
 ) -> Result<Imported, ImportError> {
     let buckets = tree.buckets()?;
     let named = |name: &'static [u8]| buckets.iter().find(|bucket| bucket.name == name);
-    let needed = |name| named(name).ok_or(ImportError::Foreign { name });
+    let needed = |name| named(name).ok_or(ImportError::NotEtcd { name });
     let (keys, numbers) = (needed(bucket::KEY)?, needed(bucket::META)?);
     let mut state = SnapshotState {
         auth: auth::read(tree, &buckets)?,
         leases: leases(tree, named(bucket::LEASE))?,
         alarms: alarms(tree, named(bucket::ALARM))?,
-        compacted: compacted(tree, numbers)?,
+        compacted: compacted_revision(tree, numbers)?,
         ..SnapshotState::default()
     };
     let orphans = find_orphans(tree, keys, &mut state)?;
     change(&mut state);
-    let whole = |expected| ImportError::Whole { expected };
-    let mut rebuild = Rebuild::new(limits, state).map_err(whole)?;
+    let inconsistent = |expected| ImportError::Inconsistent { expected };
+    let mut rebuild = Rebuild::new(limits, state).map_err(inconsistent)?;
     versions(tree, keys, &mut |at, mut pair| {
         if orphans.contains(&at) {
             pair.lease = LeaseId::NONE;
@@ -113,7 +113,7 @@ pub fn import<S: Source>(
         added.map_err(|expected| ImportError::pair(bucket::KEY, &at.encode(), expected))
     })?;
     Ok(Imported {
-        machine: rebuild.finish().map_err(whole)?,
+        machine: rebuild.finish().map_err(inconsistent)?,
         detached: orphans.len() as u64,
     })
 }
@@ -218,7 +218,7 @@ fn alarms<S: Source>(tree: &Tree<S>, bucket: Option<&Bucket>) -> Result<Vec<Alar
 }
 
 /// Returns the last finished or scheduled compaction. Either makes older revisions unreadable.
-fn compacted<S: Source>(tree: &Tree<S>, numbers: &Bucket) -> Result<i64, ImportError> {
+fn compacted_revision<S: Source>(tree: &Tree<S>, numbers: &Bucket) -> Result<i64, ImportError> {
     let mut compacted = -1;
     tree.walk(numbers, &mut |key, value| {
         if key == meta::COMPACTED || key == meta::COMPACTING {

@@ -41,10 +41,10 @@ pub(super) struct Voters {
 }
 
 impl Voters {
-    pub(super) fn of(members: &[MemberRecord]) -> Self {
+    pub(super) fn from_members(members: &[MemberRecord]) -> Self {
         let ids = |learner| {
-            let those = members.iter().filter(|member| member.learner == learner);
-            those.map(|member| member.id).collect()
+            let matching = members.iter().filter(|member| member.learner == learner);
+            matching.map(|member| member.id).collect()
         };
         Self {
             voters: ids(false),

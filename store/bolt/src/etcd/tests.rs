@@ -38,7 +38,7 @@ fn export(machine: &Machine, piece: usize) -> Vec<u8> {
     let mut export = Export::new(machine.snapshot_begin(), 3);
     let expected = export.bytes();
     let mut file = Vec::new();
-    while let Some(piece) = export.piece(piece) {
+    while let Some(piece) = export.next_chunk(piece) {
         file.extend_from_slice(&piece);
     }
     assert_eq!(file.len() as u64, expected);
@@ -210,9 +210,9 @@ fn file_of(versions: &[(i64, &str, i64)]) -> Vec<u8> {
             out.extend_from_slice(&lease);
         });
         loader.bucket(b"meta");
-        (loader.finish(), loader.take())
+        (loader.finish(), loader.take_output())
     };
-    run(Loader::writing(run(Loader::dry()).0)).1
+    run(Loader::with_layout(run(Loader::dry_run()).0)).1
 }
 
 #[test]
@@ -228,13 +228,13 @@ fn a_key_on_a_lease_that_there_is_not_hangs_on_none() {
 
 #[test]
 fn another_file_of_bbolt_is_refused() {
-    let mut loader = Loader::dry();
+    let mut loader = Loader::dry_run();
     loader.bucket(b"widgets");
     let layout = loader.finish();
-    let mut loader = Loader::writing(layout);
+    let mut loader = Loader::with_layout(layout);
     loader.bucket(b"widgets");
     loader.finish();
-    let file = loader.take();
+    let file = loader.take_output();
     let refused = import(&Tree::open(&file[..]).unwrap(), UNBOUNDED, |_| {})
         .err()
         .unwrap();

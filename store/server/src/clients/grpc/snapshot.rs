@@ -59,7 +59,7 @@ struct FileBuilder {
 
 impl FileBuilder {
     fn next(mut self) -> Self {
-        self.piece = self.export.piece(CHUNK_BYTES);
+        self.piece = self.export.next_chunk(CHUNK_BYTES);
         if let Some(piece) = &self.piece {
             self.digest.update(piece);
         }
