@@ -32,7 +32,7 @@ pub fn run(data: &[u8]) {
     let mut machine = seeds::machine();
     let look = |path: Path| {
         let reply = machine.read_txn(&Lookup::request(&path)).ok()?;
-        Lookup::of(path, reply, machine.revision().0)
+        Lookup::from_reply(path, reply, machine.revision().0)
     };
     if verb == Verb::Get {
         return;
@@ -55,7 +55,7 @@ pub fn run(data: &[u8]) {
     );
     if let Ok(Reply::Txn(txn)) = applied.reply {
         assert!(txn.succeeded, "nobody else writes here");
-        is_json(&plan.done(txn.revision.0).json());
+        is_json(&plan.finish(txn.revision.0).json());
     }
 }
 

@@ -88,7 +88,7 @@ pub struct Error {
 impl Error {
     /// Creates an error for a request that failed before the store was read.
     #[must_use]
-    pub fn early(code: Code, cause: impl Into<String>) -> Self {
+    pub fn without_index(code: Code, cause: impl Into<String>) -> Self {
         Self {
             code,
             cause: cause.into(),

@@ -32,14 +32,14 @@ impl Scope {
         KeyRange {
             start: self.path.key(),
             end: if self.recursive {
-                self.path.below().end
+                self.path.subtree().end
             } else {
                 RangeEnd::Before([&marker[..], b"\0"].concat().into())
             },
         }
     }
 
-    fn holds(&self, path: &Path) -> bool {
+    fn contains(&self, path: &Path) -> bool {
         *path == self.path
             || self.recursive
                 && path.key().starts_with(&self.path.marker())
@@ -57,22 +57,22 @@ pub fn watch_responses(scope: &Scope, events: &[&Event], now_ms: i64) -> Vec<Key
     };
     let revisions = events.chunk_by(|one, next| one.kv.mod_revision == next.kv.mod_revision);
     revisions
-        .flat_map(|events| of_revision(scope, events, &clock))
+        .flat_map(|events| revision_responses(scope, events, &clock))
         .collect()
 }
 
-fn of_revision(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Vec<KeysResponse> {
+fn revision_responses(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Vec<KeysResponse> {
     let put = |event: &Event| event.kind == EventKind::Put;
     let keys = |kind: EventKind| {
         let events = events.iter().filter(move |event| event.kind == kind);
         events.map(|event| &event.kv.key)
     };
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for event in events {
-        let Some((path, marker)) = Path::of_key(&event.kv.key) else {
+        let Some((path, marker)) = Path::from_key(&event.kv.key) else {
             continue;
         };
-        let (key, refreshed) = (&event.kv.key, Expiration::of_lease(event.kv.lease));
+        let (key, refreshed) = (&event.kv.key, Expiration::from_lease(event.kv.lease));
         let within = |dir: &Bytes| dir.ends_with(b"/") && key != dir && key.starts_with(dir);
         // A directory that replaces a file is one event, with the file as its previous node.
         let replaced = key
@@ -86,29 +86,29 @@ fn of_revision(scope: &Scope, events: &[&Event], clock: &Clock<'_>) -> Vec<KeysR
         let part = if put(event) {
             // Skip a directory marker that was written only because a descendant was created or deleted.
             let leads = |other: &Bytes| other != key && other.starts_with(key);
-            let on_the_way = keys(EventKind::Put).any(leads) || keys(EventKind::Delete).any(leads);
-            marker && on_the_way && replaced.is_none()
+            let is_ancestor = keys(EventKind::Put).any(leads) || keys(EventKind::Delete).any(leads);
+            marker && is_ancestor && replaced.is_none()
                 || refreshed.is_some_and(|expiration| expiration.refresh)
         } else {
-            let remade = keys(EventKind::Put).any(|put| put.strip_suffix(b"/") == Some(&key[..]));
-            !marker && remade || keys(EventKind::Delete).any(within)
+            let recreated = keys(EventKind::Put).any(|put| put.strip_suffix(b"/") == Some(&key[..]));
+            !marker && recreated || keys(EventKind::Delete).any(within)
         };
-        if part || !scope.holds(&path) {
+        if part || !scope.contains(&path) {
             continue;
         }
-        let mut response = answer(event, &path, marker, clock);
+        let mut response = event_response(event, &path, marker, clock);
         if let Some(file) = replaced.and_then(|deleted| deleted.prev.as_ref()) {
-            response.prev = Some(Node::of(&path, file, false, clock, &[]));
+            response.prev = Some(Node::from_pair(&path, file, false, clock, &[]));
         }
-        answers.push(response);
+        responses.push(response);
     }
-    answers
+    responses
 }
 
-fn answer(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> KeysResponse {
+fn event_response(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> KeysResponse {
     let kv = &event.kv;
     let prev = event.prev.as_ref();
-    let mut node = Node::of(path, kv, dir, clock, &[]);
+    let mut node = Node::from_pair(path, kv, dir, clock, &[]);
     let action = if event.kind == EventKind::Put {
         let name = path.as_str().rsplit('/').next().unwrap_or_default();
         let ordered =
@@ -121,11 +121,11 @@ fn answer(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> KeysRespo
     } else {
         node.value = None;
         node.created = prev.map_or(0, |prev| prev.create_revision.0);
-        let over = |pair: &KeyValue| {
-            let expiration = Expiration::of_lease(pair.lease);
+        let expired = |pair: &KeyValue| {
+            let expiration = Expiration::from_lease(pair.lease);
             expiration.is_some_and(|expiration| expiration.ends_ms <= clock.now_ms)
         };
-        if prev.is_some_and(over) {
+        if prev.is_some_and(expired) {
             Action::Expire
         } else {
             Action::Delete
@@ -134,7 +134,7 @@ fn answer(event: &Event, path: &Path, dir: bool, clock: &Clock<'_>) -> KeysRespo
     KeysResponse {
         action,
         node: Some(node),
-        prev: prev.map(|pair| Node::of(path, pair, dir, clock, &[])),
+        prev: prev.map(|pair| Node::from_pair(path, pair, dir, clock, &[])),
         created: false,
         index: kv.mod_revision.0,
     }

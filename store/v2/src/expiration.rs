@@ -47,7 +47,7 @@ impl Expiration {
 
     /// Decodes a lease id; `None` if it does not encode an expiration.
     #[must_use]
-    pub const fn of_lease(lease: LeaseId) -> Option<Self> {
+    pub const fn from_lease(lease: LeaseId) -> Option<Self> {
         let id = lease.0.cast_unsigned();
         if id >> 48 != MARK {
             return None;
@@ -120,15 +120,15 @@ mod tests {
         for (seconds, refresh) in [(0, false), (1, true), (100, false), (86_400 * 365, true)] {
             let expiration = Expiration::after(now, seconds, refresh);
             assert_eq!(
-                Expiration::of_lease(expiration.lease(u64::MAX)),
+                Expiration::from_lease(expiration.lease(u64::MAX)),
                 Some(expiration)
             );
-            assert_eq!(Expiration::of_lease(expiration.lease(0)), Some(expiration));
+            assert_eq!(Expiration::from_lease(expiration.lease(0)), Some(expiration));
             assert_ne!(expiration.lease(0), expiration.lease(1));
             assert_eq!(expiration.seconds_left(now), seconds.cast_signed());
         }
-        assert_eq!(Expiration::of_lease(LeaseId(0x688d_a1f8_957f_f9c1)), None);
-        assert_eq!(Expiration::of_lease(LeaseId(-1)), None);
+        assert_eq!(Expiration::from_lease(LeaseId(0x688d_a1f8_957f_f9c1)), None);
+        assert_eq!(Expiration::from_lease(LeaseId(-1)), None);
     }
 
     #[test]

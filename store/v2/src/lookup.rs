@@ -54,9 +54,9 @@ impl Lookup {
     /// Builds the transaction that looks up `path`.
     #[must_use]
     pub fn request(path: &Path) -> TxnRequest {
-        let one = |path: &Path| {
+        let ops_for = |path: &Path| {
             let file = RangeRequest::latest(KeyRange::single(path.key()));
-            let mut below = RangeRequest::latest(path.below());
+            let mut below = RangeRequest::latest(path.subtree());
             below.limit = 1;
             [TxnOp::Range(file), TxnOp::Range(below)]
         };
@@ -64,7 +64,7 @@ impl Lookup {
             success: path
                 .ancestors()
                 .chain([path.clone()])
-                .flat_map(|path| one(&path))
+                .flat_map(|path| ops_for(&path))
                 .collect(),
             ..TxnRequest::default()
         }
@@ -72,7 +72,7 @@ impl Lookup {
 
     /// Parses the reply to [`Lookup::request`]; `None` if it has the wrong shape.
     #[must_use]
-    pub fn of(path: Path, reply: TxnReply, revision: i64) -> Option<Self> {
+    pub fn from_reply(path: Path, reply: TxnReply, revision: i64) -> Option<Self> {
         let mut ranges = reply.replies.into_iter().map(|reply| match reply {
             TxnOpReply::Range(range) => Some(range),
             _ => None,
@@ -122,7 +122,7 @@ impl Lookup {
     }
 
     /// Checks that the path exists. The error names the first component that is missing or not a directory.
-    pub fn found(&self) -> Result<(), Error> {
+    pub fn check_exists(&self) -> Result<(), Error> {
         for (path, stored) in &self.ancestors {
             if !stored.is_dir() {
                 let code = match stored.file {
@@ -140,7 +140,7 @@ impl Lookup {
     }
 
     /// Returns the leases of the ancestor directories.
-    pub(crate) fn inherited(&self) -> Vec<LeaseId> {
+    pub(crate) fn inherited_leases(&self) -> Vec<LeaseId> {
         let markers = self
             .ancestors
             .iter()
@@ -151,8 +151,8 @@ impl Lookup {
 
     /// Returns all pairs that the lookup read.
     fn pairs(&self) -> impl Iterator<Item = &KeyValue> {
-        let seats = self.ancestors.iter().map(|(_, stored)| stored);
-        seats
+        let ancestors = self.ancestors.iter().map(|(_, stored)| stored);
+        ancestors
             .chain([&self.stored])
             .flat_map(|stored| stored.file.iter().chain(&stored.first))
     }
@@ -169,13 +169,13 @@ impl Lookup {
 pub fn foreign_leases<'a>(pairs: impl IntoIterator<Item = &'a KeyValue>) -> Vec<LeaseId> {
     let leases = pairs.into_iter().map(|pair| pair.lease);
     let foreign =
-        leases.filter(|lease| *lease != LeaseId::NONE && Expiration::of_lease(*lease).is_none());
+        leases.filter(|lease| *lease != LeaseId::NONE && Expiration::from_lease(*lease).is_none());
     let mut foreign: Vec<_> = foreign.collect();
     foreign.sort_unstable();
     foreign.dedup();
     foreign
 }
 
-pub(crate) const fn one(key: Bytes) -> KeyRange {
+pub(crate) const fn single_key(key: Bytes) -> KeyRange {
     KeyRange::single(key)
 }

@@ -38,7 +38,7 @@ pub struct Node {
 impl Node {
     /// Builds a node with the revisions of `pair`. A lease in `inherited` belongs to an ancestor directory and is not
     /// shown as this node's TTL.
-    pub(crate) fn of(
+    pub(crate) fn from_pair(
         path: &Path,
         pair: &KeyValue,
         dir: bool,
@@ -130,17 +130,17 @@ const FIELDS_BYTES: usize = 192;
 /// Writes a JSON object field by field, so that a large listing is not duplicated in memory as a JSON tree.
 struct Fields<'o> {
     out: &'o mut String,
-    begun: bool,
+    needs_comma: bool,
 }
 
 impl<'o> Fields<'o> {
     fn begin(out: &'o mut String) -> Self {
         out.push('{');
-        Self { out, begun: false }
+        Self { out, needs_comma: false }
     }
 
     fn name(&mut self, name: &str) {
-        if std::mem::replace(&mut self.begun, true) {
+        if std::mem::replace(&mut self.needs_comma, true) {
             self.out.push(',');
         }
         self.out.push('"');
@@ -175,7 +175,7 @@ pub(crate) struct Clock<'a> {
 
 impl Clock<'_> {
     fn end(&self, lease: LeaseId) -> Option<(String, i64)> {
-        let expiration = match Expiration::of_lease(lease) {
+        let expiration = match Expiration::from_lease(lease) {
             Some(expiration) => expiration,
             None => {
                 let left = u64::try_from(*self.lease_ttls.get(&lease)?).unwrap_or(0);

@@ -52,7 +52,7 @@ impl Params {
     /// query string; the first occurrence of a field wins.
     pub fn parse(verb: Verb, raw: &str, fields: &[&str]) -> Result<Self, Error> {
         let form = Form::parse(fields)?;
-        let decoded = unescaped(raw, false)?;
+        let decoded = percent_decode(raw, false)?;
         let prev_index = form.number("prevIndex", Code::IndexNotANumber)?;
         let wait_index = form.number("waitIndex", Code::IndexNotANumber)?;
         let recursive = form.flag("recursive")?;
@@ -63,12 +63,12 @@ impl Params {
         let stream = form.flag("stream")?;
         if wait && verb != Verb::Get {
             let cause = "\"wait\" can only be used with GET requests";
-            return Err(Error::early(Code::InvalidField, cause));
+            return Err(Error::without_index(Code::InvalidField, cause));
         }
         let prev_value = form.get("prevValue").map(str::to_owned);
         if prev_value.as_deref() == Some("") {
             let cause = "\"prevValue\" cannot be empty";
-            return Err(Error::early(Code::PrevValueRequired, cause));
+            return Err(Error::without_index(Code::PrevValueRequired, cause));
         }
         let no_value_on_success = form.flag("noValueOnSuccess")?;
         let ttl = match form.get("ttl") {
@@ -79,16 +79,16 @@ impl Params {
             None | Some("") => None,
             Some(text) => {
                 let cause = "invalid value for prevExist";
-                Some(boolean(text).ok_or_else(|| Error::early(Code::InvalidField, cause))?)
+                Some(boolean(text).ok_or_else(|| Error::without_index(Code::InvalidField, cause))?)
             }
         };
         let refresh = form.flag("refresh")?;
         if refresh && form.get("value").is_some() {
             let cause = "A value was provided on a refresh";
-            return Err(Error::early(Code::RefreshValue, cause));
+            return Err(Error::without_index(Code::RefreshValue, cause));
         }
         if refresh && ttl.is_none() {
-            return Err(Error::early(Code::RefreshTtlRequired, "No TTL value set"));
+            return Err(Error::without_index(Code::RefreshTtlRequired, "No TTL value set"));
         }
         Ok(Self {
             verb,
@@ -119,7 +119,7 @@ impl Form {
         for text in texts {
             for pair in text.split(['&', ';']).filter(|pair| !pair.is_empty()) {
                 let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-                fields.push((unescaped(name, true)?, unescaped(value, true)?));
+                fields.push((percent_decode(name, true)?, percent_decode(value, true)?));
             }
         }
         Ok(Self(fields))
@@ -149,7 +149,7 @@ impl Form {
 }
 
 fn invalid(name: &str, code: Code) -> Error {
-    Error::early(code, format!("invalid value for {name:?}"))
+    Error::without_index(code, format!("invalid value for {name:?}"))
 }
 
 /// Accepts the same spellings as Go's `strconv.ParseBool`.
@@ -162,7 +162,7 @@ fn boolean(text: &str) -> Option<bool> {
 }
 
 /// Percent-decodes `text`. With `form`, `+` also becomes a space.
-fn unescaped(text: &str, form: bool) -> Result<String, Error> {
+fn percent_decode(text: &str, form: bool) -> Result<String, Error> {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());
     let mut at = 0;
@@ -173,9 +173,9 @@ fn unescaped(text: &str, form: bool) -> Result<String, Error> {
                 let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
                 let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
                 let Some(byte) = byte else {
-                    let wrong = String::from_utf8_lossy(&bytes[at..bytes.len().min(at + 3)]);
-                    let cause = format!("invalid URL escape {wrong:?}");
-                    return Err(Error::early(Code::InvalidForm, cause));
+                    let invalid = String::from_utf8_lossy(&bytes[at..bytes.len().min(at + 3)]);
+                    let cause = format!("invalid URL escape {invalid:?}");
+                    return Err(Error::without_index(Code::InvalidForm, cause));
                 };
                 out.push(byte);
                 at += 3;

@@ -59,7 +59,7 @@ impl Path {
 
     /// All keys of the directory, its marker first.
     #[must_use]
-    pub fn below(&self) -> KeyRange {
+    pub fn subtree(&self) -> KeyRange {
         let start = self.marker();
         let mut end = start.to_vec();
         // Incrementing the trailing slash gives the first key outside the directory.
@@ -80,7 +80,7 @@ impl Path {
     }
 
     /// Returns the path for `key` and whether the key is a directory marker; `None` if it is not a valid path.
-    pub(crate) fn of_key(key: &[u8]) -> Option<(Self, bool)> {
+    pub(crate) fn from_key(key: &[u8]) -> Option<(Self, bool)> {
         let text = std::str::from_utf8(key).ok()?;
         let rest = text.strip_prefix('/')?;
         let (names, marker) = match rest.strip_suffix('/') {
@@ -133,7 +133,7 @@ mod tests {
             (b"/a/./b", None),
             (b"/\xff", None),
         ] {
-            let found = Path::of_key(key);
+            let found = Path::from_key(key);
             let found = found
                 .as_ref()
                 .map(|(path, marker)| (path.as_str(), *marker));

@@ -13,7 +13,7 @@ use store_machine::request::{KeyRange, RangeEnd};
 use crate::users::Denied;
 
 /// Maps each pattern to `[read, write]`.
-type Rights = BTreeMap<String, [bool; 2]>;
+type Grants = BTreeMap<String, [bool; 2]>;
 
 /// The JSON field names, in the same order.
 const KINDS: [&str; 2] = ["read", "write"];
@@ -68,14 +68,14 @@ pub(crate) fn pattern_of(keys: &KeyRange) -> Result<String, &'static str> {
 }
 
 /// Returns a role's v2 JSON; `None` if it does not exist.
-pub(crate) fn shown(auth: &Auth, name: &str) -> Option<Value> {
+pub(crate) fn role_json(auth: &Auth, name: &str) -> Option<Value> {
     if name == ROOT {
         let all = json!({ "read": ["/*"], "write": ["/*"] });
         return Some(json!({ "role": ROOT, "permissions": { "kv": all } }));
     }
-    let (rights, unnamed) = rights(auth.role(name)?);
+    let (granted, unnamed) = grants(auth.role(name)?);
     let of = |kind: usize| -> Vec<&str> {
-        let allowed = rights.iter().filter(|(_, rights)| rights[kind]);
+        let allowed = granted.iter().filter(|(_, granted)| granted[kind]);
         allowed.map(|(pattern, _)| &pattern[..]).collect()
     };
     let kv = json!({ "read": of(0), "write": of(1) });
@@ -86,12 +86,12 @@ pub(crate) fn shown(auth: &Auth, name: &str) -> Option<Value> {
     Some(role)
 }
 
-fn rights(permissions: &[Permission]) -> (Rights, Vec<Value>) {
-    let (mut rights, mut unnamed) = (Rights::new(), Vec::new());
+fn grants(permissions: &[Permission]) -> (Grants, Vec<Value>) {
+    let (mut granted, mut unnamed) = (Grants::new(), Vec::new());
     for Permission { kind, keys } in permissions {
         match pattern_of(keys) {
             Ok(pattern) => {
-                rights.insert(pattern, allowed(*kind));
+                granted.insert(pattern, allowed(*kind));
             }
             Err(reason) => unnamed.push(json!({
                 "permType": match kind {
@@ -109,7 +109,7 @@ fn rights(permissions: &[Permission]) -> (Rights, Vec<Value>) {
             })),
         }
     }
-    (rights, unnamed)
+    (granted, unnamed)
 }
 
 const fn allowed(kind: PermissionKind) -> [bool; 2] {
@@ -153,7 +153,7 @@ pub(crate) fn changes(
     grant: &Patterns,
     revoke: &Patterns,
 ) -> Result<Vec<AuthChange>, Denied> {
-    let (before, _) = rights(before);
+    let (before, _) = grants(before);
     let mut after = before.clone();
     for (kind, granted) in grant.0.iter().enumerate() {
         for pattern in granted {

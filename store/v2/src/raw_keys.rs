@@ -24,7 +24,7 @@ const PAGE_KEYS: u64 = 1000;
 #[derive(Debug)]
 pub struct RawKeys {
     /// The requested key; `None` lists all of them.
-    wanted: Option<Bytes>,
+    requested: Option<Bytes>,
     path: Path,
     next: Option<Bytes>,
     revision: i64,
@@ -34,15 +34,15 @@ pub struct RawKeys {
 impl RawKeys {
     /// Returns `None` unless `path` is `/_v3` or below it.
     #[must_use]
-    pub fn of(path: &Path) -> Option<Self> {
+    pub fn from_path(path: &Path) -> Option<Self> {
         let rest = path.as_str().strip_prefix(DIRECTORY)?;
-        let wanted = match rest {
+        let requested = match rest {
             "" => None,
-            rest => Some(decoded(rest.strip_prefix('/')?).unwrap_or_default()),
+            rest => Some(decode_key(rest.strip_prefix('/')?).unwrap_or_default()),
         };
         Some(Self {
-            next: Some(wanted.clone().unwrap_or_else(|| Bytes::from_static(b"\0"))),
-            wanted,
+            next: Some(requested.clone().unwrap_or_else(|| Bytes::from_static(b"\0"))),
+            requested,
             path: path.clone(),
             revision: 0,
             found: Vec::new(),
@@ -51,15 +51,15 @@ impl RawKeys {
 
     /// Whether `path` is `/_v3` or below it, and therefore read-only.
     #[must_use]
-    pub fn holds(path: &Path) -> bool {
-        Self::of(path).is_some()
+    pub fn contains(path: &Path) -> bool {
+        Self::from_path(path).is_some()
     }
 
     /// Returns the request for the next page; `None` when done.
     #[must_use]
     pub fn request(&self) -> Option<RangeRequest> {
         let start = self.next.clone().filter(|start| !start.is_empty())?;
-        let end = match self.wanted {
+        let end = match self.requested {
             Some(_) => RangeEnd::Single,
             None => RangeEnd::Open,
         };
@@ -71,30 +71,30 @@ impl RawKeys {
     }
 
     /// Adds a page that was read at `revision`.
-    pub fn take(&mut self, page: RangeReply, revision: i64) {
+    pub fn add_page(&mut self, page: RangeReply, revision: i64) {
         if self.revision == 0 {
             self.revision = revision;
         }
         let last = page.kvs.last().map(|pair| pair.key.clone());
         let last = last.filter(|_| page.more);
         self.next = last.map(|last| [&last[..], b"\0"].concat().into());
-        let nameless = page
+        let raw = page
             .kvs
             .into_iter()
-            .filter(|pair| Path::of_key(&pair.key).is_none());
-        self.found.extend(nameless);
+            .filter(|pair| Path::from_key(&pair.key).is_none());
+        self.found.extend(raw);
     }
 
     /// Builds the response. Fails if the requested key does not exist.
-    pub fn done(self, lease_ttls: &LeaseTtls, now_ms: i64) -> Result<KeysResponse, Error> {
+    pub fn finish(self, lease_ttls: &LeaseTtls, now_ms: i64) -> Result<KeysResponse, Error> {
         let clock = Clock { now_ms, lease_ttls };
-        let place = Path::parse(DIRECTORY);
+        let directory = Path::parse(DIRECTORY);
         let nodes = self.found.iter().map(|pair| {
-            let path = place.child(&encoded(&pair.key));
-            Node::of(&path, pair, false, &clock, &[])
+            let path = directory.child(&encode_key(&pair.key));
+            Node::from_pair(&path, pair, false, &clock, &[])
         });
         let mut nodes: Vec<_> = nodes.collect();
-        let node = if self.wanted.is_none() {
+        let node = if self.requested.is_none() {
             Node {
                 key: DIRECTORY.to_owned(),
                 nodes,
@@ -117,7 +117,7 @@ impl RawKeys {
     }
 }
 
-fn encoded(key: &[u8]) -> String {
+fn encode_key(key: &[u8]) -> String {
     let mut name = String::with_capacity(key.len());
     for byte in key {
         if byte.is_ascii_alphanumeric() || b"-._".contains(byte) {
@@ -130,7 +130,7 @@ fn encoded(key: &[u8]) -> String {
     name
 }
 
-fn decoded(name: &str) -> Option<Bytes> {
+fn decode_key(name: &str) -> Option<Bytes> {
     let mut key = Vec::with_capacity(name.len());
     let mut rest = name.as_bytes();
     while let [byte, after @ ..] = rest {
@@ -157,9 +157,9 @@ mod tests {
             (b"a/b", "a=2Fb"),
             (b"//x=\xff", "=2F=2Fx=3D=FF"),
         ] {
-            assert_eq!(encoded(key), name);
-            assert_eq!(decoded(name).as_deref(), Some(key));
+            assert_eq!(encode_key(key), name);
+            assert_eq!(decode_key(name).as_deref(), Some(key));
         }
-        assert_eq!(decoded("a=2"), None);
+        assert_eq!(decode_key("a=2"), None);
     }
 }

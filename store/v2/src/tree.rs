@@ -52,7 +52,7 @@ impl Listing {
     #[must_use]
     pub fn request(&self) -> Option<RangeRequest> {
         let start = self.next.clone()?;
-        let end = self.lookup.path.below().end;
+        let end = self.lookup.path.subtree().end;
         Some(RangeRequest {
             limit: PAGE_KEYS,
             revision: Revision(self.lookup.revision),
@@ -61,7 +61,7 @@ impl Listing {
     }
 
     /// Adds a page to the tree.
-    pub fn take(&mut self, page: RangeReply) {
+    pub fn add_page(&mut self, page: RangeReply) {
         self.next = None;
         let base = self.lookup.path.marker();
         let last = page.kvs.last().map(|pair| pair.key.clone());
@@ -86,7 +86,7 @@ impl Listing {
     }
 
     fn insert(&mut self, pair: &KeyValue) {
-        let Some((path, marker)) = Path::of_key(&pair.key) else {
+        let Some((path, marker)) = Path::from_key(&pair.key) else {
             return;
         };
         let base = self.lookup.path.marker().len();
@@ -121,19 +121,19 @@ impl Listing {
 
     /// Builds the response.
     #[must_use]
-    pub fn done(self, lease_ttls: &LeaseTtls, now_ms: i64) -> KeysResponse {
+    pub fn finish(self, lease_ttls: &LeaseTtls, now_ms: i64) -> KeysResponse {
         let clock = Clock { now_ms, lease_ttls };
-        let mut inherited = self.lookup.inherited();
+        let mut inherited = self.lookup.inherited_leases();
         let (path, stored) = (&self.lookup.path, &self.lookup.stored);
         let mut node = match (&stored.first, &stored.file) {
             _ if path.is_root() => Node::root(),
             (Some(first), file) => {
-                let mut node = Node::of(path, first, true, &clock, &inherited);
+                let mut node = Node::from_pair(path, first, true, &clock, &inherited);
                 inherited.extend(stored.marker().map(|marker| marker.lease));
                 node.value = file.as_ref().map(|file| file.value.clone());
                 node
             }
-            (None, Some(file)) => Node::of(path, file, false, &clock, &inherited),
+            (None, Some(file)) => Node::from_pair(path, file, false, &clock, &inherited),
             (None, None) => Node::root(),
         };
         node.nodes = self.root.nodes(path, &clock, &inherited);
@@ -157,8 +157,8 @@ impl ListingNode {
 
     /// Returns the children, except hidden ones.
     fn nodes(&self, path: &Path, clock: &Clock<'_>, inherited: &[LeaseId]) -> Vec<Node> {
-        let shown = self.below.iter().filter(|(name, _)| !name.starts_with('_'));
-        shown
+        let visible = self.below.iter().filter(|(name, _)| !name.starts_with('_'));
+        visible
             .filter_map(|(name, entry)| entry.node(&path.child(name), clock, inherited))
             .collect()
     }
@@ -166,9 +166,9 @@ impl ListingNode {
     fn node(&self, path: &Path, clock: &Clock<'_>, inherited: &[LeaseId]) -> Option<Node> {
         let Some(first) = &self.first else {
             let file = self.file.as_ref()?;
-            return Some(Node::of(path, file, false, clock, inherited));
+            return Some(Node::from_pair(path, file, false, clock, inherited));
         };
-        let mut node = Node::of(path, first, true, clock, inherited);
+        let mut node = Node::from_pair(path, first, true, clock, inherited);
         node.value = self.file.as_ref().map(|file| file.value.clone());
         let mut inherited = inherited.to_vec();
         if first.key == path.marker() {

@@ -38,7 +38,7 @@ pub struct Change {
 }
 
 impl Change {
-    fn of(changes: Vec<AuthChange>) -> Self {
+    fn new(changes: Vec<AuthChange>) -> Self {
         Self {
             changes,
             status: 200,
@@ -53,7 +53,7 @@ pub(crate) fn names(value: &Value) -> Option<Vec<String>> {
         Value::Null => Some(Vec::new()),
         Value::Array(list) => list
             .iter()
-            .map(|one| one.as_str().map(str::to_owned))
+            .map(|item| item.as_str().map(str::to_owned))
             .collect(),
         _ => None,
     }
@@ -188,7 +188,7 @@ impl UserRequest {
         let body = json!({ "user": user, "roles": roles });
         Ok(Change {
             body: Some(body),
-            ..Change::of(changes)
+            ..Change::new(changes)
         })
     }
 }
@@ -217,27 +217,27 @@ fn no_role(name: &str) -> Denied {
 pub fn users(auth: &Auth) -> Value {
     let users: Vec<Value> = auth
         .users()
-        .filter_map(|(name, _)| shown(auth, name))
+        .filter_map(|(name, _)| user_json(auth, name))
         .collect();
     json!({ "users": users })
 }
 
 pub fn user(auth: &Auth, name: &str) -> Result<Value, Denied> {
-    shown(auth, name).ok_or_else(|| no_user(name))
+    user_json(auth, name).ok_or_else(|| no_user(name))
 }
 
-fn shown(auth: &Auth, name: &str) -> Option<Value> {
+fn user_json(auth: &Auth, name: &str) -> Option<Value> {
     let user = auth.user(name)?;
     let names = user
         .roles
         .iter()
-        .filter_map(|role| permissions::shown(auth, role));
+        .filter_map(|role| permissions::role_json(auth, role));
     let roles: Vec<Value> = names.collect();
-    let mut shown = json!({ "user": name });
+    let mut value = json!({ "user": name });
     if !roles.is_empty() {
-        shown["roles"] = roles.into();
+        value["roles"] = roles.into();
     }
-    Some(shown)
+    Some(value)
 }
 
 pub fn delete_user(auth: &Auth, name: &str) -> Result<Change, Denied> {
@@ -252,7 +252,7 @@ pub fn delete_user(auth: &Auth, name: &str) -> Result<Change, Denied> {
         ));
     }
     let name = name.to_owned();
-    Ok(Change::of(vec![AuthChange::UserDelete { name }]))
+    Ok(Change::new(vec![AuthChange::UserDelete { name }]))
 }
 
 /// Lists all roles. `root` is included even if it was never created.
@@ -261,12 +261,12 @@ pub fn roles(auth: &Auth) -> Value {
     let names: BTreeSet<&str> = auth.roles().chain([ROOT]).collect();
     let roles = names
         .into_iter()
-        .filter_map(|name| permissions::shown(auth, name));
+        .filter_map(|name| permissions::role_json(auth, name));
     json!({ "roles": roles.collect::<Vec<_>>() })
 }
 
 pub fn role(auth: &Auth, name: &str) -> Result<Value, Denied> {
-    permissions::shown(auth, name).ok_or_else(|| no_role(name))
+    permissions::role_json(auth, name).ok_or_else(|| no_role(name))
 }
 
 /// Creates a role, or grants and revokes patterns on an existing one.
@@ -308,7 +308,7 @@ pub fn put_role(auth: &Auth, name: &str, body: &[u8]) -> Result<Change, Denied> 
                 let line = "auth: Role not updated. Use grant/revoke to update the role.";
                 return Err(Denied::new(400, line));
             }
-            Ok(Change::of(changes))
+            Ok(Change::new(changes))
         }
     }
 }
@@ -330,7 +330,7 @@ pub fn delete_role(auth: &Auth, name: &str) -> Result<Change, Denied> {
         ));
     }
     let name = name.to_owned();
-    Ok(Change::of(vec![AuthChange::RoleDelete { name }]))
+    Ok(Change::new(vec![AuthChange::RoleDelete { name }]))
 }
 
 /// Enables authentication. As in etcd 2, anonymous clients keep v2 read and write access until the `guest` role is
@@ -365,12 +365,12 @@ pub fn enable(auth: &Auth, token_key: [u8; TOKEN_KEY_BYTES]) -> Result<Change, D
         )?);
     }
     changes.push(AuthChange::Enable { token_key });
-    Ok(Change::of(changes))
+    Ok(Change::new(changes))
 }
 
 pub fn disable(auth: &Auth) -> Result<Change, Denied> {
     if !auth.enabled() {
         return Err(Denied::new(409, "auth: already disabled"));
     }
-    Ok(Change::of(vec![AuthChange::Disable]))
+    Ok(Change::new(vec![AuthChange::Disable]))
 }

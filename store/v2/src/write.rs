@@ -11,7 +11,7 @@ use store_machine::revision::LeaseId;
 use crate::action::Action;
 use crate::error::{Code, Error};
 use crate::expiration::Expiration;
-use crate::lookup::{Lookup, PathKeys, one};
+use crate::lookup::{Lookup, PathKeys, single_key};
 use crate::node::{Clock, KeysResponse, LeaseTtls, Node};
 use crate::params::{Params, Verb};
 use crate::path::Path;
@@ -25,7 +25,7 @@ pub struct Plan {
     ops: Vec<TxnOp>,
     /// The lease inherited from an ancestor directory. Puts use it unless a new lease is granted.
     inherited: LeaseId,
-    answer: KeysResponse,
+    response: KeysResponse,
     silent: bool,
 }
 
@@ -52,19 +52,19 @@ impl Plan {
 
     /// Returns the response after the transaction has succeeded at `revision`.
     #[must_use]
-    pub fn done(mut self, revision: i64) -> KeysResponse {
-        self.answer.index = revision;
-        if let Some(node) = &mut self.answer.node {
+    pub fn finish(mut self, revision: i64) -> KeysResponse {
+        self.response.index = revision;
+        if let Some(node) = &mut self.response.node {
             node.modified = revision;
             if node.created == 0 {
                 node.created = revision;
             }
         }
         if self.silent {
-            self.answer.node = None;
-            self.answer.prev = None;
+            self.response.node = None;
+            self.response.prev = None;
         }
-        self.answer
+        self.response
     }
 }
 
@@ -122,12 +122,12 @@ impl WritePlanner<'_> {
                 return Err(lookup.refuse(Code::NotDir, path.as_str()));
             }
         }
-        let there = lookup.stored.is_dir() || lookup.stored.file.is_some();
-        if there && action == Action::Create {
+        let exists = lookup.stored.is_dir() || lookup.stored.file.is_some();
+        if exists && action == Action::Create {
             return Err(lookup.refuse(Code::NodeExists, lookup.path.as_str()));
         }
-        if params.refresh && !there {
-            lookup.found()?;
+        if params.refresh && !exists {
+            lookup.check_exists()?;
             return Err(lookup.refuse(Code::KeyNotFound, lookup.path.as_str()));
         }
         if lookup.stored.is_dir() {
@@ -143,24 +143,24 @@ impl WritePlanner<'_> {
             plan.compare.push(unchanged(path.key(), None));
             plan.ops.push(put(path.marker(), Bytes::new()));
         }
-        plan.answer.created = !there;
+        plan.response.created = !exists;
         if params.dir {
-            if there {
-                plan.ops.push(delete(one(lookup.path.key())));
+            if exists {
+                plan.ops.push(delete(single_key(lookup.path.key())));
             }
             plan.ops.push(put(lookup.path.marker(), Bytes::new()));
         } else {
             let value = self.value();
             plan.ops.push(put(lookup.path.key(), value));
         }
-        plan.compare.push(nothing(lookup.path.below()));
+        plan.compare.push(range_empty(lookup.path.subtree()));
         Ok(plan)
     }
 
     /// Updates the value or TTL of an existing node.
     fn update(&self) -> Result<Plan, Error> {
         let lookup = self.lookup;
-        lookup.found()?;
+        lookup.check_exists()?;
         if lookup.stored.is_dir() {
             if !self.params.value.is_empty() {
                 return Err(lookup.refuse(Code::NotFile, lookup.path.as_str()));
@@ -181,7 +181,7 @@ impl WritePlanner<'_> {
         if action == Action::CompareAndDelete {
             self.check_preconditions()?;
         }
-        lookup.found()?;
+        lookup.check_exists()?;
         let dir = lookup.stored.is_dir();
         if dir && !params.dir && !params.recursive {
             return Err(lookup.refuse(Code::NotFile, lookup.path.as_str()));
@@ -193,7 +193,7 @@ impl WritePlanner<'_> {
         let mut plan = self.plan(action, created);
         plan.lease = None;
         plan.silent = false;
-        if let Some(node) = &mut plan.answer.node {
+        if let Some(node) = &mut plan.response.node {
             node.value = None;
             node.end = None;
             node.dir = dir;
@@ -213,14 +213,14 @@ impl WritePlanner<'_> {
                     .push(unchanged(marker.clone(), lookup.stored.marker()));
                 let after = KeyRange {
                     start: [&marker[..], b"\0"].concat().into(),
-                    end: lookup.path.below().end,
+                    end: lookup.path.subtree().end,
                 };
-                plan.compare.push(nothing(after));
+                plan.compare.push(range_empty(after));
             }
-            plan.ops.push(delete(lookup.path.below()));
+            plan.ops.push(delete(lookup.path.subtree()));
         }
         if lookup.stored.file.is_some() {
-            plan.ops.push(delete(one(lookup.path.key())));
+            plan.ops.push(delete(single_key(lookup.path.key())));
         }
         Ok(plan)
     }
@@ -229,7 +229,7 @@ impl WritePlanner<'_> {
     fn renew_dir(&self) -> Plan {
         let created = self.pair().map_or(0, |pair| pair.create_revision.0);
         let mut plan = self.plan(Action::Update, created);
-        if let Some(node) = &mut plan.answer.node {
+        if let Some(node) = &mut plan.response.node {
             node.value = None;
             node.dir = true;
         }
@@ -243,7 +243,7 @@ impl WritePlanner<'_> {
     fn overwrite(&self, action: Action) -> Plan {
         let created = self.pair().map_or(0, |pair| pair.create_revision.0);
         let mut plan = self.plan(action, created);
-        if let Some(node) = &mut plan.answer.node {
+        if let Some(node) = &mut plan.response.node {
             // A conditional write always targets a file, even if `dir` is set.
             node.dir = false;
             node.value = Some(self.value());
@@ -262,7 +262,7 @@ impl WritePlanner<'_> {
     /// Checks `prevValue` and `prevIndex` against the current file.
     fn check_preconditions(&self) -> Result<(), Error> {
         let (params, lookup) = (self.params, self.lookup);
-        lookup.found()?;
+        lookup.check_exists()?;
         let Some(file) = lookup
             .stored
             .file
@@ -272,11 +272,11 @@ impl WritePlanner<'_> {
             return Err(lookup.refuse(Code::NotFile, lookup.path.as_str()));
         };
         let mut causes = Vec::new();
-        if let Some(wanted) = &params.prev_value
-            && wanted.as_bytes() != &file.value[..]
+        if let Some(expected) = &params.prev_value
+            && expected.as_bytes() != &file.value[..]
         {
-            let have = String::from_utf8_lossy(&file.value);
-            causes.push(format!("[{wanted} != {have}]"));
+            let actual = String::from_utf8_lossy(&file.value);
+            causes.push(format!("[{expected} != {actual}]"));
         }
         let index = file.mod_revision.0;
         if params.prev_index > 0 && params.prev_index != index.cast_unsigned() {
@@ -298,7 +298,7 @@ impl WritePlanner<'_> {
     /// Builds the parts common to all writes. `created` is 0 if this write creates the node.
     fn plan(&self, action: Action, created: i64) -> Plan {
         let (params, lookup) = (self.params, self.lookup);
-        let inherited = lookup.inherited();
+        let inherited = lookup.inherited_leases();
         let expiration = params.ttl.map(|ttl| {
             let expiration = Expiration::after(self.clock.now_ms, ttl, params.refresh);
             (
@@ -308,19 +308,19 @@ impl WritePlanner<'_> {
                     .clamp(1, TTL_SECONDS_MAX),
             )
         });
-        let there = lookup.stored.is_dir() || lookup.stored.file.is_some();
+        let exists = lookup.stored.is_dir() || lookup.stored.file.is_some();
         let end = expiration.map(|(expiration, _)| {
             (
                 expiration.timestamp(),
                 expiration.seconds_left(self.clock.now_ms),
             )
         });
-        let prev = self.pair().filter(|_| there);
+        let prev = self.pair().filter(|_| exists);
         // A node expires with its directory, so it gets no lease that would outlive an ancestor's.
         let outlived = |expiration: &Expiration| {
             let expirations = inherited
                 .iter()
-                .filter_map(|lease| Expiration::of_lease(*lease));
+                .filter_map(|lease| Expiration::from_lease(*lease));
             expirations
                 .into_iter()
                 .any(|above| above.ends_ms < expiration.ends_ms)
@@ -330,7 +330,7 @@ impl WritePlanner<'_> {
             compare: vec![unchanged(lookup.path.key(), lookup.stored.file.as_ref())],
             ops: Vec::new(),
             inherited: inherited.last().copied().unwrap_or(LeaseId::NONE),
-            answer: KeysResponse {
+            response: KeysResponse {
                 action,
                 node: Some(Node {
                     key: lookup.path.as_str().to_owned(),
@@ -342,7 +342,7 @@ impl WritePlanner<'_> {
                     created,
                 }),
                 prev: prev.map(|pair| {
-                    Node::of(
+                    Node::from_pair(
                         &lookup.path,
                         pair,
                         lookup.stored.is_dir(),
@@ -382,14 +382,14 @@ const fn delete(keys: KeyRange) -> TxnOp {
 /// Returns a compare that holds if `key` is unmodified, or still absent.
 fn unchanged(key: Bytes, pair: Option<&KeyValue>) -> Compare {
     Compare {
-        keys: one(key),
+        keys: single_key(key),
         relation: Relation::Equal,
         target: CompareTarget::Mod(pair.map_or(0, |pair| pair.mod_revision.0)),
     }
 }
 
 /// Returns a compare that holds if the range is empty.
-const fn nothing(keys: KeyRange) -> Compare {
+const fn range_empty(keys: KeyRange) -> Compare {
     Compare {
         keys,
         relation: Relation::Equal,

@@ -76,7 +76,7 @@ fn failed(failure: Failure) -> Error {
         return unauthorized();
     }
     let status = crate::clients::grpc::errors::status(failure);
-    Error::early(Code::RaftInternal, status.message())
+    Error::without_index(Code::RaftInternal, status.message())
 }
 
 fn refused(error: &Error) -> Response<Body> {

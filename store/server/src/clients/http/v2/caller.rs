@@ -147,5 +147,5 @@ fn basic(header: &HeaderValue) -> Option<(String, String)> {
 }
 
 pub(super) fn unauthorized() -> Error {
-    Error::early(Code::Unauthorized, "Insufficient credentials")
+    Error::without_index(Code::Unauthorized, "Insufficient credentials")
 }

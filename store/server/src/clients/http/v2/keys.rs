@@ -109,7 +109,7 @@ async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
     if !is_form {
         return Ok(String::new());
     }
-    let unread = |cause: String| Error::early(Code::InvalidForm, cause);
+    let unread = |cause: String| Error::without_index(Code::InvalidForm, cause);
     let bytes_max = api.limits.receive_bytes_max;
     let body = api.body_reader.whole(request.into_body(), bytes_max).await;
     let body = body.map_err(|cause| unread(cause.to_string()))?;
@@ -117,12 +117,12 @@ async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
 }
 
 fn permitted(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error> {
-    let (key, below) = (params.path.key(), params.path.below());
-    if RawKeys::holds(&params.path) {
+    let (key, below) = (params.path.key(), params.path.subtree());
+    if RawKeys::contains(&params.path) {
         // Keys without a v2 path can be anywhere in the keyspace, and are read-only.
         return match params.verb {
             Verb::Get => caller.require(api, &Need::Read(b"\0", &RangeEnd::Open)),
-            _ => Err(Error::early(Code::RootReadOnly, params.path.as_str())),
+            _ => Err(Error::without_index(Code::RootReadOnly, params.path.as_str())),
         };
     }
     match params.verb {
@@ -148,7 +148,7 @@ async fn look(handle: &Handle, path: Path, consistency: Consistency) -> Result<L
         .await
         .map_err(failed)?;
     let revision = answer.header.revision.0;
-    Lookup::of(path, answer.body, revision).ok_or_else(|| failed(Failure::Stopped))
+    Lookup::from_reply(path, answer.body, revision).ok_or_else(|| failed(Failure::Stopped))
 }
 
 /// A response and its memory reservation.
@@ -210,15 +210,15 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
         Consistency::Serializable
     };
     let handle = caller.handle(api);
-    if let Some(nameless) = RawKeys::of(&params.path) {
+    if let Some(nameless) = RawKeys::from_path(&params.path) {
         return get_nameless(api, &handle, nameless, consistency).await;
     }
     for _ in 0..LISTINGS_MAX {
         let look = look(&handle, params.path.clone(), consistency).await?;
-        look.found()?;
+        look.check_exists()?;
         if look.is_dir() {
             // A directory listing includes the values of its children.
-            let below = params.path.below();
+            let below = params.path.subtree();
             caller.require(api, &Need::Read(&below.start, &below.end))?;
         }
         let mut listing = Listing::new(look, params.recursive);
@@ -228,7 +228,7 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
             match handle.range(page, Consistency::Serializable).await {
                 Ok(page) => {
                     memory.add(&page.body).await?;
-                    listing.take(page.body);
+                    listing.add_page(page.body);
                 }
                 // The revision was compacted during the read. Restart at the latest one.
                 Err(Failure::Refused(Refusal::Compacted)) => {
@@ -240,7 +240,7 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
         }
         if whole {
             let lives = lives(&handle, &listing.foreign_leases()).await;
-            return Ok((listing.done(&lives, now_ms()), memory.reservation));
+            return Ok((listing.finish(&lives, now_ms()), memory.reservation));
         }
     }
     Err(failed(Failure::TooManyRequests))
@@ -256,11 +256,11 @@ async fn get_nameless(
     while let Some(page) = nameless.request() {
         let page = handle.range(page, consistency).await.map_err(failed)?;
         memory.add(&page.body).await?;
-        nameless.take(page.body, page.header.revision.0);
+        nameless.add_page(page.body, page.header.revision.0);
         // Later pages use the same revision, so local reads are enough.
         consistency = Consistency::Serializable;
     }
-    let answer = nameless.done(&LeaseTtls::new(), now_ms())?;
+    let answer = nameless.finish(&LeaseTtls::new(), now_ms())?;
     Ok((answer, memory.reservation))
 }
 
@@ -295,7 +295,7 @@ async fn write(api: &Api, caller: &V2Caller, params: &Params) -> Result<KeysResp
         if let Reply::Txn(reply) = done.body
             && reply.succeeded
         {
-            return Ok(plan.done(reply.revision.0));
+            return Ok(plan.finish(reply.revision.0));
         }
     }
     revoke_unused(api, granted).await;
