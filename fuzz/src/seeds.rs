@@ -12,7 +12,7 @@ use store_machine::revision::{Index, LeaseId, Revision};
 use store_machine::{Limits, Machine};
 use store_member::input::Read;
 use store_member::peer::admission::{AdmissionMessage, AdmissionState, Promise};
-use store_member::peer::{Ask, Forward, Incarnation, PeerMessage, SnapshotAck};
+use store_member::peer::{LeaseQuery, Forward, Incarnation, PeerMessage, SnapshotAck};
 
 /// The names of the targets, as of the modules and of the folders in `fuzz/corpus/`.
 pub const TARGETS: [&str; 10] = [
@@ -253,9 +253,9 @@ fn files(extension: &str) -> Vec<Vec<u8>> {
 fn messages() -> Vec<PeerMessage> {
     vec![
         PeerMessage::Removed,
-        PeerMessage::Admission(AdmissionMessage::Tell {
+        PeerMessage::Admission(AdmissionMessage::Response {
             incarnation: Incarnation(7),
-            standing: AdmissionState::Ready,
+            state: AdmissionState::Ready,
             promise: Promise { term: 3, index: 9 },
             applied: 9,
             started: vec![1, 2],
@@ -271,7 +271,7 @@ fn messages() -> Vec<PeerMessage> {
             first: 1,
             commands: commands(),
         })),
-        PeerMessage::Ask(Box::new(Ask {
+        PeerMessage::LeaseQuery(Box::new(LeaseQuery {
             incarnation: Incarnation(7),
             number: 8,
             read: Read::Leases,

@@ -93,9 +93,9 @@ pub(crate) enum DiskContents {
 }
 
 impl DiskContents {
-    /// `begun` is true if the disk holds a log or a snapshot.
-    pub(crate) const fn of(begun: bool, joining: bool, vote: Vote) -> Self {
-        match (begun || joining && vote.term > 0, joining) {
+    /// `has_data` is true if the disk holds a log or a snapshot.
+    pub(crate) const fn classify(has_data: bool, joining: bool, vote: Vote) -> Self {
+        match (has_data || joining && vote.term > 0, joining) {
             (true, _) => Self::Data,
             (false, true) => Self::EmptyJoining,
             (false, false) if vote.term > 0 => Self::Ready,
@@ -124,12 +124,12 @@ pub(crate) struct Admission {
     stage: AdmissionStage,
     others: BTreeMap<u64, Option<AdmissionState>>,
     /// While joining: the applied index at which `others` was determined.
-    others_of: u64,
+    others_index: u64,
     /// The last log index of each term this member has been in, starting with the term on disk. Bounds the promises
     /// that it can account for. Updated only while queries are running.
     last_index_by_term: BTreeMap<u64, u64>,
     /// Time of the next query round; `NEVER` once all required responses have arrived.
-    ask_at: Moment,
+    query_at: Moment,
     rounds: u32,
     /// The missing members named in the last log line.
     logged_missing: Vec<u64>,
@@ -160,13 +160,13 @@ impl Admission {
         Self {
             stage,
             last_index_by_term: BTreeMap::from([(disk.term, disk.index)]),
-            ask_at: if others.is_empty() {
+            query_at: if others.is_empty() {
                 Moment::NEVER
             } else {
                 now
             },
             others,
-            others_of: 0,
+            others_index: 0,
             rounds: 0,
             logged_missing: Vec::new(),
         }
@@ -177,7 +177,7 @@ impl Admission {
     }
 
     /// The state reported to peers.
-    const fn standing(&self) -> AdmissionState {
+    const fn state(&self) -> AdmissionState {
         match self.stage {
             AdmissionStage::Empty | AdmissionStage::Recording | AdmissionStage::Joining => {
                 AdmissionState::Empty
@@ -189,16 +189,16 @@ impl Admission {
 
     /// Returns the peers that have not responded or have not reached the required state.
     fn missing(&self) -> impl Iterator<Item = u64> {
-        let enough = |standing: Option<AdmissionState>| match self.stage {
+        let suffices = |state: Option<AdmissionState>| match self.stage {
             AdmissionStage::Ready => {
-                standing.is_some_and(|standing| standing != AdmissionState::Empty)
+                state.is_some_and(|state| state != AdmissionState::Empty)
             }
-            AdmissionStage::Joining => standing == Some(AdmissionState::Participating),
+            AdmissionStage::Joining => state == Some(AdmissionState::Participating),
             AdmissionStage::Empty | AdmissionStage::Recording | AdmissionStage::Participating => {
-                standing.is_some()
+                state.is_some()
             }
         };
-        let missing = self.others.iter().filter(move |(_, it)| !enough(**it));
+        let missing = self.others.iter().filter(move |(_, it)| !suffices(**it));
         missing.map(|(id, _)| *id)
     }
 
@@ -209,16 +209,16 @@ impl Admission {
     }
 
     /// Whether `promise` is covered by the disk's contents or was made since startup.
-    fn accounts_for(&self, promise: Promise) -> bool {
+    fn covers(&self, promise: Promise) -> bool {
         let last = self.last_index_by_term.get(&promise.term);
         promise.term < self.disk().term || last.is_some_and(|last| promise.index <= *last)
     }
 
     /// Records that the log reached index `last` in `term`.
-    pub(crate) fn pass(&mut self, term: u64, last: u64) {
-        if self.participates() && self.ask_at != Moment::NEVER {
-            let known = self.last_index_by_term.entry(term).or_insert(last);
-            *known = last.max(*known);
+    pub(crate) fn record_position(&mut self, term: u64, last: u64) {
+        if self.participates() && self.query_at != Moment::NEVER {
+            let recorded = self.last_index_by_term.entry(term).or_insert(last);
+            *recorded = last.max(*recorded);
         }
     }
 
@@ -226,51 +226,51 @@ impl Admission {
     fn handle_response(
         &mut self,
         from: u64,
-        standing: AdmissionState,
+        state: AdmissionState,
         promise: Promise,
     ) -> Decision {
-        if self.ask_at == Moment::NEVER {
+        if self.query_at == Moment::NEVER {
             return Decision::Wait;
         }
         match self.others.get_mut(&from) {
-            Some(known) => *known = Some(standing),
+            Some(recorded) => *recorded = Some(state),
             // The sender is not in the startup member list or is not known to have served. Its response can still prove
             // data loss.
             None if matches!(self.stage, AdmissionStage::Empty | AdmissionStage::Joining) => {}
             None => return Decision::Wait,
         }
         match self.stage {
-            AdmissionStage::Participating if !self.accounts_for(promise) => {
+            AdmissionStage::Participating if !self.covers(promise) => {
                 Decision::Older(promise)
             }
-            AdmissionStage::Empty if standing == AdmissionState::Participating => Decision::Lost,
-            _ if !self.accounts_for(promise) => Decision::Lost,
+            AdmissionStage::Empty if state == AdmissionState::Participating => Decision::Lost,
+            _ if !self.covers(promise) => Decision::Lost,
             _ => self.decide(),
         }
     }
 
     /// Updates the peers to query from a newer member list: those that had served as of index `applied`.
     fn update_peers(&mut self, applied: u64, started: &[u64]) {
-        if self.stage == AdmissionStage::Joining && applied > self.others_of {
-            self.others_of = applied;
-            let known = std::mem::take(&mut self.others);
-            let answer = |id: &u64| (*id, known.get(id).copied().flatten());
-            self.others = started.iter().map(answer).collect();
+        if self.stage == AdmissionStage::Joining && applied > self.others_index {
+            self.others_index = applied;
+            let recorded = std::mem::take(&mut self.others);
+            let response = |id: &u64| (*id, recorded.get(id).copied().flatten());
+            self.others = started.iter().map(response).collect();
         }
     }
 
     /// Called when the readiness record is durable.
-    fn recorded(&mut self, now: Moment) -> Decision {
+    fn on_recorded(&mut self, now: Moment) -> Decision {
         if self.stage == AdmissionStage::Recording {
             self.stage = AdmissionStage::Ready;
-            (self.ask_at, self.rounds) = (now, 0);
+            (self.query_at, self.rounds) = (now, 0);
         }
         self.decide()
     }
 
     fn decide(&mut self) -> Decision {
-        let taking_part = self.others.values();
-        let taking_part = taking_part
+        let participating = self.others.values();
+        let participating = participating
             .filter(|it| **it == Some(AdmissionState::Participating))
             .count();
         match self.stage {
@@ -278,12 +278,12 @@ impl Admission {
                 self.stage = AdmissionStage::Recording;
                 Decision::Record
             }
-            AdmissionStage::Ready if taking_part > 0 || self.missing().next().is_none() => {
+            AdmissionStage::Ready if participating > 0 || self.missing().next().is_none() => {
                 self.admit()
             }
             // If no peer is known to have served, no peer can have relied on this member.
             AdmissionStage::Joining
-                if taking_part * 2 > self.others.len() || self.others.is_empty() =>
+                if participating * 2 > self.others.len() || self.others.is_empty() =>
             {
                 self.admit()
             }
@@ -294,26 +294,26 @@ impl Admission {
     fn admit(&mut self) -> Decision {
         self.stage = AdmissionStage::Participating;
         // The disk is new, so no further queries are needed.
-        self.ask_at = Moment::NEVER;
+        self.query_at = Moment::NEVER;
         Decision::Admit
     }
 
     /// Returns the peers to query now and schedules the next round.
     fn due(&mut self, now: Moment, heartbeat_ms: u64, election_ms: u64) -> Vec<u64> {
-        if now < self.ask_at {
+        if now < self.query_at {
             return Vec::new();
         }
         self.rounds += 1;
         let missing: Vec<u64> = self.missing().collect();
-        let over = self.participates() && (missing.is_empty() || self.rounds > RESTART_ROUNDS);
-        self.ask_at = if over {
+        let finished = self.participates() && (missing.is_empty() || self.rounds > RESTART_ROUNDS);
+        self.query_at = if finished {
             Moment::NEVER
         } else if self.rounds < QUICK_ROUNDS && !self.participates() {
             now.plus_ms(heartbeat_ms)
         } else {
             now.plus_ms(election_ms / 2)
         };
-        if over { Vec::new() } else { missing }
+        if finished { Vec::new() } else { missing }
     }
 }
 
@@ -323,13 +323,13 @@ impl Member {
         self.admission.participates()
     }
 
-    /// The next deadline of [`Member::ask_for_admission`].
+    /// The next deadline of [`Member::request_admission`].
     pub(crate) const fn next_admission(&self) -> Moment {
-        self.admission.ask_at
+        self.admission.query_at
     }
 
     /// Queries the peers whose response is still needed.
-    pub(crate) fn ask_for_admission(&mut self, now: Moment, out: &mut Effects) {
+    pub(crate) fn request_admission(&mut self, now: Moment, out: &mut Effects) {
         let (heartbeat_ms, election_ms) = (self.config.heartbeat_ms, self.config.election_ms);
         let admission = &mut self.admission;
         let missing = admission.due(now, heartbeat_ms, election_ms);
@@ -342,12 +342,12 @@ impl Member {
         {
             admission.logged_missing.clone_from(&missing);
             let members = missing.clone();
-            out.notices.push(Notice::Awaits { members });
+            out.notices.push(Notice::WaitingForPeers { members });
         }
         let incarnation = self.forwarding.incarnation();
         out.sends.extend(missing.into_iter().map(|to| Envelope {
             to,
-            message: PeerMessage::Admission(AdmissionMessage::Ask { incarnation }),
+            message: PeerMessage::Admission(AdmissionMessage::Request { incarnation }),
         }));
     }
 
@@ -358,30 +358,30 @@ impl Member {
         out: &mut Effects,
     ) {
         match message {
-            AdmissionMessage::Ask { incarnation } => out.sends.push(Envelope {
+            AdmissionMessage::Request { incarnation } => out.sends.push(Envelope {
                 to: from,
-                message: PeerMessage::Admission(AdmissionMessage::Tell {
+                message: PeerMessage::Admission(AdmissionMessage::Response {
                     incarnation,
-                    standing: self.admission.standing(),
+                    state: self.admission.state(),
                     promise: self.promised_by(from),
                     applied: self.machine.applied().0,
-                    started: started(&self.machine.members()),
+                    started: started_members(&self.machine.members()),
                 }),
             }),
-            AdmissionMessage::Tell {
+            AdmissionMessage::Response {
                 incarnation,
-                standing,
+                state,
                 promise,
                 applied,
                 started,
             } if incarnation == self.forwarding.incarnation() => {
-                if standing == AdmissionState::Participating && !started.contains(&self.config.id) {
+                if state == AdmissionState::Participating && !started.contains(&self.config.id) {
                     self.admission.update_peers(applied, &started);
                 }
-                self.handle_peer_state(from, standing, promise, out);
+                self.handle_peer_state(from, state, promise, out);
             }
             // A response to an earlier incarnation may be stale.
-            AdmissionMessage::Tell { .. } => {}
+            AdmissionMessage::Response { .. } => {}
         }
     }
 
@@ -392,7 +392,7 @@ impl Member {
         message: &Message,
         out: &mut Effects,
     ) {
-        let speaks = matches!(
+        let proves_participation = matches!(
             message.get_msg_type(),
             MessageType::MsgAppend
                 | MessageType::MsgHeartbeat
@@ -400,7 +400,7 @@ impl Member {
                 | MessageType::MsgRequestPreVote
         );
         // A joining member must learn its past promises, and a raft message does not carry them.
-        if speaks && self.admission.stage != AdmissionStage::Joining {
+        if proves_participation && self.admission.stage != AdmissionStage::Joining {
             self.handle_peer_state(from, AdmissionState::Participating, Promise::default(), out);
         }
     }
@@ -408,23 +408,23 @@ impl Member {
     fn handle_peer_state(
         &mut self,
         from: u64,
-        standing: AdmissionState,
+        state: AdmissionState,
         promise: Promise,
         out: &mut Effects,
     ) {
-        let decision = self.admission.handle_response(from, standing, promise);
-        self.follow(from, decision, out);
+        let decision = self.admission.handle_response(from, state, promise);
+        self.apply_decision(from, decision, out);
     }
 
     /// Checks whether the synced append is the readiness record, which raft does not know about.
-    pub(crate) fn note_ready(&mut self, now: Moment, number: u64, out: &mut Effects) {
+    pub(crate) fn check_ready_synced(&mut self, now: Moment, number: u64, out: &mut Effects) {
         if number == READY_APPEND {
-            let decision = self.admission.recorded(now);
-            self.follow(self.config.id, decision, out);
+            let decision = self.admission.on_recorded(now);
+            self.apply_decision(self.config.id, decision, out);
         }
     }
 
-    fn follow(&mut self, by: u64, decision: Decision, out: &mut Effects) {
+    fn apply_decision(&mut self, peer: u64, decision: Decision, out: &mut Effects) {
         match decision {
             Decision::Wait => {}
             Decision::Record => out.appends.push(Append {
@@ -434,12 +434,12 @@ impl Member {
             }),
             Decision::Admit => self.more = true,
             Decision::Lost => {
-                out.fatal.get_or_insert(Fatal::DiskLost { by });
+                out.fatal.get_or_insert(Fatal::DiskLost { peer });
             }
             Decision::Older(promised) => {
                 let found = self.admission.disk();
                 out.fatal.get_or_insert(Fatal::LogLost {
-                    by,
+                    peer,
                     promised,
                     found,
                 });
@@ -450,11 +450,11 @@ impl Member {
     /// Records the current term and last index, so that promises made since startup are not mistaken for lost ones.
     pub(crate) fn record_log_position(&mut self) {
         let raft = &self.node.raft;
-        self.admission.pass(raft.term, raft.raft_log.last_index());
+        self.admission.record_position(raft.term, raft.raft_log.last_index());
     }
 
     /// Records a peer's promise: a granted vote or an acknowledged append.
-    pub(crate) fn note_promise(&mut self, message: &Message) {
+    pub(crate) fn record_promise(&mut self, message: &Message) {
         let index = match message.get_msg_type() {
             MessageType::MsgAppendResponse if !message.reject => message.index,
             MessageType::MsgRequestVoteResponse if !message.reject => 0,
@@ -464,25 +464,25 @@ impl Member {
             term: message.term,
             index,
         };
-        let known = self.promises.entry(message.from).or_default();
-        *known = promise.max(*known);
+        let recorded = self.promises.entry(message.from).or_default();
+        *recorded = promise.max(*recorded);
     }
 
     /// Returns the latest known promise of member `id`.
     fn promised_by(&self, id: u64) -> Promise {
         let received = self.promises.get(&id).copied().unwrap_or_default();
         // A member that has served had a log, so it held at least entry 1 of term 1.
-        let started = self.participates() && started(&self.machine.members()).contains(&id);
-        let least = Promise {
+        let started = self.participates() && started_members(&self.machine.members()).contains(&id);
+        let min = Promise {
             term: u64::from(started),
             index: u64::from(started),
         };
-        received.max(least)
+        received.max(min)
     }
 }
 
 /// Returns the members that have served. Client URLs prove it, because each member publishes its own through the log.
-pub(crate) fn started(members: &[MemberRecord]) -> Vec<u64> {
+pub(crate) fn started_members(members: &[MemberRecord]) -> Vec<u64> {
     let started = members.iter();
     let started = started.filter(|member| !member.client_urls.is_empty());
     started.map(|member| member.id).collect()

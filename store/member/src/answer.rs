@@ -68,7 +68,7 @@ pub enum Consistency {
 
 /// A lease's granted and remaining time to live.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeaseLife {
+pub struct LeaseTtl {
     pub granted_seconds: i64,
     pub remaining_seconds: i64,
     /// Attached keys, if requested.
@@ -130,11 +130,11 @@ pub enum Body {
     /// The result of a read-only transaction.
     Txn(TxnReply),
     /// Size in bytes of the key-value pairs that a response would contain.
-    Weight(u64),
+    SizeEstimate(u64),
     /// The renewed TTL in seconds; 0 if the lease does not exist.
     KeepAlive(i64),
     /// `None` if the lease does not exist.
-    LeaseLife(Option<LeaseLife>),
+    LeaseTtl(Option<LeaseTtl>),
     /// All leases, ordered by remaining time, shortest first.
     Leases(Vec<LeaseId>),
     /// All members, ordered by id.

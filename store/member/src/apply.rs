@@ -35,7 +35,7 @@ impl Member {
                 return;
             }
             self.apply_entry(now, entry, out);
-            if self.captures() {
+            if self.capture_pending() {
                 self.capture(out);
             }
         }
@@ -46,7 +46,7 @@ impl Member {
         let index = Index(entry.index);
         if entry.term > self.applied_term {
             self.applied_term = entry.term;
-            self.proposals.renew(entry.term);
+            self.proposals.requeue(entry.term);
             self.refuse_queued_if_disk_full(out);
             self.more |= self.proposals.has_queued();
         }
@@ -59,10 +59,10 @@ impl Member {
             return;
         }
         let term = entry.term;
-        let (token, command) = match self.proposals.arrive(entry.index, term) {
+        let (token, command) = match self.proposals.take_applied(entry.index, term) {
             Some(LocalProposal { token, command }) => (token, command),
             None => match proposals::decode(entry.data) {
-                Ok((origin, command)) => (self.returned(origin), command),
+                Ok((origin, command)) => (self.complete_forwarded(origin), command),
                 Err(error) => {
                     out.fatal = Some(Fatal::Undecodable {
                         index: entry.index,
@@ -86,12 +86,12 @@ impl Member {
         }
         let follow_up = follow_up(&command);
         let applied = self.machine.apply(index, command);
-        self.counts.work.applied(&applied);
+        self.counts.work.record_applied(&applied);
         if !applied.events.is_empty() {
             self.hub.publish(applied.revision, applied.events);
             self.watch_dirty = true;
         }
-        self.conclude(now, follow_up, &applied.reply, out);
+        self.after_apply(now, follow_up, &applied.reply, out);
         if let Some(token) = token {
             let outcome = applied.reply.map(Body::Applied).map_err(Failure::Refused);
             self.reply(token, outcome, out);
@@ -99,13 +99,13 @@ impl Member {
     }
 
     /// Updates local state after the alarms may have changed.
-    pub(crate) fn note_alarms(&mut self, out: &mut Effects) {
-        self.space.note_alarms(&self.machine);
-        self.note_corrupt(out);
+    pub(crate) fn update_alarms(&mut self, out: &mut Effects) {
+        self.space.update_alarms(&self.machine);
+        self.update_corrupt(out);
     }
 
     /// Updates this member's unreplicated state with the result of a command.
-    fn conclude(
+    fn after_apply(
         &mut self,
         now: Moment,
         follow_up: FollowUp,
@@ -114,11 +114,11 @@ impl Member {
     ) {
         match reply {
             Ok(Reply::LeaseGrant { id, ttl_seconds }) => {
-                self.expiry.granted(now, *id, *ttl_seconds);
+                self.expiry.on_granted(now, *id, *ttl_seconds);
             }
             Ok(Reply::MemberPublish | Reply::Members(_)) => out.members_changed = true,
-            Ok(Reply::Alarm(_)) => self.note_alarms(out),
-            Err(Refusal::NoSpace) => self.space.note_refusal(&self.machine),
+            Ok(Reply::Alarm(_)) => self.update_alarms(out),
+            Err(Refusal::NoSpace) => self.space.record_refusal(&self.machine),
             _ => {}
         }
         match follow_up {
@@ -133,18 +133,18 @@ impl Member {
                 // The lease survives if the revoke was refused for a stale term or a CORRUPT alarm. After "lease not
                 // found" it is gone.
                 if self.machine.lease(id).is_some() {
-                    self.expiry.refused(now, id);
+                    self.expiry.on_revoke_refused(now, id);
                 } else {
-                    for requester in self.expiry.revoked(id) {
-                        self.answer(requester, Ok(Body::KeepAlive(0)), out);
+                    for requester in self.expiry.on_revoked(id) {
+                        self.respond(requester, Ok(Body::KeepAlive(0)), out);
                     }
                 }
             }
             FollowUp::Checkpointed(remaining) => {
                 for (id, seconds) in remaining {
-                    let (requesters, ttl) = self.expiry.checkpointed(now, id, seconds);
+                    let (requesters, ttl) = self.expiry.on_checkpointed(now, id, seconds);
                     for requester in requesters {
-                        self.answer(requester, Ok(Body::KeepAlive(ttl)), out);
+                        self.respond(requester, Ok(Body::KeepAlive(ttl)), out);
                     }
                 }
             }

@@ -17,7 +17,7 @@ pub(crate) struct BootstrapEntry {
 const BOOTSTRAP_VERSION: u8 = 2;
 
 impl BootstrapEntry {
-    pub(crate) fn of(config: &Config) -> Self {
+    pub(crate) fn from_config(config: &Config) -> Self {
         Self {
             voters: bootstrap_voters(config),
             members: initial_members(config),

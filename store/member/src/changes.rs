@@ -13,7 +13,7 @@ use store_machine::revision::Index;
 
 use crate::answer::{Body, Failure, Forbidden, MemberInfo};
 use crate::effects::{Effects, Envelope, Fatal, Notice};
-use crate::election::leads_alone;
+use crate::election::is_sole_leader;
 use crate::log;
 use crate::member::Member;
 use crate::membership::ClusterView;
@@ -55,11 +55,11 @@ impl Member {
     pub fn members(&self) -> Vec<MemberInfo> {
         let members = self.machine.members().into_iter();
         let mut members: Vec<MemberInfo> = members.map(MemberInfo::from).collect();
-        if let Some(own) = self.config.own()
-            && let Some(known) = members.iter_mut().find(|member| member.id == own.id)
+        if let Some(own) = self.config.own_info()
+            && let Some(stored) = members.iter_mut().find(|member| member.id == own.id)
         {
-            known.name.clone_from(&own.name);
-            known.client_urls.clone_from(&own.client_urls);
+            stored.name.clone_from(&own.name);
+            stored.client_urls.clone_from(&own.client_urls);
         }
         members
     }
@@ -88,7 +88,7 @@ impl Member {
                 Forbidden::UnstartedMembers | Forbidden::UnhealthyCluster
             ) {
                 let shortfall = view.shortfall(change);
-                out.notices.push(Notice::TooFew(shortfall));
+                out.notices.push(Notice::QuorumShortfall(shortfall));
             }
             self.decline(&queued, Failure::Forbidden(forbidden), out);
             return;
@@ -115,7 +115,7 @@ impl Member {
         let index = self.node.raft.raft_log.last_index() + 1;
         let term = self.node.raft.term;
         if self.node.raft.step(message).is_ok() {
-            self.proposals.proposed(index, term, queued);
+            self.proposals.track_change(index, term, queued);
         } else {
             self.proposals.put_back_change(queued);
         }
@@ -136,9 +136,9 @@ impl Member {
         };
         ClusterView {
             members: self.machine.members(),
-            heard: active.chain([self.config.id]).collect(),
+            active: active.chain([self.config.id]).collect(),
             stable: stable.chain([self.config.id]).collect(),
-            last: raft.raft_log.last_index(),
+            last_index: raft.raft_log.last_index(),
             matched,
             learners_max: self.config.learners_max,
             strict: self.config.strict_reconfig,
@@ -172,10 +172,10 @@ impl Member {
             self.apply_conf(entry, &conf, out);
             return;
         }
-        let (token, command) = match self.proposals.arrive(entry.index, entry.term) {
+        let (token, command) = match self.proposals.take_applied(entry.index, entry.term) {
             Some(LocalProposal { token, command }) => (token, command),
             None => match proposals::decode(conf.context.clone()) {
-                Ok((origin, command)) => (self.returned(origin), command),
+                Ok((origin, command)) => (self.complete_forwarded(origin), command),
                 Err(error) => return self.unreadable(entry, error.to_string(), out),
             },
         };
@@ -186,7 +186,7 @@ impl Member {
             out.members_changed = true;
             // Removing a member clears its alarms. The removed member must not report that it serves again.
             if !self.machine.is_removed(self.config.id) {
-                self.note_alarms(out);
+                self.update_alarms(out);
             }
         }
         if let Some(token) = token {
@@ -214,27 +214,27 @@ impl Member {
 
     /// Whether this member leads a single-member cluster.
     #[must_use]
-    pub fn alone(&self) -> bool {
-        leads_alone(&self.node)
+    pub fn is_sole_leader(&self) -> bool {
+        is_sole_leader(&self.node)
     }
 
     /// Whether the replicated member list has this member's current name and client URLs.
     #[must_use]
     pub fn is_published(&self) -> bool {
-        self.config.own().is_none_or(|own| {
-            let known = self.machine.member(own.id);
+        self.config.own_info().is_none_or(|own| {
+            let stored = self.machine.member(own.id);
             let same = |it: &MemberRecord| it.name == own.name && it.client_urls == own.client_urls;
-            own.name.is_empty() || known.is_some_and(same)
+            own.name.is_empty() || stored.is_some_and(same)
         })
     }
 
     /// Proposes this member's name and client URLs; retries until they are applied.
-    pub(crate) fn publish_itself(&mut self, now: Moment) {
-        if now < self.publish_at || !self.is_led() || self.machine.applied().0 == 0 {
+    pub(crate) fn publish_self(&mut self, now: Moment) {
+        if now < self.publish_at || !self.may_read() || self.machine.applied().0 == 0 {
             return;
         }
         self.publish_at = Moment::NEVER;
-        let Some(own) = self.config.own() else {
+        let Some(own) = self.config.own_info() else {
             return;
         };
         if self.is_published() {

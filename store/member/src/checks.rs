@@ -23,17 +23,17 @@ use crate::limits::{AUDIT_BYTES_PER_TURN, AUDIT_RECORDS_PER_TURN, CHECK_CONTENTS
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::PeerMessage;
-use crate::peer::check::{CheckMessage, CheckPoint, CheckRequest, Difference};
+use crate::peer::check::{CheckMessage, StateSummary, CheckRequest, Difference};
 use crate::verdict::Aspect;
 
 /// A member's corruption check state.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     /// The requester's id and its request, waiting for the entry to be applied.
-    order: Option<(u64, CheckRequest)>,
-    audit: Option<Auditing>,
+    request: Option<(u64, CheckRequest)>,
+    audit: Option<PendingAudit>,
     /// When to ask the leader for a round; `None` if that is no longer needed.
-    ask_at: Option<Moment>,
+    query_at: Option<Moment>,
     /// Clients are refused until this time, or until the initial check passes.
     unchecked_until: Option<Moment>,
     /// Whether a CORRUPT alarm names this member; `None` until first evaluated.
@@ -47,36 +47,36 @@ pub(crate) struct Checks {
     /// Earliest start of the next round. Narrowing rounds ignore it.
     not_before: Moment,
     /// A contents mismatch that the next round narrows down.
-    narrow: Option<Narrow>,
+    mismatch: Option<Mismatch>,
     /// Outstanding requests for checksum marks.
     marks_requests: Vec<MarksRequest>,
 }
 
 /// A report whose contents are being hashed.
 #[derive(Debug)]
-struct Auditing {
-    by: u64,
+struct PendingAudit {
+    requester: u64,
     round: u64,
-    point: CheckPoint,
+    summary: StateSummary,
     audit: Audit,
 }
 
 #[derive(Debug)]
 struct Round {
-    order: CheckRequest,
+    request: CheckRequest,
     /// Set if this round only narrows down a known mismatch.
-    narrow: Option<Narrow>,
+    mismatch: Option<Mismatch>,
     /// Members that have not reported yet.
     missing: BTreeSet<u64>,
-    reports: BTreeMap<u64, CheckPoint>,
+    reports: BTreeMap<u64, StateSummary>,
     /// When to resend the request to `missing`, because requests and reports can be lost.
-    again: Moment,
+    resend_at: Moment,
     deadline: Moment,
 }
 
 /// Two members whose contents differ somewhere in these revisions.
 #[derive(Clone, Copy, Debug)]
-struct Narrow {
+struct Mismatch {
     member: u64,
     other: u64,
     revisions: (Revision, Revision),
@@ -95,7 +95,7 @@ impl Checks {
     /// With `at_start`, the state recovered from disk must pass a check before clients are served.
     pub(crate) fn new(now: Moment, contents_ms: u64, at_start: bool) -> Self {
         Self {
-            ask_at: Some(now),
+            query_at: Some(now),
             unchecked_until: at_start.then(|| now.plus_ms(CHECK_CONTENTS_TIMEOUT_MS)),
             next_contents: now.plus_ms(contents_ms),
             ..Self::default()
@@ -114,14 +114,14 @@ impl Checks {
     /// Drops the leader-only state.
     fn stop_leading(&mut self) {
         self.round = None;
-        self.narrow = None;
+        self.mismatch = None;
         // Start with a round when this member next becomes leader.
         self.next = Moment::default();
     }
 
     /// Returns when the next round of either kind is due.
     fn due(&self, check_ms: u64, contents_ms: u64) -> Moment {
-        if self.narrow.is_some() {
+        if self.mismatch.is_some() {
             return Moment::default();
         }
         let or_never = |at, period_ms| if period_ms > 0 { at } else { Moment::NEVER };
@@ -155,13 +155,13 @@ impl Member {
     /// Whether `read` returns local key data, which a corrupt member must not serve. Lease reads go to the leader.
     pub(crate) fn reads_keys(read: &Read) -> bool {
         matches!(
-            read.bare(),
-            Read::Range(_) | Read::Txn(_) | Read::Weigh { .. }
+            read.without_actor(),
+            Read::Range(_) | Read::Txn(_) | Read::EstimateSize { .. }
         )
     }
 
     /// Stops or resumes serving if this member's CORRUPT alarm has changed.
-    pub(crate) fn note_corrupt(&mut self, out: &mut Effects) {
+    pub(crate) fn update_corrupt(&mut self, out: &mut Effects) {
         let corrupt = self.machine.is_corrupt(self.config.id);
         let before = self.checks.corrupt.replace(corrupt);
         if corrupt == (before == Some(true)) {
@@ -171,7 +171,7 @@ impl Member {
         out.notices.push(if corrupt {
             Notice::StoppedServing
         } else {
-            Notice::ServesAgain
+            Notice::ResumedServing
         });
     }
 
@@ -188,15 +188,15 @@ impl Member {
         if self.others().next().is_none() {
             return deadline;
         }
-        if !self.leads() {
-            let asks = checks.ask_at.filter(|_| self.role_known());
-            return deadline.min(asks.unwrap_or(Moment::NEVER));
+        if !self.is_leader() {
+            let query_at = checks.query_at.filter(|_| self.role_known());
+            return deadline.min(query_at.unwrap_or(Moment::NEVER));
         }
         if !self.expiry.is_active() {
             return deadline;
         }
         deadline.min(match &checks.round {
-            Some(round) => round.deadline.min(round.again),
+            Some(round) => round.deadline.min(round.resend_at),
             None => checks.due(self.config.check_ms, self.config.check_contents_ms),
         })
     }
@@ -213,15 +213,15 @@ impl Member {
     }
 
     /// Asks the leader for a check after startup.
-    fn ask_for_check(&mut self, now: Moment, out: &mut Effects) {
+    fn request_check(&mut self, now: Moment, out: &mut Effects) {
         let leader = self.node.raft.leader_id;
-        if leader == raft::INVALID_ID || self.checks.ask_at.is_none_or(|at| now < at) {
+        if leader == raft::INVALID_ID || self.checks.query_at.is_none_or(|at| now < at) {
             return;
         }
         let contents = self.checks.unchecked_until.is_some();
         // Retry only if serving depends on the check. Otherwise the next periodic round is enough.
-        self.checks.ask_at = contents.then(|| now.plus_ms(self.config.election_ms));
-        send(leader, CheckMessage::Wanted { contents }, out);
+        self.checks.query_at = contents.then(|| now.plus_ms(self.config.election_ms));
+        send(leader, CheckMessage::RoundRequest { contents }, out);
     }
 
     pub(crate) fn handle_check_message(
@@ -232,19 +232,19 @@ impl Member {
         out: &mut Effects,
     ) {
         match message {
-            CheckMessage::Wanted { contents } => {
-                if self.leads() {
+            CheckMessage::RoundRequest { contents } => {
+                if self.is_leader() {
                     self.checks.next = now;
                     if contents {
                         self.checks.next_contents = now;
                     }
                 }
             }
-            CheckMessage::Order(order) => self.take_order(now, from, order, out),
-            CheckMessage::Report { round, point } => {
-                self.take_report(from, round, point.map(|point| *point));
+            CheckMessage::ReportRequest(check) => self.handle_check_request(now, from, check, out),
+            CheckMessage::Report { round, summary } => {
+                self.handle_report(from, round, summary.map(|summary| *summary));
             }
-            CheckMessage::MarksWanted { round } => {
+            CheckMessage::MarksRequest { round } => {
                 let marks = self.machine.checksum_marks();
                 send(from, CheckMessage::Marks { round, marks }, out);
             }
@@ -263,64 +263,64 @@ impl Member {
                         aspect: Aspect::Changes,
                         since: first_difference(origin, &own, &marks),
                     };
-                    self.announce(difference, out);
+                    self.report_difference(difference, out);
                 }
             }
-            CheckMessage::Sound => self.finish_initial_check(out, Notice::ServesAgain),
-            CheckMessage::Differs(difference) => out.notices.push(Notice::Differs(difference)),
+            CheckMessage::Consistent => self.finish_initial_check(out, Notice::ResumedServing),
+            CheckMessage::Diverged(difference) => out.notices.push(Notice::Diverged(difference)),
         }
     }
 
     /// Ends the wait for the initial check and starts serving.
     fn finish_initial_check(&mut self, out: &mut Effects, notice: Notice) {
         if self.checks.unchecked_until.take().is_some() {
-            self.checks.ask_at = None;
+            self.checks.query_at = None;
             out.notices.push(notice);
         }
     }
 
-    fn take_order(&mut self, now: Moment, by: u64, order: CheckRequest, out: &mut Effects) {
-        let under_way = |auditing: &Auditing| (auditing.by, auditing.round) == (by, order.round);
-        if self.checks.audit.as_ref().is_some_and(under_way) {
+    fn handle_check_request(&mut self, now: Moment, by: u64, request: CheckRequest, out: &mut Effects) {
+        let in_progress = |pending: &PendingAudit| (pending.requester, pending.round) == (by, request.round);
+        if self.checks.audit.as_ref().is_some_and(in_progress) {
             return;
         }
-        if order.contents.is_some() {
+        if request.contents.is_some() {
             // Avoid repeating the contents check right away if this member becomes leader.
             self.checks.next_contents = now.plus_ms(self.config.check_contents_ms);
         }
-        self.checks.order = Some((by, order));
+        self.checks.request = Some((by, request));
         self.capture(out);
     }
 
     /// Whether a check request is waiting for its entry to be applied.
-    pub(crate) const fn captures(&self) -> bool {
-        self.checks.order.is_some()
+    pub(crate) const fn capture_pending(&self) -> bool {
+        self.checks.request.is_some()
     }
 
     /// Captures the state for the pending check request once its entry has been applied.
     pub(crate) fn capture(&mut self, out: &mut Effects) {
         let applied = self.machine.applied().0;
-        let reached = |(_, order): &mut (u64, CheckRequest)| order.index <= applied;
-        let Some((by, order)) = self.checks.order.take_if(reached) else {
+        let reached = |(_, request): &mut (u64, CheckRequest)| request.index <= applied;
+        let Some((requester, request)) = self.checks.request.take_if(reached) else {
             return;
         };
         self.checks.audit = None;
-        if order.index < applied {
-            return self.report(by, order.round, None, out);
+        if request.index < applied {
+            return self.report(requester, request.round, None, out);
         }
-        let point = CheckPoint {
-            trail: self.machine.running_checksum(),
+        let summary = StateSummary {
+            running_checksum: self.machine.running_checksum(),
             compacted: self.machine.compacted(),
-            rest: self.machine.metadata_checksum(),
+            metadata: self.machine.metadata_checksum(),
             sums: Vec::new(),
         };
-        match order.contents {
-            None => self.report(by, order.round, Some(point), out),
+        match request.contents {
+            None => self.report(requester, request.round, Some(summary), out),
             Some((from, to)) => {
-                self.checks.audit = Some(Auditing {
-                    by,
-                    round: order.round,
-                    point,
+                self.checks.audit = Some(PendingAudit {
+                    requester,
+                    round: request.round,
+                    summary,
                     audit: self.machine.audit_begin(from, to),
                 });
                 self.more = true;
@@ -329,39 +329,39 @@ impl Member {
     }
 
     /// Hashes the next slice of the running audit.
-    pub(crate) fn work_on_audit(&mut self, out: &mut Effects) {
-        let Some(mut auditing) = self.checks.audit.take() else {
+    pub(crate) fn advance_audit(&mut self, out: &mut Effects) {
+        let Some(mut pending) = self.checks.audit.take() else {
             return;
         };
         let (records_max, bytes_max) = (AUDIT_RECORDS_PER_TURN, AUDIT_BYTES_PER_TURN);
-        let audit = &mut auditing.audit;
+        let audit = &mut pending.audit;
         match self.machine.audit(audit, records_max, bytes_max) {
             AuditStep::InProgress => {
-                self.checks.audit = Some(auditing);
+                self.checks.audit = Some(pending);
                 self.more = true;
             }
             AuditStep::Done(sums) => {
-                let point = CheckPoint {
+                let point = StateSummary {
                     sums,
-                    ..auditing.point
+                    ..pending.summary
                 };
-                self.report(auditing.by, auditing.round, Some(point), out);
+                self.report(pending.requester, pending.round, Some(point), out);
             }
-            AuditStep::Compacted => self.report(auditing.by, auditing.round, None, out),
+            AuditStep::Compacted => self.report(pending.requester, pending.round, None, out),
         }
     }
 
     /// Cancels the running audit because the state machine was replaced.
-    pub(crate) fn forget_audit(&mut self) {
+    pub(crate) fn cancel_audit(&mut self) {
         self.checks.audit = None;
     }
 
-    fn report(&mut self, by: u64, round: u64, point: Option<CheckPoint>, out: &mut Effects) {
+    fn report(&mut self, by: u64, round: u64, summary: Option<StateSummary>, out: &mut Effects) {
         if by == self.config.id {
-            self.take_report(by, round, point);
+            self.handle_report(by, round, summary);
         } else {
-            let point = point.map(Box::new);
-            send(by, CheckMessage::Report { round, point }, out);
+            let summary = summary.map(Box::new);
+            send(by, CheckMessage::Report { round, summary }, out);
         }
     }
 }

@@ -18,7 +18,7 @@ pub struct Config {
     pub joining: bool,
     /// Run the admission check of `admission.rs`. False only when joining members of an older version, which do not
     /// respond to it.
-    pub asks_peers: bool,
+    pub admission_check: bool,
     /// Leader's heartbeat period. etcd's default 100.
     pub heartbeat_ms: u64,
     /// Minimum election timeout; at least 5 heartbeats. etcd's default 1000.
@@ -71,7 +71,7 @@ impl Config {
                 learner: false,
             }],
             joining: false,
-            asks_peers: true,
+            admission_check: true,
             heartbeat_ms: 100,
             election_ms: 1_000,
             snapshot_count: 10_000,
@@ -96,7 +96,7 @@ impl Config {
     }
 
     /// Returns this member's entry in `members`.
-    pub(crate) fn own(&self) -> Option<&MemberInfo> {
+    pub(crate) fn own_info(&self) -> Option<&MemberInfo> {
         self.members.iter().find(|member| member.id == self.id)
     }
 

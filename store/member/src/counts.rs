@@ -47,7 +47,7 @@ pub struct Work {
 }
 
 impl Work {
-    pub(crate) fn applied(&mut self, applied: &Applied) {
+    pub(crate) fn record_applied(&mut self, applied: &Applied) {
         self.events += applied.events.len() as u64;
         for event in &applied.events {
             if event.kind == EventKind::Put {
@@ -103,7 +103,7 @@ mod tests {
             ..TxnReply::default()
         };
         let mut work = Work::default();
-        work.applied(&Applied {
+        work.record_applied(&Applied {
             revision: Revision(2),
             reply: Ok(Reply::Txn(txn)),
             events: Vec::new(),

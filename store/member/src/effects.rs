@@ -52,7 +52,7 @@ pub struct Snapshot {
 
 /// Why a leader gives up leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum TransferReason {
     /// The leader's disk delays all writes, and the peers' disks are faster.
     SlowDisk,
     /// The leader's disk is full, so it would refuse the whole cluster's writes.
@@ -71,14 +71,14 @@ pub struct Shortfall {
     /// Voters heard from within an election timeout and, if the change requires it, connected for long enough.
     pub active: usize,
     /// Ids of the unstarted or inactive voters, ascending.
-    pub away: Vec<u64>,
+    pub inactive: Vec<u64>,
 }
 
 /// An event for the shell's log and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// A membership change was refused because it would leave no active quorum.
-    TooFew(Shortfall),
+    QuorumShortfall(Shortfall),
     /// This member became leader.
     Leads { term: u64 },
     /// This member became a follower of `leader`.
@@ -86,7 +86,7 @@ pub enum Notice {
     /// This member knows of no leader.
     Leaderless { term: u64 },
     /// This member has an empty disk and cannot participate until `members` respond.
-    Awaits {
+    WaitingForPeers {
         /// Ids in ascending order.
         members: Vec<u64>,
     },
@@ -104,15 +104,15 @@ pub enum Notice {
         ms: u64,
     },
     /// This member transfers leadership because it is unfit to lead.
-    Yields { to: u64, unfit: Unfit },
+    TransferringLeadership { to: u64, reason: TransferReason },
     /// A member's state differs from that of the others.
-    Differs(Difference),
+    Diverged(Difference),
     /// This member is corrupt and stops serving clients.
     StoppedServing,
     /// This member serves clients again.
-    ServesAgain,
+    ResumedServing,
     /// No peer was available for the initial corruption check; this member serves clients without it.
-    ServesUnchecked,
+    InitialCheckSkipped,
 }
 
 /// An unrecoverable condition. The process must report it and exit.
@@ -136,25 +136,25 @@ pub enum Fatal {
     /// A peer relies on a vote or acknowledgement that is missing from this member's disk. The disk is a stale copy, or
     /// the log was truncated.
     #[error(
-        "rejoin the cluster: member {by:016x} knows that this member acknowledged entry {} in term {}, but its data \
+        "rejoin the cluster: member {peer:016x} knows that this member acknowledged entry {} in term {}, but its data \
          folder ends at entry {} in term {}",
         .promised.index, .promised.term, .found.index, .found.term
     )]
     LogLost {
         /// The peer that relies on the promise.
-        by: u64,
+        peer: u64,
         promised: Promise,
         /// The term and last index on disk.
         found: Promise,
     },
     /// The disk is empty, but this member has been in the cluster before.
     #[error(
-        "rejoin the cluster: the data folder is empty, but member {by:016x} shows that this is not a first start; \
+        "rejoin the cluster: the data folder is empty, but member {peer:016x} shows that this is not a first start; \
          the entries that this member acknowledged are lost"
     )]
     DiskLost {
         /// The peer that has data.
-        by: u64,
+        peer: u64,
     },
     /// No invariant is violated, but a removed member must exit too.
     #[error("member {member:016x} has been removed from the cluster")]
@@ -175,7 +175,7 @@ pub struct Effects {
     /// The log at and below this index is no longer needed on disk.
     pub purge: Option<u64>,
     /// The current members, their URLs or the removed members have changed. See [`crate::Member::members`] and
-    /// [`crate::Member::former`].
+    /// [`crate::Member::removed_members`].
     pub members_changed: bool,
     /// Close all watch streams, because this member must not serve its data.
     pub end_streams: bool,

@@ -17,7 +17,7 @@ pub(crate) struct Election {
     timeout_ticks: (u64, u64),
     random: Random,
     /// The term and role for which `timeout` was drawn. It is redrawn when either changes.
-    drawn_for: (u64, StateRole),
+    randomized_for: (u64, StateRole),
     /// The current randomized election timeout, in ticks.
     timeout: usize,
 }
@@ -25,16 +25,16 @@ pub(crate) struct Election {
 impl Election {
     pub(crate) fn new(heartbeat_ms: u64, election_ms: u64, now: Moment, random: Random) -> Self {
         let tick_ms = (heartbeat_ms / TICKS_PER_HEARTBEAT).max(1);
-        let least = (election_ms / tick_ms).max(1);
+        let min = (election_ms / tick_ms).max(1);
         let mut election = Self {
             tick_ms,
             ticked: now,
-            timeout_ticks: (least, 2 * least),
+            timeout_ticks: (min, 2 * min),
             random,
-            drawn_for: (0, StateRole::Follower),
+            randomized_for: (0, StateRole::Follower),
             timeout: 0,
         };
-        election.draw();
+        election.randomize_timeout();
         election
     }
 
@@ -47,7 +47,7 @@ impl Election {
         )
     }
 
-    fn draw(&mut self) {
+    fn randomize_timeout(&mut self) {
         let (from, to) = self.timeout_ticks;
         self.timeout = usize::try_from(self.random.between(from, to)).unwrap_or(usize::MAX);
     }
@@ -63,7 +63,7 @@ impl Election {
         } else {
             self.ticked = self.ticked.plus_ms(due * self.tick_ms);
         }
-        if leads_alone(node) {
+        if is_sole_leader(node) {
             // A single member needs neither heartbeats nor elections.
             return;
         }
@@ -71,7 +71,7 @@ impl Election {
             node.tick();
             if node.raft.election_elapsed == 0 {
                 // A campaign has started; draw a new timeout for the next one.
-                self.draw();
+                self.randomize_timeout();
             }
             self.fix_timeout(node);
         }
@@ -81,16 +81,16 @@ impl Election {
     /// or term.
     pub(crate) fn fix_timeout<S: Storage>(&mut self, node: &mut RawNode<S>) {
         let state = (node.raft.term, node.raft.state);
-        if state != self.drawn_for {
-            self.drawn_for = state;
-            self.draw();
+        if state != self.randomized_for {
+            self.randomized_for = state;
+            self.randomize_timeout();
         }
         node.raft.set_randomized_election_timeout(self.timeout);
     }
 
     /// Returns when raft next needs a tick.
     pub(crate) fn next_deadline<S: Storage>(&self, node: &RawNode<S>) -> Moment {
-        if leads_alone(node) {
+        if is_sole_leader(node) {
             return Moment::NEVER;
         }
         let raft = &node.raft;
@@ -111,7 +111,7 @@ impl Election {
 }
 
 /// Whether this member leads a cluster with no other voter or learner.
-pub(crate) fn leads_alone<S: Storage>(node: &RawNode<S>) -> bool {
+pub(crate) fn is_sole_leader<S: Storage>(node: &RawNode<S>) -> bool {
     node.raft.state == StateRole::Leader
         && node.raft.prs().is_singleton()
         && node.raft.prs().iter().count() == 1

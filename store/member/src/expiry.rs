@@ -21,8 +21,8 @@ use crate::moment::Moment;
 struct LeaseTimer {
     ttl_seconds: i64,
     /// When the lease expires. Only a renewal moves it.
-    ends: Moment,
-    /// The lease's key in the schedule, at or before `ends`. `None` while its revoke is in flight.
+    expires_at: Moment,
+    /// The lease's key in the schedule, at or before `expires_at`. `None` while its revoke is in flight.
     scheduled: Option<Moment>,
     /// Remaining milliseconds according to an applied or proposed checkpoint. A renewal must reset the checkpoint
     /// first, or a future leader would expire the lease too early.
@@ -40,10 +40,10 @@ pub(crate) enum Renewal {
     Renewed(i64),
     /// There is no such lease.
     Unknown,
-    /// The response is deferred; see [`Expiry::revoked`] and [`Expiry::checkpointed`].
-    Waits,
-    /// Like `Waits`, and the caller must propose a checkpoint reset.
-    WaitsForReset,
+    /// The response is deferred; see [`Expiry::on_revoked`] and [`Expiry::on_checkpointed`].
+    Deferred,
+    /// Like `Deferred`, and the caller must propose a checkpoint reset.
+    DeferredUntilReset,
 }
 
 /// Deadlines of all leases, on the leader; empty elsewhere.
@@ -78,9 +78,9 @@ impl Expiry {
             } else {
                 lease.ttl_seconds
             };
-            let ends = now.plus_ms(seconds_to_ms(left)).plus_ms(election_ms);
+            let expires_at = now.plus_ms(seconds_to_ms(left)).plus_ms(election_ms);
             let checkpointed = recorded_ms(lease.remaining_seconds);
-            self.insert(lease.id, lease.ttl_seconds, ends, checkpointed);
+            self.insert(lease.id, lease.ttl_seconds, expires_at, checkpointed);
         }
     }
 
@@ -92,7 +92,7 @@ impl Expiry {
         *self = Self::default();
     }
 
-    pub(crate) fn granted(&mut self, now: Moment, id: LeaseId, ttl_seconds: i64) {
+    pub(crate) fn on_granted(&mut self, now: Moment, id: LeaseId, ttl_seconds: i64) {
         if self.active {
             self.insert(
                 id,
@@ -103,11 +103,11 @@ impl Expiry {
         }
     }
 
-    fn insert(&mut self, id: LeaseId, ttl_seconds: i64, ends: Moment, checkpointed: Option<u64>) {
+    fn insert(&mut self, id: LeaseId, ttl_seconds: i64, expires_at: Moment, checkpointed: Option<u64>) {
         let timer = LeaseTimer {
             ttl_seconds,
-            ends,
-            scheduled: Some(ends),
+            expires_at,
+            scheduled: Some(expires_at),
             checkpointed,
             resetting: false,
             waiting: Vec::new(),
@@ -117,11 +117,11 @@ impl Expiry {
         {
             self.schedule.remove(&(at, id));
         }
-        self.schedule.insert((ends, id));
+        self.schedule.insert((expires_at, id));
     }
 
     /// Removes a revoked or expired lease and returns the keep-alives that were waiting on it.
-    pub(crate) fn revoked(&mut self, id: LeaseId) -> Vec<Requester> {
+    pub(crate) fn on_revoked(&mut self, id: LeaseId) -> Vec<Requester> {
         let Some(timer) = self.leases.remove(&id) else {
             return Vec::new();
         };
@@ -135,20 +135,20 @@ impl Expiry {
     }
 
     /// Schedules a retry after the revoke of an expired lease was refused. Does nothing for a client's revoke.
-    pub(crate) fn refused(&mut self, now: Moment, id: LeaseId) {
+    pub(crate) fn on_revoke_refused(&mut self, now: Moment, id: LeaseId) {
         if let Some(timer) = self.leases.get_mut(&id)
             && timer.scheduled.is_none()
         {
-            let again = timer.ends.max(now.plus_ms(REVOKE_RETRY_MS));
-            timer.scheduled = Some(again);
-            self.schedule.insert((again, id));
+            let retry_at = timer.expires_at.max(now.plus_ms(REVOKE_RETRY_MS));
+            timer.scheduled = Some(retry_at);
+            self.schedule.insert((retry_at, id));
             self.revokes_in_flight = self.revokes_in_flight.saturating_sub(1);
         }
     }
 
     /// Handles an applied checkpoint. 0 seconds resets the checkpoint and renews the lease; in that case, returns the
     /// waiting keep-alives and the TTL to send them.
-    pub(crate) fn checkpointed(
+    pub(crate) fn on_checkpointed(
         &mut self,
         now: Moment,
         id: LeaseId,
@@ -166,7 +166,7 @@ impl Expiry {
             // The lease expired first. The revoke will answer the waiting keep-alives.
             return (Vec::new(), 0);
         }
-        timer.ends = now.plus_ms(seconds_to_ms(timer.ttl_seconds));
+        timer.expires_at = now.plus_ms(seconds_to_ms(timer.ttl_seconds));
         (std::mem::take(&mut timer.waiting), timer.ttl_seconds)
     }
 
@@ -181,22 +181,22 @@ impl Expiry {
         let Some(timer) = self.leases.get_mut(&id) else {
             return Renewal::Unknown;
         };
-        if timer.scheduled.is_none() || timer.ends <= now {
+        if timer.scheduled.is_none() || timer.expires_at <= now {
             // The lease has expired and its revoke is in flight or imminent, so it cannot be renewed.
             timer.waiting.push(requester);
             self.timeouts.push_back((deadline, id, requester));
-            return Renewal::Waits;
+            return Renewal::Deferred;
         }
         if timer.checkpointed.is_some() {
             timer.waiting.push(requester);
             self.timeouts.push_back((deadline, id, requester));
             if timer.resetting {
-                return Renewal::Waits;
+                return Renewal::Deferred;
             }
             timer.resetting = true;
-            return Renewal::WaitsForReset;
+            return Renewal::DeferredUntilReset;
         }
-        timer.ends = now.plus_ms(seconds_to_ms(timer.ttl_seconds));
+        timer.expires_at = now.plus_ms(seconds_to_ms(timer.ttl_seconds));
         Renewal::Renewed(timer.ttl_seconds)
     }
 
@@ -209,17 +209,17 @@ impl Expiry {
             self.timeouts.pop_front();
             let waiting = self.leases.get_mut(&id).map(|timer| &mut timer.waiting);
             if let Some(waiting) = waiting
-                && let Some(place) = waiting.iter().position(|&waiting| waiting == requester)
+                && let Some(position) = waiting.iter().position(|&waiting| waiting == requester)
             {
-                waiting.swap_remove(place);
+                waiting.swap_remove(position);
                 late(requester);
             }
         }
     }
 
     /// Returns `None` if this member does not track the lease.
-    pub(crate) fn left_ms(&self, now: Moment, id: LeaseId) -> Option<u64> {
-        self.leases.get(&id).map(|timer| timer.ends.ms_since(now))
+    pub(crate) fn remaining_ms(&self, now: Moment, id: LeaseId) -> Option<u64> {
+        self.leases.get(&id).map(|timer| timer.expires_at.ms_since(now))
     }
 
     /// Calls `revoke` for each expired lease that is not yet being revoked, up to [`REVOKES_IN_FLIGHT_MAX`] in flight.
@@ -235,9 +235,9 @@ impl Expiry {
             let Some(timer) = self.leases.get_mut(&id) else {
                 continue;
             };
-            if timer.ends > now {
-                timer.scheduled = Some(timer.ends);
-                self.schedule.insert((timer.ends, id));
+            if timer.expires_at > now {
+                timer.scheduled = Some(timer.expires_at);
+                self.schedule.insert((timer.expires_at, id));
                 continue;
             }
             timer.scheduled = None;
@@ -262,7 +262,7 @@ impl Expiry {
         let mut remaining = Vec::new();
         for (&id, timer) in &mut self.leases {
             let ttl_ms = seconds_to_ms(timer.ttl_seconds);
-            let left_ms = timer.ends.ms_since(now);
+            let left_ms = timer.expires_at.ms_since(now);
             // The first checkpoint is at half the TTL, because clients renew at a third. Later ones follow each eighth,
             // so a lease gets at most five checkpoints, or one every five minutes.
             let due = match timer.checkpointed {
@@ -297,16 +297,16 @@ impl Expiry {
         if !self.active {
             return Moment::NEVER;
         }
-        let ends = if self.revokes_in_flight < REVOKES_IN_FLIGHT_MAX {
+        let expires_at = if self.revokes_in_flight < REVOKES_IN_FLIGHT_MAX {
             self.schedule.first().map_or(Moment::NEVER, |entry| entry.0)
         } else {
             Moment::NEVER
         };
         let timeouts = self.next_timeout();
         if self.leases.is_empty() {
-            return ends.min(timeouts);
+            return expires_at.min(timeouts);
         }
-        ends.min(timeouts).min(self.next_checkpoint)
+        expires_at.min(timeouts).min(self.next_checkpoint)
     }
 }
 
@@ -330,9 +330,9 @@ impl Member {
         let mut id = id;
         while id == LeaseId::NONE {
             // Lease ids are positive, as in etcd.
-            let drawn = LeaseId(self.random.next().cast_signed() & i64::MAX);
-            if self.machine.lease(drawn).is_none() {
-                id = drawn;
+            let candidate = LeaseId(self.random.next().cast_signed() & i64::MAX);
+            if self.machine.lease(candidate).is_none() {
+                id = candidate;
             }
         }
         Command::LeaseGrant {

@@ -12,7 +12,7 @@ use crate::input::{Read, Token};
 use crate::limits::{FORWARD_WINDOW, READS_MAX, SENDERS_MAX};
 use crate::member::Member;
 use crate::moment::Moment;
-use crate::peer::{Answer, Ask, Declined, Forward, Incarnation, Origin, PeerMessage};
+use crate::peer::{LeaseResponse, LeaseQuery, Declined, Forward, Incarnation, Origin, PeerMessage};
 use store_machine::error::Refusal;
 
 /// The originator of a read.
@@ -35,7 +35,7 @@ struct PendingQuery {
     read: Read,
     deadline: Moment,
     /// The term and leader when the query was last sent; `None` if it has not been sent.
-    asked_under: Option<(u64, u64)>,
+    sent_under: Option<(u64, u64)>,
 }
 
 /// The follower's pending queries and the leader's duplicate detection.
@@ -48,9 +48,9 @@ pub(crate) struct Forwarding {
     queries: BTreeMap<u64, PendingQuery>,
     next_query: u64,
     /// When to resend the pending queries.
-    ask_again: Moment,
+    resend_at: Moment,
     /// Some query may not have been sent yet.
-    unasked: bool,
+    has_unsent: bool,
     /// Leader only: the messages received from each member incarnation in this term.
     senders: BTreeMap<(u64, Incarnation), Window>,
     /// The keys of `senders` in insertion order; the oldest is evicted first.
@@ -68,7 +68,7 @@ struct Window {
 impl Window {
     /// Records a message and returns whether it is new. A message older than the window counts as a duplicate; its
     /// sender treats the outcome as unknown.
-    fn first_time(&mut self, number: u64) -> bool {
+    fn mark_seen(&mut self, number: u64) -> bool {
         if number > self.highest {
             let by = number - self.highest;
             self.seen = if by < FORWARD_WINDOW {
@@ -97,8 +97,8 @@ impl Forwarding {
             messages: 0,
             queries: BTreeMap::new(),
             next_query: 0,
-            ask_again: Moment::NEVER,
-            unasked: false,
+            resend_at: Moment::NEVER,
+            has_unsent: false,
             senders: BTreeMap::new(),
             senders_by_age: VecDeque::new(),
         }
@@ -114,15 +114,15 @@ impl Forwarding {
             token,
             read,
             deadline,
-            asked_under: None,
+            sent_under: None,
         };
         self.queries.insert(self.next_query, query);
         self.next_query += 1;
-        self.unasked = true;
+        self.has_unsent = true;
     }
 
     /// Whether there is capacity for another query.
-    pub(crate) fn admits(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.queries.len() < READS_MAX
     }
 
@@ -132,7 +132,7 @@ impl Forwarding {
         self.senders_by_age.clear();
     }
 
-    fn first_time(&mut self, member: u64, incarnation: Incarnation, message: u64) -> bool {
+    fn mark_seen(&mut self, member: u64, incarnation: Incarnation, message: u64) -> bool {
         let sender = (member, incarnation);
         if !self.senders.contains_key(&sender) {
             if self.senders.len() == SENDERS_MAX
@@ -142,7 +142,7 @@ impl Forwarding {
             }
             self.senders_by_age.push_back(sender);
         }
-        self.senders.entry(sender).or_default().first_time(message)
+        self.senders.entry(sender).or_default().mark_seen(message)
     }
 
     /// Calls `late` for each query that has timed out.
@@ -158,7 +158,7 @@ impl Forwarding {
     /// Returns the time of the next retry or timeout.
     pub(crate) fn next_deadline(&self) -> Moment {
         match self.queries.values().next() {
-            Some(query) => query.deadline.min(self.ask_again),
+            Some(query) => query.deadline.min(self.resend_at),
             None => Moment::NEVER,
         }
     }
@@ -167,14 +167,14 @@ impl Forwarding {
 impl Member {
     /// Sends queued proposals and lease queries to the leader.
     pub(crate) fn forward(&mut self, now: Moment, out: &mut Effects) {
-        if self.leads() {
+        if self.is_leader() {
             self.reclaim_queries();
             return;
         }
         let (term, leader) = self.term_and_leader();
         if leader == raft::INVALID_ID {
-            self.forwarding.ask_again = Moment::NEVER;
-            self.forwarding.unasked = true;
+            self.forwarding.resend_at = Moment::NEVER;
+            self.forwarding.has_unsent = true;
             return;
         }
         while let Some((first, commands)) = self.proposals.forward(term) {
@@ -191,34 +191,34 @@ impl Member {
                 message: PeerMessage::Forward(Box::new(forward)),
             });
         }
-        self.ask(now, out);
+        self.send_queries(now, out);
     }
 
     /// Sends the queries that are new, due for a retry, or were last sent under another leader or term.
-    fn ask(&mut self, now: Moment, out: &mut Effects) {
+    fn send_queries(&mut self, now: Moment, out: &mut Effects) {
         let term_and_leader = self.term_and_leader();
         let forwarding = &mut self.forwarding;
-        let again = now >= forwarding.ask_again;
+        let resend = now >= forwarding.resend_at;
         let moved = forwarding.queries.values().next().is_some_and(|oldest| {
             oldest
-                .asked_under
-                .is_some_and(|asked| asked != term_and_leader)
+                .sent_under
+                .is_some_and(|sent_under| sent_under != term_and_leader)
         });
-        if !(again || moved || forwarding.unasked) {
+        if !(resend || moved || forwarding.has_unsent) {
             return;
         }
-        forwarding.unasked = false;
-        if again || forwarding.ask_again == Moment::NEVER {
-            forwarding.ask_again = now.plus_ms(self.config.election_ms);
+        forwarding.has_unsent = false;
+        if resend || forwarding.resend_at == Moment::NEVER {
+            forwarding.resend_at = now.plus_ms(self.config.election_ms);
         }
         for (&number, query) in &mut forwarding.queries {
-            if !again && query.asked_under == Some(term_and_leader) {
+            if !resend && query.sent_under == Some(term_and_leader) {
                 continue;
             }
-            query.asked_under = Some(term_and_leader);
+            query.sent_under = Some(term_and_leader);
             out.sends.push(Envelope {
                 to: term_and_leader.1,
-                message: PeerMessage::Ask(Box::new(Ask {
+                message: PeerMessage::LeaseQuery(Box::new(LeaseQuery {
                     incarnation: forwarding.incarnation,
                     number,
                     read: query.read.clone(),
@@ -229,7 +229,7 @@ impl Member {
 
     /// Turns pending queries into local reads after this member has become leader.
     fn reclaim_queries(&mut self) {
-        self.forwarding.ask_again = Moment::NEVER;
+        self.forwarding.resend_at = Moment::NEVER;
         for query in std::mem::take(&mut self.forwarding.queries).into_values() {
             let requester = Requester::Client(query.token);
             self.reads.add(requester, query.read, query.deadline);
@@ -237,7 +237,7 @@ impl Member {
     }
 
     /// Queues the proposals that a follower has forwarded.
-    pub(crate) fn take_forwarded(
+    pub(crate) fn handle_forward(
         &mut self,
         now: Moment,
         from: u64,
@@ -245,11 +245,11 @@ impl Member {
         out: &mut Effects,
     ) {
         // A misdirected message needs no response: the sender learns the current leader from raft.
-        if !self.leads()
+        if !self.is_leader()
             || self.node.raft.term != forward.term
             || !self
                 .forwarding
-                .first_time(from, forward.incarnation, forward.message)
+                .mark_seen(from, forward.incarnation, forward.message)
         {
             return;
         }
@@ -261,9 +261,9 @@ impl Member {
                 incarnation: forward.incarnation,
                 number,
             };
-            if !self.takes(&command) {
+            if !self.has_space_for(&command) {
                 declined.push((number, Failure::Refused(Refusal::NoSpace)));
-            } else if self.proposals.admits() {
+            } else if self.proposals.has_capacity() {
                 self.proposals
                     .queue_forwarded(origin, forward.term, deadline, command);
             } else {
@@ -282,12 +282,12 @@ impl Member {
     }
 
     /// Fails the forwarded proposals that the leader declined.
-    pub(crate) fn declined(&mut self, declined: Declined, out: &mut Effects) {
+    pub(crate) fn handle_declined(&mut self, declined: Declined, out: &mut Effects) {
         if declined.incarnation != self.forwarding.incarnation {
             return;
         }
         for (number, failure) in declined.proposals {
-            if let Some(token) = self.proposals.returned(number) {
+            if let Some(token) = self.proposals.complete_forwarded(number) {
                 self.counts.proposals_failed += 1;
                 self.reply(token, Err(failure), out);
             }
@@ -295,57 +295,57 @@ impl Member {
     }
 
     /// Returns the local request waiting for an applied entry, if this incarnation forwarded it.
-    pub(crate) fn returned(&mut self, origin: Option<Origin>) -> Option<Token> {
+    pub(crate) fn complete_forwarded(&mut self, origin: Option<Origin>) -> Option<Token> {
         let origin = origin?;
         let own =
             origin.member == self.config.id && origin.incarnation == self.forwarding.incarnation;
-        own.then(|| self.proposals.returned(origin.number))?
+        own.then(|| self.proposals.complete_forwarded(origin.number))?
     }
 
     /// Handles a lease query from a follower.
-    pub(crate) fn asked(&mut self, now: Moment, from: u64, ask: Ask, out: &mut Effects) {
+    pub(crate) fn handle_lease_query(&mut self, now: Moment, from: u64, query: LeaseQuery, out: &mut Effects) {
         // A misdirected query is dropped; the sender retries.
-        if !self.leads() || !ask.read.needs_leader() {
+        if !self.is_leader() || !query.read.needs_leader() {
             return;
         }
         let requester = Requester::Peer {
             member: from,
-            incarnation: ask.incarnation,
-            number: ask.number,
+            incarnation: query.incarnation,
+            number: query.number,
         };
-        if !self.reads.admits() {
-            self.answer(requester, Err(Failure::TooManyRequests), out);
+        if !self.reads.has_capacity() {
+            self.respond(requester, Err(Failure::TooManyRequests), out);
             return;
         }
         let deadline = now.plus_ms(self.config.request_timeout_ms());
-        self.reads.add(requester, ask.read, deadline);
+        self.reads.add(requester, query.read, deadline);
     }
 
     /// Handles the leader's response to a lease query.
-    pub(crate) fn answered(&mut self, answer: Answer, out: &mut Effects) {
-        if answer.incarnation != self.forwarding.incarnation {
+    pub(crate) fn handle_lease_response(&mut self, response: LeaseResponse, out: &mut Effects) {
+        if response.incarnation != self.forwarding.incarnation {
             return;
         }
-        let outcome = answer.outcome;
+        let outcome = response.outcome;
         // These failures are transient, so the query is retried until it times out.
-        let passing = matches!(
+        let transient = matches!(
             outcome,
             Err(Failure::NoLeader | Failure::LeaderChanged | Failure::Stopped | Failure::TimedOut)
         );
-        if passing {
+        if transient {
             return;
         }
-        let Some(query) = self.forwarding.queries.get(&answer.number) else {
+        let Some(query) = self.forwarding.queries.get(&response.number) else {
             return;
         };
         let fits = matches!(
-            (query.read.bare(), &outcome),
+            (query.read.without_actor(), &outcome),
             (Read::KeepAlive(_), Ok(Body::KeepAlive(_)))
-                | (Read::LeaseLife { .. }, Ok(Body::LeaseLife(_)))
+                | (Read::LeaseTtl { .. }, Ok(Body::LeaseTtl(_)))
                 | (Read::Leases, Ok(Body::Leases(_)))
                 | (_, Err(_))
         );
-        if fits && let Some(query) = self.forwarding.queries.remove(&answer.number) {
+        if fits && let Some(query) = self.forwarding.queries.remove(&response.number) {
             self.reply(query.token, outcome, out);
         }
     }

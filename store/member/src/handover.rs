@@ -8,7 +8,7 @@ use store_machine::command::Command;
 use store_machine::error::Refusal;
 
 use crate::answer::{Body, Failure, Forbidden};
-use crate::effects::{Effects, Notice, Unfit};
+use crate::effects::{Effects, Notice, TransferReason};
 use crate::input::Token;
 use crate::limits::SLOW_DISK_TRANSFER_INTERVAL_MS;
 use crate::member::Member;
@@ -18,7 +18,7 @@ use crate::space::frees_space;
 
 /// A leadership transfer in progress.
 #[derive(Debug)]
-pub(crate) struct Handover {
+pub(crate) struct LeaderTransfer {
     /// `None` if the member started the transfer itself.
     token: Option<Token>,
     deadline: Moment,
@@ -26,7 +26,7 @@ pub(crate) struct Handover {
 
 /// State for deciding on automatic leadership transfers.
 #[derive(Debug, Default)]
-pub(crate) struct Fitness {
+pub(crate) struct AutoTransfer {
     /// A slow sync has been logged since the disk was last idle.
     slow: bool,
     /// Earliest time of the next automatic transfer.
@@ -35,27 +35,27 @@ pub(crate) struct Fitness {
 
 impl Member {
     /// Returns when the current transfer times out.
-    pub(crate) fn next_handover(&self) -> Moment {
-        let handover = self.handover.as_ref();
-        handover.map_or(Moment::NEVER, |handover| handover.deadline)
+    pub(crate) fn next_leader_transfer(&self) -> Moment {
+        let transfer = self.leader_transfer.as_ref();
+        transfer.map_or(Moment::NEVER, |transfer| transfer.deadline)
     }
 
     /// Starts a leadership transfer to `to`, or by default to the most up-to-date voter.
-    pub(crate) fn hand_over(
+    pub(crate) fn transfer_leadership(
         &mut self,
         now: Moment,
         token: Token,
         to: Option<u64>,
         out: &mut Effects,
     ) {
-        if !self.leads() {
+        if !self.is_leader() {
             let failure = Failure::Forbidden(Forbidden::NotLeader);
             return self.reply(token, Err(failure), out);
         }
         if to == Some(self.config.id) {
             return self.reply(token, Ok(Body::Transferred(self.config.id)), out);
         }
-        if self.handover.is_some() {
+        if self.leader_transfer.is_some() {
             return self.reply(token, Err(Failure::TooManyRequests), out);
         }
         let voters = &self.voters.voters;
@@ -67,36 +67,36 @@ impl Member {
         self.node.transfer_leader(target);
         let deadline = now.plus_ms(self.config.request_timeout_ms());
         let token = Some(token);
-        self.handover = Some(Handover { token, deadline });
+        self.leader_transfer = Some(LeaderTransfer { token, deadline });
     }
 
     /// Whether a message from member `id` arrived within the last election timeout.
     pub(crate) fn recently_active(&self, now: Moment, id: u64) -> bool {
-        let heard = self.heard.get(&id);
-        heard.is_some_and(|at| now.ms_since(*at) < self.config.election_ms)
+        let last_seen = self.last_seen.get(&id);
+        last_seen.is_some_and(|at| now.ms_since(*at) < self.config.election_ms)
     }
 
     /// Detects and logs a slow sync.
-    pub(crate) fn watch_disk(&mut self, now: Moment, out: &mut Effects) {
+    pub(crate) fn detect_slow_disk(&mut self, now: Moment, out: &mut Effects) {
         let waited_ms = self.persist.waits_since().map(|at| now.ms_since(at));
         let slow_ms = self.config.slow_sync_ms;
         if slow_ms > 0
             && let Some(ms) = waited_ms
             && ms >= slow_ms
         {
-            self.counts.slow_syncs += u64::from(!self.fitness.slow);
-            if !std::mem::replace(&mut self.fitness.slow, true) {
+            self.counts.slow_syncs += u64::from(!self.auto_transfer.slow);
+            if !std::mem::replace(&mut self.auto_transfer.slow, true) {
                 out.notices.push(Notice::DiskSlow { ms });
             }
         } else if waited_ms.is_none() {
-            self.fitness.slow = false;
+            self.auto_transfer.slow = false;
         }
     }
 
     /// Returns when the oldest pending append will count as slow.
     pub(crate) fn next_slow(&self) -> Moment {
         match self.persist.waits_since() {
-            Some(at) if self.config.slow_sync_ms > 0 && !self.fitness.slow => {
+            Some(at) if self.config.slow_sync_ms > 0 && !self.auto_transfer.slow => {
                 at.plus_ms(self.config.slow_sync_ms)
             }
             _ => Moment::NEVER,
@@ -104,41 +104,41 @@ impl Member {
     }
 
     /// Transfers leadership if this member is unfit to lead and a suitable successor exists.
-    pub(crate) fn transfer_if_unfit(&mut self, now: Moment, out: &mut Effects) {
-        self.watch_disk(now, out);
-        if !self.leads() || self.handover.is_some() || now < self.fitness.not_before {
+    pub(crate) fn maybe_transfer_leadership(&mut self, now: Moment, out: &mut Effects) {
+        self.detect_slow_disk(now, out);
+        if !self.is_leader() || self.leader_transfer.is_some() || now < self.auto_transfer.not_before {
             return;
         }
-        let Some(unfit) = self.unfit() else {
+        let Some(reason) = self.transfer_reason() else {
             return;
         };
-        let Some(to) = self.fitter_successor(now, unfit != Unfit::SlowDisk) else {
+        let Some(to) = self.healthy_successor(now, reason != TransferReason::SlowDisk) else {
             return;
         };
         self.node.transfer_leader(to);
         let timeout_ms = 2 * self.config.election_ms;
-        self.handover = Some(Handover {
+        self.leader_transfer = Some(LeaderTransfer {
             token: None,
             deadline: now.plus_ms(timeout_ms),
         });
-        let pause_ms = match unfit {
-            Unfit::SlowDisk => SLOW_DISK_TRANSFER_INTERVAL_MS,
-            Unfit::FullDisk | Unfit::Corrupt => timeout_ms,
+        let pause_ms = match reason {
+            TransferReason::SlowDisk => SLOW_DISK_TRANSFER_INTERVAL_MS,
+            TransferReason::FullDisk | TransferReason::Corrupt => timeout_ms,
         };
-        self.fitness.not_before = now.plus_ms(pause_ms);
-        out.notices.push(Notice::Yields { to, unfit });
+        self.auto_transfer.not_before = now.plus_ms(pause_ms);
+        out.notices.push(Notice::TransferringLeadership { to, reason });
     }
 
     /// Whether there is disk space for `command`. Always true during a transfer: the command either goes to the new
     /// leader or fits into the space reserved for admitted proposals.
-    pub(crate) fn takes(&mut self, command: &Command) -> bool {
-        self.handover.is_some() || self.space.takes(command)
+    pub(crate) fn has_space_for(&mut self, command: &Command) -> bool {
+        self.leader_transfer.is_some() || self.space.has_space_for(command)
     }
 
     /// On a leader with a full disk, fails the queued proposals that free no space. They may have been admitted before
     /// it became leader.
     pub(crate) fn refuse_queued_if_disk_full(&mut self, out: &mut Effects) {
-        if self.leads() && self.space.disk_full() {
+        if self.is_leader() && self.space.disk_full() {
             let refused = |queued: &Queued| !frees_space(&queued.command);
             for queued in self.proposals.take_queued(refused) {
                 self.decline(&queued, Failure::Refused(Refusal::NoSpace), out);
@@ -146,13 +146,13 @@ impl Member {
         }
     }
 
-    fn unfit(&self) -> Option<Unfit> {
+    fn transfer_reason(&self) -> Option<TransferReason> {
         if self.checks.is_corrupt() {
-            Some(Unfit::Corrupt)
+            Some(TransferReason::Corrupt)
         } else if self.space.disk_full() {
-            Some(Unfit::FullDisk)
-        } else if self.fitness.slow && self.persist.waits_since().is_some() {
-            Some(Unfit::SlowDisk)
+            Some(TransferReason::FullDisk)
+        } else if self.auto_transfer.slow && self.persist.waits_since().is_some() {
+            Some(TransferReason::SlowDisk)
         } else {
             None
         }
@@ -161,10 +161,10 @@ impl Member {
     /// Starts a leadership transfer because this member is about to be removed. Returns false if there is no successor
     /// or a recent transfer failed.
     pub(crate) fn transfer_before_removal(&mut self, now: Moment) -> bool {
-        if self.handover.is_some() {
+        if self.leader_transfer.is_some() {
             return true;
         }
-        if now < self.fitness.not_before {
+        if now < self.auto_transfer.not_before {
             return false;
         }
         let Some(to) = self.best_successor(now) else {
@@ -172,17 +172,17 @@ impl Member {
         };
         self.node.transfer_leader(to);
         let timeout_ms = 2 * self.config.election_ms;
-        self.handover = Some(Handover {
+        self.leader_transfer = Some(LeaderTransfer {
             token: None,
             deadline: now.plus_ms(timeout_ms),
         });
-        self.fitness.not_before = now.plus_ms(2 * timeout_ms);
+        self.auto_transfer.not_before = now.plus_ms(2 * timeout_ms);
         true
     }
 
-    /// Returns the best successor. Unless `any_speed` is set, a majority without this member must have synced more of the
+    /// Returns the best successor. Unless `ignore_speed` is set, a majority without this member must have synced more of the
     /// log than it has, because an election needs that many responsive disks.
-    fn fitter_successor(&self, now: Moment, any_speed: bool) -> Option<u64> {
+    fn healthy_successor(&self, now: Moment, ignore_speed: bool) -> Option<u64> {
         let durable = self.node.raft.raft_log.persisted;
         let progress = self.node.raft.prs();
         let voters = &self.voters.voters;
@@ -190,7 +190,7 @@ impl Member {
             let matched = progress.get(id).map_or(0, |progress| progress.matched);
             id != self.config.id && matched > durable && self.recently_active(now, id)
         });
-        if any_speed || faster.count() > voters.len() / 2 {
+        if ignore_speed || faster.count() > voters.len() / 2 {
             self.best_successor(now)
         } else {
             None
@@ -207,22 +207,22 @@ impl Member {
     }
 
     /// Replies to the requester once the transfer has completed or failed.
-    pub(crate) fn watch_handover(&mut self, now: Moment, out: &mut Effects) {
-        self.transfer_if_unfit(now, out);
-        let Some(handover) = &self.handover else {
+    pub(crate) fn poll_leader_transfer(&mut self, now: Moment, out: &mut Effects) {
+        self.maybe_transfer_leadership(now, out);
+        let Some(transfer) = &self.leader_transfer else {
             return;
         };
         let leader = self.node.raft.leader_id;
-        let given_up = self.leads() && self.node.raft.lead_transferee.is_none();
-        let outcome = if !self.leads() && leader != raft::INVALID_ID {
+        let given_up = self.is_leader() && self.node.raft.lead_transferee.is_none();
+        let outcome = if !self.is_leader() && leader != raft::INVALID_ID {
             Ok(Body::Transferred(leader))
-        } else if given_up || now >= handover.deadline {
+        } else if given_up || now >= transfer.deadline {
             Err(Failure::TimedOut)
         } else {
             return;
         };
-        let token = handover.token;
-        self.handover = None;
+        let token = transfer.token;
+        self.leader_transfer = None;
         if let Some(token) = token {
             self.reply(token, outcome, out);
         }

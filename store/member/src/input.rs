@@ -61,7 +61,7 @@ pub enum Input {
     /// The disk has space again.
     DiskFree,
     /// A message from a peer.
-    PeerSaid { from: u64, message: PeerMessage },
+    PeerMessage { from: u64, message: PeerMessage },
     /// The last message to this peer was not delivered.
     PeerUnreachable { member: u64 },
 }
@@ -73,16 +73,16 @@ pub enum Read {
     /// A transaction without writes.
     Txn(TxnRequest),
     /// Computes the size of the key-value pairs in a transaction's response, without executing its writes.
-    Weigh {
+    EstimateSize {
         txn: TxnRequest,
         /// Counting may stop once the size reaches this many bytes.
-        enough: u64,
+        limit: u64,
     },
     /// Renews a lease. Handled as a linearizable read: nothing is replicated, but leadership must be confirmed first
     /// (etcd issue 15247).
     KeepAlive(LeaseId),
     /// A lease's remaining time to live.
-    LeaseLife {
+    LeaseTtl {
         id: LeaseId,
         /// Also list the attached keys.
         keys: bool,
@@ -108,14 +108,14 @@ impl Read {
     /// Whether the read needs lease deadlines, which only the leader tracks.
     pub(crate) fn needs_leader(&self) -> bool {
         matches!(
-            self.bare(),
-            Self::KeepAlive(_) | Self::LeaseLife { .. } | Self::Leases
+            self.without_actor(),
+            Self::KeepAlive(_) | Self::LeaseTtl { .. } | Self::Leases
         )
     }
 
     /// Wraps the read in [`Read::As`] if there is an actor.
     #[must_use]
-    pub fn by(self, actor: Option<Actor>) -> Self {
+    pub fn with_actor(self, actor: Option<Actor>) -> Self {
         match actor {
             Some(actor) => Self::As {
                 actor,
@@ -126,7 +126,7 @@ impl Read {
     }
 
     /// Returns the read without its [`Read::As`] wrapper.
-    pub(crate) fn bare(&self) -> &Self {
+    pub(crate) fn without_actor(&self) -> &Self {
         match self {
             Self::As { read, .. } => read,
             read => read,
@@ -135,12 +135,12 @@ impl Read {
 
     /// Returns the access that must be authorized.
     pub(crate) fn access(&self) -> Access<'_> {
-        match self.bare() {
+        match self.without_actor() {
             Self::Range(range) => Access::Range(range),
-            Self::Txn(txn) | Self::Weigh { txn, .. } => Access::Txn(txn),
+            Self::Txn(txn) | Self::EstimateSize { txn, .. } => Access::Txn(txn),
             Self::KeepAlive(id) => Access::LeaseRenew(*id),
-            Self::LeaseLife { keys: false, .. } => Access::LeaseTtl,
-            Self::LeaseLife { id, keys: true } => Access::LeaseKeys(*id),
+            Self::LeaseTtl { keys: false, .. } => Access::LeaseTtl,
+            Self::LeaseTtl { id, keys: true } => Access::LeaseKeys(*id),
             Self::Leases => Access::Leases,
             // The RPC handlers authorize these. A nested `As` never occurs.
             Self::Members

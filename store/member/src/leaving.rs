@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use raft::eraftpb::{Message, MessageType};
 
 use crate::effects::{Effects, Envelope, Fatal};
-use crate::election::leads_alone;
+use crate::election::is_sole_leader;
 use crate::member::Member;
 use crate::moment::Moment;
 use crate::peer::PeerMessage;
@@ -23,7 +23,7 @@ const ELECTIONS_MAX: u64 = 5;
 pub(crate) struct Leaving {
     since: Moment,
     /// When to contact the voters again.
-    ask_at: Moment,
+    query_at: Moment,
 }
 
 /// Members whose removal is durable here, so that they can safely be notified.
@@ -31,12 +31,12 @@ pub(crate) struct Leaving {
 pub(crate) struct RemovedMembers {
     ids: BTreeSet<u64>,
     /// A later membership change is not yet durable here.
-    behind: bool,
+    stale: bool,
 }
 
 impl RemovedMembers {
     pub(crate) const fn new(ids: BTreeSet<u64>) -> Self {
-        Self { ids, behind: false }
+        Self { ids, stale: false }
     }
 }
 
@@ -44,14 +44,14 @@ impl Member {
     /// Returns the members whose removal is durable here. A notified member exits, so a power failure must not make it
     /// part of the quorum again. [`Effects::members_changed`] signals updates.
     #[must_use]
-    pub const fn former(&self) -> &BTreeSet<u64> {
-        &self.former.ids
+    pub const fn removed_members(&self) -> &BTreeSet<u64> {
+        &self.removed.ids
     }
 
     /// Refreshes the removed members once the last membership change is durable.
-    pub(crate) fn note_former(&mut self, out: &mut Effects) {
-        if self.former.behind && self.persist.is_commit_recorded() {
-            self.former = RemovedMembers::new(self.machine.removed().collect());
+    pub(crate) fn update_removed(&mut self, out: &mut Effects) {
+        if self.removed.stale && self.persist.is_commit_recorded() {
+            self.removed = RemovedMembers::new(self.machine.removed().collect());
             out.members_changed = true;
         }
     }
@@ -59,7 +59,7 @@ impl Member {
     /// The next deadline of [`Member::leave_when_removed`].
     pub(crate) fn next_leaving(&self) -> Moment {
         let leaving = self.leaving.as_ref();
-        leaving.map_or(Moment::NEVER, |leaving| leaving.ask_at)
+        leaving.map_or(Moment::NEVER, |leaving| leaving.query_at)
     }
 
     /// Whether this member has applied its own removal.
@@ -74,16 +74,16 @@ impl Member {
         }
         let leaving = self.leaving.get_or_insert(Leaving {
             since: now,
-            ask_at: now,
+            query_at: now,
         });
         if now.ms_since(leaving.since) > ELECTIONS_MAX * self.config.election_ms {
             self.end_as_removed(out);
             return;
         }
-        if now < leaving.ask_at {
+        if now < leaving.query_at {
             return;
         }
-        leaving.ask_at = now.plus_ms(self.config.heartbeat_ms);
+        leaving.query_at = now.plus_ms(self.config.heartbeat_ms);
         // This message is harmless to a voter that has not applied the removal yet.
         let voters = &self.voters.voters;
         out.sends.extend(voters.iter().map(|&to| {
@@ -125,14 +125,14 @@ impl Member {
     /// Makes sure that the commit index is persisted soon after a membership change, even without further writes. A
     /// single member has no traffic to trigger a write, so it proposes an empty entry.
     pub(crate) fn record_members(&mut self, index: u64) {
-        if self.leads() && self.node.raft.prs().get(self.config.id).is_none() {
+        if self.is_leader() && self.node.raft.prs().get(self.config.id).is_none() {
             // A removed leader steps down (Raft thesis 4.2.2).
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, raft::INVALID_ID);
         }
         self.persist.record_commit(index);
-        self.former.behind = true;
-        if leads_alone(&self.node) {
+        self.removed.stale = true;
+        if is_sole_leader(&self.node) {
             let mut message = Message::default();
             message.set_msg_type(MessageType::MsgPropose);
             message.from = self.config.id;

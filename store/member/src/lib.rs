@@ -50,4 +50,4 @@ pub use moment::Moment;
 pub use peer::PeerMessage;
 pub use proposals::{command_bytes, command_in};
 pub use replay::{ReplayError, replay};
-pub use survivor::survivor;
+pub use survivor::force_new_cluster;

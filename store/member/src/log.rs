@@ -22,7 +22,7 @@ pub(crate) struct Log {
     /// The hard state and configuration that raft reads at startup.
     initial: RaftState,
     /// Members that need a snapshot. A `RefCell`, because `Storage::snapshot` takes `&self`.
-    asked: RefCell<BTreeSet<u64>>,
+    snapshot_requests: RefCell<BTreeSet<u64>>,
 }
 
 impl Log {
@@ -33,7 +33,7 @@ impl Log {
             start: (start.index, start.term),
             bytes: 0,
             initial: RaftState::default(),
-            asked: RefCell::default(),
+            snapshot_requests: RefCell::default(),
         };
         let tail = recovered
             .entries
@@ -90,8 +90,8 @@ impl Log {
     }
 
     /// Returns the members that have needed a snapshot since the last call.
-    pub(crate) fn take_asked(&mut self) -> BTreeSet<u64> {
-        std::mem::take(self.asked.get_mut())
+    pub(crate) fn take_snapshot_requests(&mut self) -> BTreeSet<u64> {
+        std::mem::take(self.snapshot_requests.get_mut())
     }
 
     /// Drops all entries; the log continues after `index`.
@@ -110,8 +110,8 @@ impl Log {
     /// would exceed `keep_bytes`.
     pub(crate) fn compact(&mut self, index: u64, keep_entries: u64, keep_bytes: u64) {
         while let Some(front) = self.entries.front() {
-            let wanted = front.index + keep_entries > index && self.bytes <= keep_bytes;
-            if front.index > index || wanted {
+            let keep = front.index + keep_entries > index && self.bytes <= keep_bytes;
+            if front.index > index || keep {
                 break;
             }
             self.start = (front.index, front.term);
@@ -144,12 +144,12 @@ impl Storage for Log {
         if high > self.last().0 + 1 {
             return Err(raft::Error::Store(StorageError::Unavailable));
         }
-        let wanted = self.entries.range(self.position(low)..self.position(high));
+        let requested = self.entries.range(self.position(low)..self.position(high));
         let Some(max) = max_size.into() else {
-            return Ok(wanted.cloned().collect());
+            return Ok(requested.cloned().collect());
         };
         let mut bytes = 0;
-        Ok(wanted
+        Ok(requested
             .take_while(|entry| {
                 let first = bytes == 0;
                 bytes += cost(entry);
@@ -183,7 +183,7 @@ impl Storage for Log {
     /// Always reports "temporarily unavailable", because snapshots are sent outside raft (`transfer.rs`). The receiver
     /// later acknowledges the snapshot with an ordinary append response.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        self.asked.borrow_mut().insert(to);
+        self.snapshot_requests.borrow_mut().insert(to);
         Err(raft::Error::Store(
             StorageError::SnapshotTemporarilyUnavailable,
         ))

@@ -24,14 +24,14 @@ use crate::effects::{Effects, Envelope, Reply};
 use crate::election::Election;
 use crate::expiry::Expiry;
 use crate::forwarding::{Forwarding, Requester};
-use crate::handover::{Fitness, Handover};
+use crate::handover::{AutoTransfer, LeaderTransfer};
 use crate::input::{Input, Token};
 use crate::leaving::{Leaving, RemovedMembers};
 use crate::limits;
 use crate::log::{self, Log};
 use crate::moment::Moment;
 use crate::peer::admission::Promise;
-use crate::peer::{Answer, PeerMessage};
+use crate::peer::{LeaseResponse, PeerMessage};
 use crate::persist::Persist;
 use crate::proposals::{Proposals, command_bytes};
 use crate::random::Random;
@@ -65,16 +65,16 @@ pub struct Member {
     /// Voter set as of the last entry applied.
     pub(crate) voters: Voters,
     pub(crate) persist: Persist,
-    pub(crate) handover: Option<Handover>,
-    pub(crate) fitness: Fitness,
+    pub(crate) leader_transfer: Option<LeaderTransfer>,
+    pub(crate) auto_transfer: AutoTransfer,
     pub(crate) admission: Admission,
     /// The latest vote or acknowledgement received from each peer.
     pub(crate) promises: BTreeMap<u64, Promise>,
     /// Set once this member has applied its own removal.
     pub(crate) leaving: Option<Leaving>,
-    pub(crate) former: RemovedMembers,
+    pub(crate) removed: RemovedMembers,
     /// When the last message from each peer arrived.
-    pub(crate) heard: BTreeMap<u64, Moment>,
+    pub(crate) last_seen: BTreeMap<u64, Moment>,
     /// When the first message from each peer arrived after it was last unreachable. Silence does not reset it, because
     /// followers rarely send to each other.
     pub(crate) connected_since: BTreeMap<u64, Moment>,
@@ -115,15 +115,15 @@ impl Member {
         let found = recovered.start();
         let bootstrap_members = recovered.bootstrap_members();
         let fresh = found.is_none() && !config.joining;
-        let disk = DiskContents::of(found.is_some(), config.joining, recovered.vote);
+        let disk = DiskContents::classify(found.is_some(), config.joining, recovered.vote);
         let start = found.unwrap_or_else(|| {
             if config.joining {
                 Mark::default()
             } else {
-                Mark::bootstrap(BootstrapEntry::of(&config).voters)
+                Mark::bootstrap(BootstrapEntry::from_config(&config).voters)
             }
         });
-        let bootstrap_entry = fresh.then(|| BootstrapEntry::of(&config));
+        let bootstrap_entry = fresh.then(|| BootstrapEntry::from_config(&config));
         if let Some(members) =
             bootstrap_members.or_else(|| Some(bootstrap_entry.as_ref()?.members.clone()))
         {
@@ -136,7 +136,7 @@ impl Member {
         let log = Log::open(recovered, &start);
         let last = log.last().0;
         let mut snapshots = Snapshots::new(start.index);
-        snapshots.note_logged(log.bytes());
+        snapshots.record_logged(log.bytes());
         let mut election = Election::new(
             config.heartbeat_ms,
             config.election_ms,
@@ -177,7 +177,7 @@ impl Member {
             others = started.map(|member| member.id).collect();
         }
         let others = others.into_iter();
-        let others = others.filter(|other| config.asks_peers && *other != id);
+        let others = others.filter(|other| config.admission_check && *other != id);
         let admission = Admission::new(disk, on_disk, others, now);
         let persist = Persist::new(log::vote(&node.raft.hard_state()), bootstrap_entry);
         if voters.voters == [id] {
@@ -185,7 +185,7 @@ impl Member {
             node.campaign().map_err(failed)?;
         }
         election.fix_timeout(&mut node);
-        let space = Space::of(&machine);
+        let space = Space::new(&machine);
         let at_start = config.check_at_start && !fresh && !config.joining;
         let checks = Checks::new(now, config.check_contents_ms, at_start);
         Ok(Self {
@@ -197,7 +197,7 @@ impl Member {
             checks,
             config,
             node,
-            former: RemovedMembers::new(machine.removed().collect()),
+            removed: RemovedMembers::new(machine.removed().collect()),
             machine,
             hub: Hub::new(),
             proposals: Proposals::default(),
@@ -209,12 +209,12 @@ impl Member {
             role: Role::default(),
             voters,
             persist,
-            handover: None,
-            fitness: Fitness::default(),
+            leader_transfer: None,
+            auto_transfer: AutoTransfer::default(),
             admission,
             promises: BTreeMap::new(),
             leaving: None,
-            heard: BTreeMap::new(),
+            last_seen: BTreeMap::new(),
             connected_since: BTreeMap::new(),
             publish_at: Moment::default(),
             // A restored machine may not have finished the scrub of its last compaction.
@@ -243,17 +243,17 @@ impl Member {
                 read,
                 consistency,
             } => self.read(now, token, read, consistency, out),
-            Input::TransferLeadership { token, to } => self.hand_over(now, token, to, out),
+            Input::TransferLeadership { token, to } => self.transfer_leadership(now, token, to, out),
             Input::Watch { stream, event } => self.watch(stream, event),
-            Input::Synced { number } => self.synced(now, number, out),
+            Input::Synced { number } => self.on_synced(now, number, out),
             Input::SnapshotSynced => self.snapshot_synced(out),
             Input::SnapshotFailed => {
                 self.snapshots.abandon();
                 self.transfers.write_failed();
             }
-            Input::DiskFull => self.space.note_disk(true),
-            Input::DiskFree => self.space.note_disk(false),
-            Input::PeerSaid { from, message } => self.handle_peer_message(now, from, message, out),
+            Input::DiskFull => self.space.set_disk_full(true),
+            Input::DiskFree => self.space.set_disk_full(false),
+            Input::PeerMessage { from, message } => self.handle_peer_message(now, from, message, out),
             Input::PeerUnreachable { member } => {
                 self.connected_since.remove(&member);
                 self.node.report_unreachable(member);
@@ -264,14 +264,14 @@ impl Member {
     /// Ends a turn: does the batched work for all inputs since the previous call.
     pub fn settle(&mut self, now: Moment, out: &mut Effects) {
         self.more = false;
-        self.ask_for_admission(now, out);
+        self.request_admission(now, out);
         if self.participates() {
             self.election.advance(now, &mut self.node);
         }
-        self.note_role(out);
+        self.update_role(out);
         self.time_out_requests(now, out);
         self.propose_due(now);
-        self.publish_itself(now);
+        self.publish_self(now);
         let proposed = self.propose_queued();
         self.propose_change(now, out);
         self.forward(now, out);
@@ -280,22 +280,22 @@ impl Member {
         self.advance_incoming(out);
         let mut applied_bytes = 0;
         for _ in 0..limits::READIES_PER_TURN_MAX {
-            let enough = applied_bytes >= limits::APPLY_BYTES_PER_TURN;
-            if enough || !self.participates() || out.fatal.is_some() || !self.node.has_ready() {
+            let budget_spent = applied_bytes >= limits::APPLY_BYTES_PER_TURN;
+            if budget_spent || !self.participates() || out.fatal.is_some() || !self.node.has_ready() {
                 break;
             }
             applied_bytes += self.take_ready(now, out);
         }
         self.record_log_position();
         self.more |= self.node.has_ready();
-        self.note_role(out);
-        if self.leads() && !self.expiry.is_active() && self.node.raft.apply_to_current_term() {
+        self.update_role(out);
+        if self.is_leader() && !self.expiry.is_active() && self.node.raft.apply_to_current_term() {
             self.expiry
                 .start(now, self.machine.leases(), self.config.election_ms);
         }
-        self.note_former(out);
+        self.update_removed(out);
         self.leave_when_removed(now, out);
-        self.watch_handover(now, out);
+        self.poll_leader_transfer(now, out);
         self.serve_confirmed_reads(now, out);
         self.send_snapshots(now, out);
         self.work_in_slices(now, out);
@@ -313,7 +313,7 @@ impl Member {
         if self.more {
             return now;
         }
-        let expiry = if self.may_decide() {
+        let expiry = if self.may_propose_own() {
             self.expiry.next_deadline().min(self.space.next_free())
         } else {
             self.expiry.next_timeout()
@@ -332,7 +332,7 @@ impl Member {
             .min(self.transfers.next_deadline())
             .min(self.next_check())
             .min(self.next_slow())
-            .min(self.next_handover())
+            .min(self.next_leader_transfer())
             .min(self.next_leaving())
             .min(self.next_progress)
     }
@@ -360,18 +360,18 @@ impl Member {
 
     /// Returns the watch hub's metrics.
     #[must_use]
-    pub fn watched(&self) -> store_watch::hub::Counts {
+    pub fn watch_counts(&self) -> store_watch::hub::Counts {
         self.hub.counts()
     }
 
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
     /// Whether this member is a learner.
     #[must_use]
-    pub fn learns(&self) -> bool {
+    pub fn is_learner(&self) -> bool {
         self.voters.learners.contains(&self.config.id)
     }
 
@@ -379,15 +379,15 @@ impl Member {
     /// this member leads, and no failed or pending initial corruption check.
     #[must_use]
     pub fn ready(&self) -> bool {
-        self.is_led() && !self.checks.refuses_clients()
+        self.may_read() && !self.checks.refuses_clients()
     }
 
     /// Whether a read round may begin.
-    pub(crate) fn is_led(&self) -> bool {
+    pub(crate) fn may_read(&self) -> bool {
         if self.leaving.is_some() {
             // The remaining members can commit without this one.
             false
-        } else if self.leads() {
+        } else if self.is_leader() {
             self.node.raft.commit_to_current_term()
         } else {
             self.node.raft.leader_id != raft::INVALID_ID
@@ -403,7 +403,7 @@ impl Member {
     }
 
     /// Replies to a local client, or to the peer that forwarded the read.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &self,
         requester: Requester,
         outcome: Result<Body, Failure>,
@@ -417,7 +417,7 @@ impl Member {
                 number,
             } => out.sends.push(Envelope {
                 to: member,
-                message: PeerMessage::Answer(Box::new(Answer {
+                message: PeerMessage::LeaseResponse(Box::new(LeaseResponse {
                     incarnation,
                     number,
                     outcome,
@@ -437,11 +437,11 @@ impl Member {
         {
             return self.reply(token, Err(failure), out);
         }
-        if !self.takes(&command) {
+        if !self.has_space_for(&command) {
             self.reply(token, Err(Failure::Refused(Refusal::NoSpace)), out);
             return;
         }
-        if !self.proposals.admits() {
+        if !self.proposals.has_capacity() {
             self.reply(token, Err(Failure::TooManyRequests), out);
             return;
         }
@@ -470,7 +470,7 @@ impl Member {
         self.forwarding
             .time_out(now, |token| late.push(Requester::Client(token)));
         for requester in late {
-            self.answer(requester, Err(Failure::TimedOut), out);
+            self.respond(requester, Err(Failure::TimedOut), out);
         }
         self.reads
             .check(now, self.term_and_leader(), self.config.election_ms);
@@ -478,18 +478,18 @@ impl Member {
 
     /// Whether a proposal would enter the log now.
     pub(crate) fn may_propose(&self) -> bool {
-        self.leads() && self.node.raft.lead_transferee.is_none()
+        self.is_leader() && self.node.raft.lead_transferee.is_none()
     }
 
     /// Whether the leader may propose its own commands. Its view of the leases is reliable only after all entries of
     /// earlier terms are applied.
-    fn may_decide(&self) -> bool {
+    fn may_propose_own(&self) -> bool {
         self.may_propose() && self.expiry.is_active() && self.space.has_space()
     }
 
     /// Queues the leader's own commands: lease expiries, lease checkpoints and quota changes or alarms.
     fn propose_due(&mut self, now: Moment) {
-        if !self.may_decide() {
+        if !self.may_propose_own() {
             return;
         }
         let term = self.node.raft.term;
@@ -505,10 +505,10 @@ impl Member {
             queue(Command::LeaseCheckpoint { remaining, term });
         });
         let (id, quota_bytes) = (self.config.id, self.config.limits.quota_bytes);
-        if let Some(command) = self.space.wants(now, id, &self.machine, quota_bytes) {
+        if let Some(command) = self.space.next_command(now, id, &self.machine, quota_bytes) {
             queue(command);
         }
-        self.space.spend(bytes);
+        self.space.charge_reserve(bytes);
     }
 
     /// Passes queued proposals to raft. Returns false if raft cannot accept them now.
@@ -534,7 +534,7 @@ impl Member {
     }
 
     fn begin_read_round(&mut self, now: Moment) {
-        if self.is_led()
+        if self.may_read()
             && let Some(context) = self.reads.begin(now, self.term_and_leader())
         {
             self.node.read_index(context);
@@ -547,9 +547,9 @@ impl Member {
             self.scrubbing = !self.machine.scrub(limits::SCRUB_RECORDS_PER_TURN);
             self.more |= self.scrubbing;
         }
-        self.work_on_audit(out);
+        self.advance_audit(out);
         let quota_bytes = self.config.limits.quota_bytes;
-        self.more |= self.may_decide() && self.space.is_due(now, &self.machine, quota_bytes);
+        self.more |= self.may_propose_own() && self.space.is_due(now, &self.machine, quota_bytes);
         out.notices.extend(self.space.warning(&self.machine));
         self.counts.space_warned = self.space.warned();
         self.begin_snapshot(now, out);

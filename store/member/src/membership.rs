@@ -13,11 +13,11 @@ use crate::effects::Shortfall;
 pub(crate) struct ClusterView {
     pub(crate) members: Vec<MemberRecord>,
     /// Recently active members, including the leader.
-    pub(crate) heard: BTreeSet<u64>,
-    /// The members of `heard` that have been connected for [`crate::Config::stable_elections`].
+    pub(crate) active: BTreeSet<u64>,
+    /// The members of `active` that have been connected for [`crate::Config::stable_elections`].
     pub(crate) stable: BTreeSet<u64>,
     /// The leader's last log index.
-    pub(crate) last: u64,
+    pub(crate) last_index: u64,
     /// Match index of the learner to be promoted.
     pub(crate) matched: u64,
     pub(crate) learners_max: usize,
@@ -53,8 +53,8 @@ impl ClusterView {
                 }
             }
             MemberChange::Promote { .. } => {
-                let enough = u128::from(self.last) * u128::from(IN_SYNC_PERCENT);
-                if u128::from(self.matched) * 100 < enough {
+                let threshold = u128::from(self.last_index) * u128::from(IN_SYNC_PERCENT);
+                if u128::from(self.matched) * 100 < threshold {
                     return Err(Forbidden::LearnerNotReady);
                 }
                 self.majority(&after)
@@ -75,16 +75,16 @@ impl ClusterView {
         // A promotion and the removal of a dead member take no active voter away, so new connections count too.
         let (removed, present) = match change {
             MemberChange::Add(_) => (None, &self.stable),
-            MemberChange::Remove { id } if self.heard.contains(id) => (Some(*id), &self.stable),
-            MemberChange::Remove { id } => (Some(*id), &self.heard),
-            MemberChange::Promote { .. } | MemberChange::Update { .. } => (None, &self.heard),
+            MemberChange::Remove { id } if self.active.contains(id) => (Some(*id), &self.stable),
+            MemberChange::Remove { id } => (Some(*id), &self.active),
+            MemberChange::Promote { .. } | MemberChange::Update { .. } => (None, &self.active),
         };
         let (mut voters, mut started, mut active) = match change {
             MemberChange::Add(_) => (1, 0, 0),
             MemberChange::Promote { id } => (1, 1, usize::from(present.contains(id))),
             MemberChange::Remove { .. } | MemberChange::Update { .. } => (0, 0, 0),
         };
-        let mut away = Vec::new();
+        let mut inactive = Vec::new();
         let stays = |member: &&MemberRecord| !member.learner && Some(member.id) != removed;
         for member in self.members.iter().filter(stays) {
             let (has_started, is_active) = (!member.name.is_empty(), present.contains(&member.id));
@@ -92,16 +92,16 @@ impl ClusterView {
             started += usize::from(has_started);
             active += usize::from(is_active);
             if !has_started || !is_active {
-                away.push(member.id);
+                inactive.push(member.id);
             }
         }
-        away.sort_unstable();
+        inactive.sort_unstable();
         Shortfall {
             voters,
             quorum: voters / 2 + 1,
             started,
             active,
-            away,
+            inactive,
         }
     }
 
@@ -126,9 +126,9 @@ mod tests {
     fn view(members: &str) -> ClusterView {
         let mut view = ClusterView {
             members: Vec::new(),
-            heard: BTreeSet::new(),
+            active: BTreeSet::new(),
             stable: BTreeSet::new(),
-            last: 1_000,
+            last_index: 1_000,
             matched: 900,
             learners_max: 1,
             strict: true,
@@ -147,7 +147,7 @@ mod tests {
                 ..MemberRecord::default()
             });
             if letter.is_uppercase() {
-                view.heard.insert(id);
+                view.active.insert(id);
                 view.stable.extend((letter != 'N').then_some(id));
             }
             started = true;
@@ -242,7 +242,7 @@ mod tests {
                 numbers,
                 "{members} {change:?}"
             );
-            assert_eq!(told.away, away, "{members} {change:?}");
+            assert_eq!(told.inactive, away, "{members} {change:?}");
         }
     }
 

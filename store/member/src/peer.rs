@@ -29,9 +29,9 @@ pub enum PeerMessage {
     /// Leader to follower: forwarded commands that will not be proposed.
     Declined(Box<Declined>),
     /// Follower to leader: a lease query.
-    Ask(Box<Ask>),
+    LeaseQuery(Box<LeaseQuery>),
     /// Leader to follower: the response to a lease query.
-    Answer(Box<Answer>),
+    LeaseResponse(Box<LeaseResponse>),
     /// Leader to a lagging member: one part of a snapshot.
     SnapshotPart(Box<SnapshotPart>),
     /// Acknowledges snapshot parts.
@@ -74,7 +74,7 @@ pub struct Declined {
 
 /// An idempotent lease query for the leader.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Ask {
+pub struct LeaseQuery {
     /// The sender's incarnation.
     pub incarnation: Incarnation,
     /// Sequence number within that incarnation.
@@ -83,9 +83,9 @@ pub struct Ask {
     pub read: Read,
 }
 
-/// The response to [`Ask`].
+/// The response to [`LeaseQuery`].
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer {
+pub struct LeaseResponse {
     /// Copied from the query.
     pub incarnation: Incarnation,
     /// Copied from the query.

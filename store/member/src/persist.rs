@@ -14,7 +14,7 @@ use crate::record::{Entry, EntryKind, Mark, Vote};
 /// The outgoing messages of one `Ready`.
 pub(crate) struct Messages {
     /// May be sent as soon as the current term and vote are durable.
-    pub(crate) at_once: Vec<Message>,
+    pub(crate) immediate: Vec<Message>,
     /// May be sent once the whole `Ready` is durable.
     pub(crate) after_sync: Vec<Message>,
 }
@@ -22,9 +22,9 @@ pub(crate) struct Messages {
 /// Tracks the appends since startup by number. Invariant: `synced <= appended`.
 #[derive(Debug)]
 pub(crate) struct Persist {
-    /// The last append submitted; moves only in `order`.
+    /// The last append submitted; moves only in `emit_append`.
     appended: u64,
-    /// The last append reported durable; moves only in `note_synced`.
+    /// The last append reported durable; moves only in `on_synced`.
     synced: u64,
     /// The last append that changed the term or vote.
     vote_appended: u64,
@@ -33,7 +33,7 @@ pub(crate) struct Persist {
     /// Unsynced appends and their submission times.
     waiting: VecDeque<(u64, Moment)>,
     /// A commit index that must be persisted soon; `None` once it has been submitted.
-    commit_wanted: Option<u64>,
+    commit_requested: Option<u64>,
     /// The append that carries that commit index.
     commit_appended: u64,
     /// A new cluster's bootstrap entry. It is written ahead of the first append's entries.
@@ -48,7 +48,7 @@ impl Persist {
             vote_appended: 0,
             vote,
             waiting: VecDeque::new(),
-            commit_wanted: None,
+            commit_requested: None,
             commit_appended: 0,
             bootstrap,
         }
@@ -56,12 +56,12 @@ impl Persist {
 
     /// Forces a write of the commit index once it reaches `index`. Normally it is written only along with other data.
     pub(crate) const fn record_commit(&mut self, index: u64) {
-        self.commit_wanted = Some(index);
+        self.commit_requested = Some(index);
     }
 
     /// Whether the index passed to [`Persist::record_commit`] is durable.
     pub(crate) const fn is_commit_recorded(&self) -> bool {
-        self.commit_wanted.is_none() && self.commit_appended <= self.synced
+        self.commit_requested.is_none() && self.commit_appended <= self.synced
     }
 
     /// Whether all submitted appends are durable.
@@ -75,7 +75,7 @@ impl Persist {
     }
 
     /// The shell has reported an append durable.
-    pub(crate) fn note_synced(&mut self, number: u64) {
+    pub(crate) fn on_synced(&mut self, number: u64) {
         assert!(
             self.synced <= number && number <= self.appended,
             "synced append {number} is outside {}..={}",
@@ -91,7 +91,7 @@ impl Persist {
     }
 
     /// Emits the append for one `Ready`, together with the messages that must wait for it.
-    pub(crate) fn order(
+    pub(crate) fn emit_append(
         &mut self,
         now: Moment,
         number: u64,
@@ -104,7 +104,7 @@ impl Persist {
         let must_vote = (current.term, current.voted_for) != (self.vote.term, self.vote.voted_for);
         // A change of only the commit index is written along with other data, or when `record_commit` asks for it.
         self.vote = current;
-        let must_commit = self.commit_wanted.take_if(|index| *index <= current.commit);
+        let must_commit = self.commit_requested.take_if(|index| *index <= current.commit);
         if must_commit.is_some() {
             self.commit_appended = number;
         }
@@ -112,13 +112,13 @@ impl Persist {
             self.vote_appended = number;
         }
         let mut then = Vec::new();
-        let at_once = messages.at_once.into_iter().map(Envelope::from);
+        let immediate = messages.immediate.into_iter().map(Envelope::from);
         if self.vote_appended <= self.synced {
-            out.sends.extend(at_once);
+            out.sends.extend(immediate);
         } else {
             // A sole voter becomes leader before its vote is durable. If it replicated to a learner now and then
             // crashed, it could lead the same term again and send conflicting entries.
-            then.extend(at_once);
+            then.extend(immediate);
         }
         for message in messages.after_sync {
             // A heartbeat response acknowledges no entries, so it need not wait for them to be synced. It must still

@@ -78,7 +78,7 @@ pub(crate) struct Proposals {
     /// Ordered by term, then index. May span several terms that this member led.
     in_flight: VecDeque<InFlight>,
     /// Number of proposals at the front of `in_flight` that have timed out or have no deadline.
-    given_up: usize,
+    abandoned: usize,
     /// Keyed by proposal number. Deadlines and terms never decrease with the number.
     forwarded: BTreeMap<u64, Forwarded>,
     next_forwarded: u64,
@@ -94,7 +94,7 @@ pub(crate) struct LocalProposal {
 
 impl Proposals {
     /// Whether there is capacity for another client proposal.
-    pub(crate) fn admits(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.pending() < PROPOSALS_MAX && self.bytes < PROPOSAL_BYTES_MAX
     }
 
@@ -187,7 +187,7 @@ impl Proposals {
         !self.changes.is_empty()
     }
 
-    /// Dequeues the next configuration change. Pass it to [`Proposals::proposed`] once raft has accepted it.
+    /// Dequeues the next configuration change. Pass it to [`Proposals::track_change`] once raft has accepted it.
     pub(crate) fn take_change(&mut self) -> Option<Queued> {
         let queued = self.changes.pop_front()?;
         self.bytes -= queued.bytes;
@@ -201,7 +201,7 @@ impl Proposals {
     }
 
     /// Tracks a change that raft has appended as its last entry.
-    pub(crate) fn proposed(&mut self, index: u64, term: u64, queued: Queued) {
+    pub(crate) fn track_change(&mut self, index: u64, term: u64, queued: Queued) {
         self.bytes += queued.bytes;
         self.in_flight.push_back(InFlight {
             index,
@@ -214,7 +214,7 @@ impl Proposals {
     }
 
     /// Completes a forwarded proposal and returns the waiting request, if any.
-    pub(crate) fn returned(&mut self, number: u64) -> Option<Token> {
+    pub(crate) fn complete_forwarded(&mut self, number: u64) -> Option<Token> {
         let forwarded = self.forwarded.remove(&number)?;
         self.bytes -= forwarded.bytes;
         forwarded.token
@@ -222,21 +222,21 @@ impl Proposals {
 
     /// Called when the first entry of `term` is applied. Moves unresolved proposals of earlier terms to the front of
     /// the queue.
-    pub(crate) fn renew(&mut self, term: u64) {
-        let mut again = Vec::new();
+    pub(crate) fn requeue(&mut self, term: u64) {
+        let mut requeued = Vec::new();
         while let Some(dead) = self.in_flight.pop_front_if(|front| front.term < term) {
-            self.given_up = self.given_up.saturating_sub(1);
-            again.push((dead.token, dead.deadline, dead.bytes, dead.command));
+            self.abandoned = self.abandoned.saturating_sub(1);
+            requeued.push((dead.token, dead.deadline, dead.bytes, dead.command));
         }
         while let Some(first) = self.forwarded.first_entry()
             && first.get().term < term
         {
             let dead = first.remove();
-            again.push((dead.token, dead.deadline, dead.bytes, dead.command));
+            requeued.push((dead.token, dead.deadline, dead.bytes, dead.command));
         }
         // The oldest first, as in the queue.
-        again.sort_by_key(|(_, deadline, ..)| *deadline);
-        for (token, deadline, bytes, command) in again.into_iter().rev() {
+        requeued.sort_by_key(|(_, deadline, ..)| *deadline);
+        for (token, deadline, bytes, command) in requeued.into_iter().rev() {
             if token.is_none() {
                 // The member's own commands were valid only for that term, and peers retry the ones they forwarded.
                 self.bytes -= bytes;
@@ -256,7 +256,7 @@ impl Proposals {
 
     /// Drops all proposed and forwarded proposals after a snapshot has made their outcomes unknown. Calls `lost` with
     /// each token.
-    pub(crate) fn lose(&mut self, mut lost: impl FnMut(Token)) {
+    pub(crate) fn drop_pending(&mut self, mut lost: impl FnMut(Token)) {
         let in_flight = self.in_flight.drain(..).map(|it| (it.token, it.bytes));
         let forwarded = std::mem::take(&mut self.forwarded).into_values();
         for (token, bytes) in in_flight.chain(forwarded.map(|it| (it.token, it.bytes))) {
@@ -265,7 +265,7 @@ impl Proposals {
                 lost(token);
             }
         }
-        self.given_up = 0;
+        self.abandoned = 0;
     }
 
     /// Encodes what is queued, up to [`APPEND_BYTES_MAX`], and hands it to `propose` as consecutive
@@ -320,9 +320,9 @@ impl Proposals {
         true
     }
 
-    /// Returns the local proposal for the entry being applied, if any. [`Proposals::renew`] has already removed those
+    /// Returns the local proposal for the entry being applied, if any. [`Proposals::requeue`] has already removed those
     /// of earlier terms.
-    pub(crate) fn arrive(&mut self, index: u64, term: u64) -> Option<LocalProposal> {
+    pub(crate) fn take_applied(&mut self, index: u64, term: u64) -> Option<LocalProposal> {
         let front = self.in_flight.front()?;
         if (front.term, front.index) > (term, index) {
             return None;
@@ -333,7 +333,7 @@ impl Proposals {
             (index, term),
             "a proposal of this member's term was skipped"
         );
-        self.given_up = self.given_up.saturating_sub(1);
+        self.abandoned = self.abandoned.saturating_sub(1);
         self.bytes -= front.bytes;
         Some(LocalProposal {
             token: front.token,
@@ -343,23 +343,23 @@ impl Proposals {
 
     /// Handles a role change; `term` is set if this member now leads. Drops proposals forwarded for another term, which
     /// their senders retry. A former leader also drops its own commands; client proposals go to the next leader.
-    pub(crate) fn note_role(&mut self, led: bool, term: Option<u64>) {
-        if led {
+    pub(crate) fn update_role(&mut self, was_leader: bool, term: Option<u64>) {
+        if was_leader {
             for change in self.changes.drain(..).rev() {
                 self.queued.push_front(change);
             }
         }
         self.take_queued(|queued| match queued.origin {
             Some(_) => term != Some(queued.term),
-            None => led && queued.token.is_none(),
+            None => was_leader && queued.token.is_none(),
         });
     }
 
-    /// Removes and returns the queued proposals that match `unwanted`.
-    pub(crate) fn take_queued(&mut self, unwanted: impl Fn(&Queued) -> bool) -> Vec<Queued> {
+    /// Removes and returns the queued proposals that match `predicate`.
+    pub(crate) fn take_queued(&mut self, predicate: impl Fn(&Queued) -> bool) -> Vec<Queued> {
         let (taken, kept) = std::mem::take(&mut self.queued)
             .into_iter()
-            .partition::<Vec<_>, _>(unwanted);
+            .partition::<Vec<_>, _>(predicate);
         self.queued = kept.into();
         self.bytes -= taken.iter().map(|queued| queued.bytes).sum::<u64>();
         let changes = self.queued.iter().filter(|it| changes_raft(&it.command));
@@ -375,7 +375,7 @@ impl Proposals {
         mut unproposed: impl FnMut(Token),
         mut unknown: impl FnMut(Token),
     ) {
-        while let Some(front) = self.in_flight.get_mut(self.given_up) {
+        while let Some(front) = self.in_flight.get_mut(self.abandoned) {
             // The leader's own commands have no deadline, and must not hold back the timeouts behind them.
             if front.deadline > now && front.deadline != Moment::NEVER {
                 break;
@@ -383,7 +383,7 @@ impl Proposals {
             if let Some(token) = front.token.take() {
                 unknown(token);
             }
-            self.given_up += 1;
+            self.abandoned += 1;
         }
         while let Some(first) = self.forwarded.first_entry() {
             if first.get().deadline > now {
@@ -412,7 +412,7 @@ impl Proposals {
 
     /// Returns when the next proposal times out.
     pub(crate) fn next_deadline(&self) -> Moment {
-        let waiting = self.in_flight.iter().skip(self.given_up);
+        let waiting = self.in_flight.iter().skip(self.abandoned);
         let in_flight = waiting.map(|p| p.deadline).find(|at| *at != Moment::NEVER);
         let queued = self.queued.front().map(|p| p.deadline);
         let forwarded = self.forwarded.values().next().map(|p| p.deadline);
@@ -540,6 +540,6 @@ mod tests {
             assert_eq!(unknown, expected);
         }
         assert_eq!(proposals.next_deadline(), Moment::NEVER);
-        assert!(proposals.arrive(1, 1).is_some());
+        assert!(proposals.take_applied(1, 1).is_some());
     }
 }

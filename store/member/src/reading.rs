@@ -6,7 +6,7 @@ use std::sync::Arc;
 use store_machine::command::Command;
 use store_machine::error::Refusal;
 
-use crate::answer::{Body, Consistency, Failure, LeaseLife, StatusReport};
+use crate::answer::{Body, Consistency, Failure, LeaseTtl, StatusReport};
 use crate::effects::Effects;
 use crate::expiry::{Renewal, ms_to_seconds};
 use crate::forwarding::Requester;
@@ -31,11 +31,11 @@ impl Member {
         {
             return self.reply(token, Err(failure), out);
         }
-        if consistency == Consistency::Serializable && !matches!(read.bare(), Read::KeepAlive(_)) {
-            self.answer_read(now, requester, read, out);
-        } else if !self.reads.admits() || !self.forwarding.admits() {
+        if consistency == Consistency::Serializable && !matches!(read.without_actor(), Read::KeepAlive(_)) {
+            self.serve_read(now, requester, read, out);
+        } else if !self.reads.has_capacity() || !self.forwarding.has_capacity() {
             self.reply(token, Err(Failure::TooManyRequests), out);
-        } else if read.needs_leader() && !self.leads() {
+        } else if read.needs_leader() && !self.is_leader() {
             self.forwarding.add(token, read, deadline);
         } else {
             self.reads.add(requester, read, deadline);
@@ -47,8 +47,8 @@ impl Member {
         while let Some(reads) = self.reads.pop_readable(self.machine.applied().0) {
             for waiting in reads {
                 let (requester, read) = (waiting.requester, waiting.read);
-                if !read.needs_leader() || self.leads() {
-                    self.answer_read(now, requester, read, out);
+                if !read.needs_leader() || self.is_leader() {
+                    self.serve_read(now, requester, read, out);
                 } else if let Requester::Client(token) = requester {
                     // This member is no longer the leader. It forwards its own clients' lease queries and drops those
                     // of peers, which retry.
@@ -58,19 +58,19 @@ impl Member {
         }
     }
 
-    fn answer_read(&mut self, now: Moment, requester: Requester, read: Read, out: &mut Effects) {
+    fn serve_read(&mut self, now: Moment, requester: Requester, read: Read, out: &mut Effects) {
         // This member may have been found corrupt since the read arrived.
         if let Some(failure) = self.refuses()
             && Self::reads_keys(&read)
         {
-            return self.answer(requester, Err(failure), out);
+            return self.respond(requester, Err(failure), out);
         }
         let (actor, read) = match read {
             Read::As { actor, read } => (Some(actor), *read),
             read => (None, read),
         };
         if let Err(refusal) = self.machine.authorize(actor.as_ref(), read.access()) {
-            self.answer(requester, Err(Failure::Refused(refusal)), out);
+            self.respond(requester, Err(Failure::Refused(refusal)), out);
             return;
         }
         let outcome = match read {
@@ -85,7 +85,7 @@ impl Member {
                 let counted = reply.inspect(|reply| work.txn(reply));
                 counted.map(Body::Txn).map_err(Failure::Refused)
             }
-            Read::Weigh { txn, enough } => Ok(Body::Weight(self.machine.estimate_txn_size(&txn, enough))),
+            Read::EstimateSize { txn, limit } => Ok(Body::SizeEstimate(self.machine.estimate_txn_size(&txn, limit))),
             Read::KeepAlive(id) => {
                 let deadline = now.plus_ms(self.config.request_timeout_ms());
                 match self.expiry.renew(now, id, requester, deadline) {
@@ -94,8 +94,8 @@ impl Member {
                         Ok(Body::KeepAlive(seconds))
                     }
                     Renewal::Unknown => Ok(Body::KeepAlive(0)),
-                    Renewal::Waits => return,
-                    Renewal::WaitsForReset => {
+                    Renewal::Deferred => return,
+                    Renewal::DeferredUntilReset => {
                         let command = Command::LeaseCheckpoint {
                             remaining: vec![(id, 0)],
                             term: self.node.raft.term,
@@ -105,12 +105,12 @@ impl Member {
                     }
                 }
             }
-            Read::LeaseLife { id, keys } => {
-                let life = self.machine.lease(id).map(|lease| LeaseLife {
+            Read::LeaseTtl { id, keys } => {
+                let lease_ttl = self.machine.lease(id).map(|lease| LeaseTtl {
                     granted_seconds: lease.ttl_seconds,
                     remaining_seconds: self
                         .expiry
-                        .left_ms(now, id)
+                        .remaining_ms(now, id)
                         .map_or(lease.ttl_seconds, ms_to_seconds),
                     keys: if keys {
                         self.machine.lease_keys(id)
@@ -118,14 +118,14 @@ impl Member {
                         Vec::new()
                     },
                 });
-                Ok(Body::LeaseLife(life))
+                Ok(Body::LeaseTtl(lease_ttl))
             }
             Read::Leases => {
                 let mut leases: Vec<_> = self
                     .machine
                     .leases()
                     .into_iter()
-                    .map(|lease| (self.expiry.left_ms(now, lease.id), lease.id))
+                    .map(|lease| (self.expiry.remaining_ms(now, lease.id), lease.id))
                     .collect();
                 leases.sort_unstable();
                 Ok(Body::Leases(
@@ -144,7 +144,7 @@ impl Member {
                 .map_err(Failure::Refused),
             Read::Snapshot => Ok(Body::Snapshot(Box::new(self.machine.snapshot_begin()))),
         };
-        self.answer(requester, outcome, out);
+        self.respond(requester, outcome, out);
     }
 
     fn status(&self) -> StatusReport {
@@ -157,7 +157,7 @@ impl Member {
             quota_bytes: self.config.limits.quota_bytes,
             compacted: self.machine.compacted(),
             keys: self.machine.keys(),
-            learner: self.learns(),
+            learner: self.is_learner(),
             alarms: self.machine.alarms(),
             corrupt: self.machine.is_cluster_corrupt() || self.machine.is_corrupt(self.config.id),
         }

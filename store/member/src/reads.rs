@@ -35,7 +35,7 @@ struct Round {
     context: [u8; 24],
     /// The term and leader at the start of the round. A change of either invalidates it.
     term_and_leader: (u64, u64),
-    begun: Moment,
+    started_at: Moment,
     reads: Vec<PendingRead>,
     remote: Vec<FollowerRead>,
 }
@@ -74,7 +74,7 @@ impl Reads {
     }
 
     /// Whether there is capacity for another read.
-    pub(crate) const fn admits(&self) -> bool {
+    pub(crate) const fn has_capacity(&self) -> bool {
         self.pending < READS_MAX
     }
 
@@ -110,7 +110,7 @@ impl Reads {
         self.round = Some(Round {
             context,
             term_and_leader,
-            begun: now,
+            started_at: now,
             reads: std::mem::take(&mut self.waiting),
             remote: std::mem::take(&mut self.remote_waiting),
         });
@@ -148,7 +148,7 @@ impl Reads {
     /// Cancels the round if the term or leader has changed or `retry_ms` has passed. Its reads join the next round.
     pub(crate) fn check(&mut self, now: Moment, term_and_leader: (u64, u64), retry_ms: u64) {
         let Some(mut round) = self.round.take_if(|round| {
-            round.term_and_leader != term_and_leader || now >= round.begun.plus_ms(retry_ms)
+            round.term_and_leader != term_and_leader || now >= round.started_at.plus_ms(retry_ms)
         }) else {
             return;
         };
@@ -189,7 +189,7 @@ impl Reads {
         let retry = self
             .round
             .as_ref()
-            .map_or(Moment::NEVER, |round| round.begun.plus_ms(retry_ms));
+            .map_or(Moment::NEVER, |round| round.started_at.plus_ms(retry_ms));
         if self.pending == 0 {
             return retry;
         }

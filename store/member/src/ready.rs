@@ -13,10 +13,10 @@ use crate::reads::FollowerRead;
 
 impl Member {
     /// The disk has reported an append durable.
-    pub(crate) fn synced(&mut self, now: Moment, number: u64, out: &mut Effects) {
-        self.watch_disk(now, out);
-        self.persist.note_synced(number);
-        self.note_ready(now, number, out);
+    pub(crate) fn on_synced(&mut self, now: Moment, number: u64, out: &mut Effects) {
+        self.detect_slow_disk(now, out);
+        self.persist.on_synced(number);
+        self.check_ready_synced(now, number, out);
         self.node.on_persist_ready(number);
         self.election.fix_timeout(&mut self.node);
     }
@@ -31,7 +31,7 @@ impl Member {
         if self.reject_if_removed(from, out) {
             return;
         }
-        self.heard.insert(from, now);
+        self.last_seen.insert(from, now);
         self.connected_since.entry(from).or_insert(now);
         let message = match message {
             PeerMessage::Admission(message) => {
@@ -43,13 +43,13 @@ impl Member {
             }
             _ if !self.participates() => return,
             PeerMessage::Raft(message) => message,
-            PeerMessage::Forward(forward) => return self.take_forwarded(now, from, *forward, out),
-            PeerMessage::Declined(declined) => return self.declined(*declined, out),
-            PeerMessage::Ask(ask) => return self.asked(now, from, *ask, out),
-            PeerMessage::Answer(answer) => return self.answered(*answer, out),
+            PeerMessage::Forward(forward) => return self.handle_forward(now, from, *forward, out),
+            PeerMessage::Declined(declined) => return self.handle_declined(*declined, out),
+            PeerMessage::LeaseQuery(query) => return self.handle_lease_query(now, from, *query, out),
+            PeerMessage::LeaseResponse(response) => return self.handle_lease_response(*response, out),
             PeerMessage::SnapshotPart(part) => return self.snapshot_part(from, &part, out),
             PeerMessage::Check(check) => return self.handle_check_message(now, from, check, out),
-            PeerMessage::SnapshotAck(got) => return self.handle_snapshot_ack(now, from, got),
+            PeerMessage::SnapshotAck(ack) => return self.handle_snapshot_ack(now, from, ack),
         };
         if message.from != from || message.to != self.config.id {
             return;
@@ -57,7 +57,7 @@ impl Member {
         match message.get_msg_type() {
             // A follower's request joins one of the leader's rounds; see reads.rs.
             MessageType::MsgReadIndex => {
-                if self.leads()
+                if self.is_leader()
                     && let [entry] = message.get_entries()
                 {
                     self.reads.add_remote(from, entry.data.clone());
@@ -66,7 +66,7 @@ impl Member {
             // Raft's own forwarding would propose a duplicated message twice. Snapshots arrive in parts outside raft.
             MessageType::MsgPropose | MessageType::MsgSnapshot => {}
             // A snapshot is replacing the log. The leader will resend these entries.
-            MessageType::MsgAppend if self.transfers.replacing() => {}
+            MessageType::MsgAppend if self.transfers.is_replacing() => {}
             // A heartbeat's commit index covers only entries that this member acknowledged, and followers must keep
             // those (Raft thesis 10.2.1). If they are missing, it must not participate.
             MessageType::MsgHeartbeat
@@ -74,7 +74,7 @@ impl Member {
                     && message.commit > self.node.raft.raft_log.last_index() =>
             {
                 out.fatal.get_or_insert(Fatal::LogLost {
-                    by: from,
+                    peer: from,
                     promised: Promise {
                         term: message.term,
                         index: message.commit,
@@ -86,7 +86,7 @@ impl Member {
                 });
             }
             _ => {
-                self.note_promise(&message);
+                self.record_promise(&message);
                 // An error means that the message is misdirected or cannot be handled now. The peer will retry.
                 let _ = self.node.step(*message);
                 self.record_log_position();
@@ -102,23 +102,23 @@ impl Member {
         let entries = ready.take_entries();
         let hard = ready.hs().cloned();
         let committed = ready.take_committed_entries();
-        let at_once = ready.take_messages();
+        let immediate = ready.take_messages();
         let after_sync = ready.take_persisted_messages();
         let read_states = ready.take_read_states();
 
         let vote = hard.as_ref().map(log::vote);
         let messages = Messages {
-            at_once,
+            immediate,
             after_sync,
         };
         self.persist
-            .order(now, number, vote, &entries, messages, out);
+            .emit_append(now, number, vote, &entries, messages, out);
         let snapshot = ready.snapshot().get_metadata().index;
         if snapshot > 0 {
             self.install(ready.snapshot(), out);
         }
         let logged = self.node.mut_store().append(entries);
-        self.snapshots.note_logged(logged);
+        self.snapshots.record_logged(logged);
         self.node.advance_append_async(ready);
         if self.persist.is_idle() {
             // No write is pending, so this `Ready` had nothing to persist.
@@ -131,7 +131,7 @@ impl Member {
         }
         for state in read_states {
             for remote in self.reads.confirm(&state.request_ctx, state.index) {
-                out.sends.push(self.read_index_answer(remote, state.index));
+                out.sends.push(self.read_index_response(remote, state.index));
             }
         }
         let applied_bytes = committed.iter().map(|entry| entry.data.len() as u64).sum();
@@ -140,7 +140,7 @@ impl Member {
         applied_bytes
     }
 
-    fn read_index_answer(&self, remote: FollowerRead, index: u64) -> Envelope {
+    fn read_index_response(&self, remote: FollowerRead, index: u64) -> Envelope {
         let entry = RaftEntry {
             data: remote.context,
             ..RaftEntry::default()

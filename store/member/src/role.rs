@@ -12,35 +12,35 @@ pub(crate) struct Role {
     term: u64,
     /// 0 if no leader is known.
     leader: u64,
-    leads: bool,
+    is_leader: bool,
 }
 
 impl Member {
     /// Detects and handles a change of leader or term.
-    pub(crate) fn note_role(&mut self, out: &mut Effects) {
+    pub(crate) fn update_role(&mut self, out: &mut Effects) {
         let raft = &self.node.raft;
         let role = Role {
             term: raft.term,
             leader: raft.leader_id,
-            leads: raft.state == StateRole::Leader,
+            is_leader: raft.state == StateRole::Leader,
         };
         if role == self.role {
             return;
         }
         let before = std::mem::replace(&mut self.role, role);
-        let term = role.leads.then_some(role.term);
-        self.proposals.note_role(before.leads, term);
+        let term = role.is_leader.then_some(role.term);
+        self.proposals.update_role(before.is_leader, term);
         self.refuse_queued_if_disk_full(out);
-        if before.leads {
+        if before.is_leader {
             let mut lost = Vec::new();
             self.expiry.stop(|requester| lost.push(requester));
             for requester in lost {
-                self.answer(requester, Err(Failure::LeaderChanged), out);
+                self.respond(requester, Err(Failure::LeaderChanged), out);
             }
-            self.space.forget();
+            self.space.reset_leader_state();
             self.forwarding.forget_senders();
         }
-        if role.leads {
+        if role.is_leader {
             out.notices.push(Notice::Leads { term: role.term });
         } else if role.leader == raft::INVALID_ID {
             out.notices.push(Notice::Leaderless { term: role.term });

@@ -4,7 +4,7 @@
 use raft::Storage;
 
 use crate::effects::{Effects, Snapshot};
-use crate::election::leads_alone;
+use crate::election::is_sole_leader;
 use crate::limits::{
     CATCH_UP_BYTES_MAX, LOG_BYTES_BEFORE_SNAPSHOT, RESCUE_SNAPSHOT_MS, TRIM_ENTRIES,
 };
@@ -37,7 +37,7 @@ impl Snapshots {
         }
     }
 
-    pub(crate) const fn note_logged(&mut self, bytes: u64) {
+    pub(crate) const fn record_logged(&mut self, bytes: u64) {
         self.log_bytes += bytes;
     }
 
@@ -60,7 +60,7 @@ impl Snapshots {
     }
 
     /// Records that a snapshot from the leader was installed.
-    pub(crate) const fn received(&mut self, index: u64, bytes: u64) {
+    pub(crate) const fn on_installed(&mut self, index: u64, bytes: u64) {
         self.last = index;
         self.log_bytes = 0;
         self.last_bytes = bytes;
@@ -76,7 +76,7 @@ impl Member {
     /// Starts a snapshot if one is due and none is being written.
     pub(crate) fn begin_snapshot(&mut self, now: Moment, out: &mut Effects) {
         let applied = self.machine.applied().0;
-        if self.snapshots.busy() || self.transfers.replacing() || applied == self.snapshots.last {
+        if self.snapshots.busy() || self.transfers.is_replacing() || applied == self.snapshots.last {
             return;
         }
         if self.space.disk_full() {
@@ -109,7 +109,7 @@ impl Member {
     /// Purges the log up to the now durable snapshot, except for the entries kept for lagging members.
     pub(crate) fn snapshot_synced(&mut self, out: &mut Effects) {
         if let Some(index) = self.snapshots.writing.take() {
-            self.transfers.written(index);
+            self.transfers.on_written(index);
             out.purge = Some(index.saturating_sub(self.config.catch_up_entries));
         }
     }
@@ -117,22 +117,22 @@ impl Member {
     /// Drops applied entries from memory that peers are unlikely to need. A member that lags further receives a
     /// snapshot.
     pub(crate) fn trim_log(&mut self) {
-        let keep = if leads_alone(&self.node) {
+        let keep = if is_sole_leader(&self.node) {
             0
         } else {
             self.config.catch_up_entries
         };
         let applied = self.machine.applied().0;
-        let needless = self
+        let trim_to = self
             .transfers
             .oldest()
             .map_or(applied, |oldest| oldest.min(applied));
         let log = self.node.mut_store();
         // Trim in batches, so that most turns do not touch the old end of the log.
-        if needless.saturating_sub(log.start()) > keep + TRIM_ENTRIES
+        if trim_to.saturating_sub(log.start()) > keep + TRIM_ENTRIES
             || log.bytes() > CATCH_UP_BYTES_MAX
         {
-            log.compact(needless, keep, CATCH_UP_BYTES_MAX);
+            log.compact(trim_to, keep, CATCH_UP_BYTES_MAX);
         }
     }
 }

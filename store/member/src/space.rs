@@ -35,7 +35,7 @@ pub(crate) struct Space {
 }
 
 impl Space {
-    pub(crate) fn of(machine: &Machine) -> Self {
+    pub(crate) fn new(machine: &Machine) -> Self {
         let mut space = Self {
             disk_full: false,
             rescue_left: 0,
@@ -45,7 +45,7 @@ impl Space {
             proposing: false,
             warned: 0,
         };
-        space.note_alarms(machine);
+        space.update_alarms(machine);
         space
     }
 
@@ -53,7 +53,7 @@ impl Space {
         self.disk_full
     }
 
-    pub(crate) const fn note_disk(&mut self, full: bool) {
+    pub(crate) const fn set_disk_full(&mut self, full: bool) {
         if full && !self.disk_full {
             self.rescue_left = RESCUE_BYTES_MAX;
         }
@@ -62,16 +62,16 @@ impl Space {
 
     /// Whether there is disk space for `command`. A full disk accepts only space-freeing commands and charges them to
     /// the reserve.
-    pub(crate) fn takes(&mut self, command: &Command) -> bool {
+    pub(crate) fn has_space_for(&mut self, command: &Command) -> bool {
         if !self.disk_full {
             return true;
         }
         let bytes = command_bytes(command);
-        let taken = frees_space(command) && bytes <= self.rescue_left;
-        if taken {
+        let accepted = frees_space(command) && bytes <= self.rescue_left;
+        if accepted {
             self.rescue_left -= bytes;
         }
-        taken
+        accepted
     }
 
     /// Whether there is disk space for the leader's own commands.
@@ -80,14 +80,14 @@ impl Space {
     }
 
     /// Charges the leader's own commands to the reserve if the disk is full.
-    pub(crate) const fn spend(&mut self, bytes: u64) {
+    pub(crate) const fn charge_reserve(&mut self, bytes: u64) {
         if self.disk_full {
             self.rescue_left = self.rescue_left.saturating_sub(bytes);
         }
     }
 
     /// Called after the alarms or the quota have changed.
-    pub(crate) fn note_alarms(&mut self, machine: &Machine) {
+    pub(crate) fn update_alarms(&mut self, machine: &Machine) {
         self.refused = false;
         self.proposing = false;
         self.free_when_refused = if machine.is_full() {
@@ -98,24 +98,24 @@ impl Space {
     }
 
     /// Called after a command was refused for exceeding the quota.
-    pub(crate) fn note_refusal(&mut self, machine: &Machine) {
+    pub(crate) fn record_refusal(&mut self, machine: &Machine) {
         self.refused = true;
         self.free_when_refused = self.free_when_refused.min(free_bytes(machine));
     }
 
     /// Resets leader-only state, because in-flight commands are dropped when leadership is lost.
-    pub(crate) const fn forget(&mut self) {
+    pub(crate) const fn reset_leader_state(&mut self) {
         self.proposing = false;
         self.refused = false;
         self.free_since = None;
     }
 
-    /// Updates `free_since` and returns whether [`Space::wants`] has a command to propose.
+    /// Updates `free_since` and returns whether [`Space::next_command`] has a command to propose.
     pub(crate) fn is_due(&mut self, now: Moment, machine: &Machine, quota_bytes: u64) -> bool {
-        let wanted = self.wanted(0, machine, quota_bytes);
-        if wanted != Some(SpaceChange::Free) {
+        let needed = self.needed_change(0, machine, quota_bytes);
+        if needed != Some(SpaceChange::Free) {
             self.free_since = None;
-            return wanted.is_some();
+            return needed.is_some();
         }
         self.free_since.get_or_insert(now);
         self.next_free() <= now
@@ -129,7 +129,7 @@ impl Space {
 
     /// Returns the command that the leader should propose: set its quota if the replicated one differs, raise the alarm
     /// after a refusal, or clear it once enough space has stayed free.
-    pub(crate) fn wants(
+    pub(crate) fn next_command(
         &mut self,
         now: Moment,
         member: u64,
@@ -139,14 +139,14 @@ impl Space {
         if !self.is_due(now, machine, quota_bytes) {
             return None;
         }
-        let change = self.wanted(member, machine, quota_bytes)?;
+        let change = self.needed_change(member, machine, quota_bytes)?;
         self.free_since = None;
         self.proposing = true;
         self.refused = false;
         Some(Command::Space(change))
     }
 
-    fn wanted(&self, member: u64, machine: &Machine, quota_bytes: u64) -> Option<SpaceChange> {
+    fn needed_change(&self, member: u64, machine: &Machine, quota_bytes: u64) -> Option<SpaceChange> {
         if self.proposing {
             return None;
         }
@@ -155,8 +155,8 @@ impl Space {
         }
         if machine.is_full() {
             let margin = quota_bytes / 100 * SPACE_FREE_PERCENT;
-            let enough = self.free_when_refused.saturating_add(margin);
-            return (free_bytes(machine) >= enough).then_some(SpaceChange::Free);
+            let threshold = self.free_when_refused.saturating_add(margin);
+            return (free_bytes(machine) >= threshold).then_some(SpaceChange::Free);
         }
         let no_space = AlarmKind::NoSpace;
         let raised = machine.alarms().iter().any(|it| it.kind == no_space);
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn each_bound_is_said_once_until_it_was_well_below() {
-        let mut space = Space::of(&Machine::new(Limits::NONE));
+        let mut space = Space::new(&Machine::new(Limits::NONE));
         for (bytes, said) in [
             (799, None),
             (800, Some(80)),
@@ -301,23 +301,23 @@ mod tests {
                 ignore_lease: false,
             })
         };
-        let mut space = Space::of(&machine);
+        let mut space = Space::new(&machine);
         let mut puts = 0;
         while apply(&mut machine, put(puts)).is_ok() {
             puts += 1;
         }
         assert_eq!(puts, 8);
-        assert_eq!(space.wants(NOW, 1, &machine, quota_bytes), None);
-        space.note_refusal(&machine);
-        let raise = space.wants(NOW, 1, &machine, quota_bytes);
+        assert_eq!(space.next_command(NOW, 1, &machine, quota_bytes), None);
+        space.record_refusal(&machine);
+        let raise = space.next_command(NOW, 1, &machine, quota_bytes);
         let raise = raise.expect("a refused put raises the alarm");
         assert_eq!(raise, Command::Space(SpaceChange::Full { member: 1 }));
         apply(&mut machine, raise).expect("raised");
-        space.note_alarms(&machine);
+        space.update_alarms(&machine);
         // The alarm also stays on a member that starts while it is raised.
-        let mut spaces = [space, Space::of(&machine)];
+        let mut spaces = [space, Space::new(&machine)];
         for space in &mut spaces {
-            assert_eq!(space.wants(NOW, 1, &machine, quota_bytes), None, "it stays");
+            assert_eq!(space.next_command(NOW, 1, &machine, quota_bytes), None, "it stays");
         }
         let delete = Command::Delete(store_machine::request::DeleteRequest {
             keys: store_machine::request::KeyRange::single("0".into()),
@@ -325,7 +325,7 @@ mod tests {
         });
         apply(&mut machine, delete).expect("deleted");
         for space in &mut spaces {
-            assert_eq!(space.wants(NOW, 1, &machine, quota_bytes), None, "history");
+            assert_eq!(space.next_command(NOW, 1, &machine, quota_bytes), None, "history");
         }
         let revision = machine.revision();
         apply(&mut machine, Command::Compact { revision }).expect("compacted");
@@ -334,8 +334,8 @@ mod tests {
             assert!(!space.is_due(NOW, &machine, quota_bytes));
             assert_eq!(space.next_free(), NOW.plus_ms(SPACE_FREE_MS));
             let early = NOW.plus_ms(SPACE_FREE_MS - 1);
-            assert_eq!(space.wants(early, 1, &machine, quota_bytes), None);
-            let free = space.wants(space.next_free(), 1, &machine, quota_bytes);
+            assert_eq!(space.next_command(early, 1, &machine, quota_bytes), None);
+            let free = space.next_command(space.next_free(), 1, &machine, quota_bytes);
             assert_eq!(free, Some(Command::Space(SpaceChange::Free)));
             assert_eq!(space.next_free(), Moment::NEVER);
         }
@@ -345,22 +345,22 @@ mod tests {
     #[test]
     fn a_larger_quota_takes_the_alarm_back() {
         let mut machine = used(990);
-        let mut space = Space::of(&machine);
-        space.note_refusal(&machine);
-        let raise = space.wants(NOW, 1, &machine, 1_000).expect("an alarm");
+        let mut space = Space::new(&machine);
+        space.record_refusal(&machine);
+        let raise = space.next_command(NOW, 1, &machine, 1_000).expect("an alarm");
         machine.apply(Index(3), raise).reply.expect("raised");
-        space.note_alarms(&machine);
-        let quota = space.wants(NOW, 1, &machine, 2_000).expect("the quota");
+        space.update_alarms(&machine);
+        let quota = space.next_command(NOW, 1, &machine, 2_000).expect("the quota");
         machine.apply(Index(4), quota).reply.expect("a quota");
-        space.note_alarms(&machine);
+        space.update_alarms(&machine);
         assert!(!space.is_due(NOW, &machine, 2_000));
-        let free = space.wants(space.next_free(), 1, &machine, 2_000);
+        let free = space.next_command(space.next_free(), 1, &machine, 2_000);
         assert_eq!(free, Some(Command::Space(SpaceChange::Free)));
     }
 
     #[test]
     fn a_full_disk_takes_what_gives_room_as_far_as_there_is_some() {
-        let mut space = Space::of(&Machine::new(Limits::NONE));
+        let mut space = Space::new(&Machine::new(Limits::NONE));
         let compact = Command::Compact {
             revision: Revision(1),
         };
@@ -368,17 +368,17 @@ mod tests {
             id: store_machine::revision::LeaseId(1),
             ttl_seconds: 1,
         };
-        assert!(space.takes(&grant));
-        space.note_disk(true);
-        assert!(!space.takes(&grant));
+        assert!(space.has_space_for(&grant));
+        space.set_disk_full(true);
+        assert!(!space.has_space_for(&grant));
         let mut taken = 0;
-        while space.takes(&compact) {
+        while space.has_space_for(&compact) {
             taken += 1;
             // A repeated report must not refill the reserve.
-            space.note_disk(true);
+            space.set_disk_full(true);
         }
         assert_eq!(taken, RESCUE_BYTES_MAX / command_bytes(&compact));
-        space.note_disk(false);
-        assert!(space.takes(&grant));
+        space.set_disk_full(false);
+        assert!(space.has_space_for(&grant));
     }
 }

@@ -17,7 +17,7 @@ use crate::record::{Entry, EntryKind, Recovered, Vote};
 ///
 /// The list is empty if `own` is already alone. Returns `None` if it is not a member.
 #[must_use]
-pub fn survivor(own: u64, last: &Machine, recovered: &Recovered) -> Option<(Vec<Entry>, Vote)> {
+pub fn force_new_cluster(own: u64, last: &Machine, recovered: &Recovered) -> Option<(Vec<Entry>, Vote)> {
     let record = last.member(own)?;
     let promoted = record
         .learner
@@ -84,7 +84,7 @@ mod tests {
                 ..Recovered::default()
             };
             let mut last = machine(learner);
-            let (entries, vote) = survivor(2, &last, &recovered).unwrap();
+            let (entries, vote) = force_new_cluster(2, &last, &recovered).unwrap();
             let indices: Vec<_> = entries.iter().map(|entry| entry.index).collect();
             let expected: &[u64] = if learner { &[8, 9, 10] } else { &[8, 9] };
             assert_eq!(indices, expected);
@@ -106,10 +106,10 @@ mod tests {
                 .map(|member| (member.id, member.learner))
                 .collect();
             assert_eq!(left, [(2, false)]);
-            let (none, _) = survivor(2, &last, &Recovered::default()).unwrap();
+            let (none, _) = force_new_cluster(2, &last, &Recovered::default()).unwrap();
             assert_eq!(none, []);
             assert!(
-                survivor(1, &last, &Recovered::default()).is_none(),
+                force_new_cluster(1, &last, &Recovered::default()).is_none(),
                 "it was removed"
             );
         }

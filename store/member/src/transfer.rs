@@ -36,7 +36,7 @@ struct Outgoing {
     /// All bytes before this offset have been acknowledged.
     acknowledged: u64,
     /// When to resend the window.
-    again: Moment,
+    resend_at: Moment,
 }
 
 /// A snapshot that is being received.
@@ -79,12 +79,12 @@ impl Transfers {
 
     /// Returns the time of the next retransmission.
     pub(crate) fn next_deadline(&self) -> Moment {
-        let again = self.outgoing.values().map(|out| out.again).min();
-        again.unwrap_or(Moment::NEVER)
+        let resend_at = self.outgoing.values().map(|out| out.resend_at).min();
+        resend_at.unwrap_or(Moment::NEVER)
     }
 
     /// Whether the log on disk is about to be replaced: nothing may be added to it meanwhile.
-    pub(crate) const fn replacing(&self) -> bool {
+    pub(crate) const fn is_replacing(&self) -> bool {
         matches!(
             &self.incoming,
             Some(Incoming {
@@ -101,7 +101,7 @@ impl Transfers {
     }
 
     /// The shell has written the snapshot at `index`.
-    pub(crate) fn written(&mut self, index: u64) {
+    pub(crate) fn on_written(&mut self, index: u64) {
         if let Some(mut incoming) = self.incoming.take() {
             incoming.stage = match incoming.stage {
                 Stage::Writing(machine) if incoming.mark.index == index => Stage::Durable(machine),
@@ -161,12 +161,12 @@ impl Outgoing {
 impl Member {
     /// Starts, advances and finishes outgoing transfers. Sends one new part per receiver and turn, to keep turns short.
     pub(crate) fn send_snapshots(&mut self, now: Moment, out: &mut Effects) {
-        let asked = self.node.mut_store().take_asked();
-        if !self.leads() {
+        let requested = self.node.mut_store().take_snapshot_requests();
+        if !self.is_leader() {
             self.transfers.outgoing.clear();
             return;
         }
-        for to in asked {
+        for to in requested {
             self.begin_transfer(now, to);
         }
         let raft = &self.node.raft;
@@ -179,9 +179,9 @@ impl Member {
         }
         for (&to, outgoing) in &mut self.transfers.outgoing {
             let mut parts = Vec::new();
-            if now >= outgoing.again {
+            if now >= outgoing.resend_at {
                 parts = outgoing.parts_to_resend();
-                outgoing.again = now.plus_ms(self.config.election_ms);
+                outgoing.resend_at = now.plus_ms(self.config.election_ms);
             }
             parts.extend(outgoing.next_part(self.config.snapshot_part_bytes));
             self.more |= outgoing.window.len() < SNAPSHOT_PARTS_IN_FLIGHT
@@ -215,30 +215,30 @@ impl Member {
             content,
             window: VecDeque::new(),
             acknowledged: 0,
-            again: now.plus_ms(self.config.election_ms),
+            resend_at: now.plus_ms(self.config.election_ms),
         };
         self.transfers.outgoing.insert(to, outgoing);
     }
 
     /// Handles a receiver's acknowledgement.
-    pub(crate) fn handle_snapshot_ack(&mut self, now: Moment, from: u64, got: SnapshotAck) {
-        let again = now.plus_ms(self.config.election_ms);
+    pub(crate) fn handle_snapshot_ack(&mut self, now: Moment, from: u64, ack: SnapshotAck) {
+        let resend_at = now.plus_ms(self.config.election_ms);
         let Some(outgoing) = self.transfers.outgoing.get_mut(&from) else {
             return;
         };
-        if outgoing.transfer != got.transfer {
+        if outgoing.transfer != ack.transfer {
             return;
         }
-        if got.next == 0 && outgoing.acknowledged > 0 {
+        if ack.next == 0 && outgoing.acknowledged > 0 {
             // The receiver lost its data. Raft will request a new snapshot.
             self.transfers.outgoing.remove(&from);
             return;
         }
-        if got.next > outgoing.acknowledged && got.next <= outgoing.bytes {
-            outgoing.acknowledged = got.next;
-            outgoing.again = again;
+        if ack.next > outgoing.acknowledged && ack.next <= outgoing.bytes {
+            outgoing.acknowledged = ack.next;
+            outgoing.resend_at = resend_at;
             while let Some((offset, content)) = outgoing.window.front() {
-                if offset + content.len() as u64 > got.next {
+                if offset + content.len() as u64 > ack.next {
                     break;
                 }
                 outgoing.window.pop_front();
@@ -269,14 +269,14 @@ impl Member {
 
     /// Adds a part to the incoming snapshot and returns the next expected offset.
     fn receive_part(&mut self, from: u64, part: &SnapshotPart) -> u64 {
-        let known = |incoming: &Incoming| {
+        let is_same = |incoming: &Incoming| {
             incoming.from == from
                 && incoming.transfer == part.transfer
                 && incoming.mark == part.mark
                 && incoming.bytes == part.bytes
         };
         match &self.transfers.incoming {
-            Some(incoming) if known(incoming) => {}
+            Some(incoming) if is_same(incoming) => {}
             // Finish installing a complete snapshot first; only later entries will be missing then.
             Some(incoming) if !matches!(incoming.stage, Stage::Arriving(_)) => return 0,
             _ if part.offset > 0 => return 0,
@@ -300,9 +300,9 @@ impl Member {
         if part.offset != incoming.next {
             return incoming.next;
         }
-        let fed = restore.feed(&part.content);
+        let result = restore.feed(&part.content);
         incoming.next += part.content.len() as u64;
-        if fed.is_err() || incoming.next > incoming.bytes {
+        if result.is_err() || incoming.next > incoming.bytes {
             self.transfers.incoming = None;
             return 0;
         }
@@ -398,20 +398,20 @@ impl Member {
             return;
         };
         self.node.mut_store().restart(mark.index, mark.term);
-        self.snapshots.received(index, bytes);
+        self.snapshots.on_installed(index, bytes);
         self.machine = machine;
         self.voters = mark.voters;
-        self.former = RemovedMembers::new(self.machine.removed().collect());
+        self.removed = RemovedMembers::new(self.machine.removed().collect());
         // The snapshot may or may not include pending proposals, so their outcome is unknown.
         let mut lost = Vec::new();
-        self.proposals.lose(|token| lost.push(token));
+        self.proposals.drop_pending(|token| lost.push(token));
         self.counts.proposals_failed += lost.len() as u64;
         for token in lost {
             self.reply(token, Err(Failure::LeaderChanged), out);
         }
         self.applied_term = mark.term;
-        self.forget_audit();
-        self.note_alarms(out);
+        self.cancel_audit();
+        self.update_alarms(out);
         self.scrubbing = true;
         self.watch_dirty = true;
         self.publish_at = Moment::default();

@@ -7,7 +7,7 @@ use store_machine::checksum::RevisionRange;
 use store_machine::revision::Revision;
 use store_machine::sum_bounds;
 
-use crate::peer::check::CheckPoint;
+use crate::peer::check::StateSummary;
 
 /// The part of the state that differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +17,7 @@ pub enum Aspect {
     /// The data in memory, although the same changes were applied.
     Contents,
     /// Leases, alarms, members, revision, compaction or sizes.
-    Rest,
+    Metadata,
 }
 
 /// A member that differs.
@@ -29,18 +29,18 @@ pub(crate) struct Finding {
 
 /// Returns all findings, each member's most severe first.
 pub(crate) fn find_diverged(
-    reports: &BTreeMap<u64, CheckPoint>,
+    reports: &BTreeMap<u64, StateSummary>,
     voters: &BTreeSet<u64>,
 ) -> BTreeSet<Finding> {
     let all = || reports.iter().map(|(&member, point)| (member, point));
     let origin = common_origin(reports);
-    let changes = all().filter(|(_, point)| Some(point.trail.origin) == origin);
+    let changes = all().filter(|(_, point)| Some(point.running_checksum.origin) == origin);
     let contents = all().filter(|(_, point)| !point.sums.is_empty());
     let differing = [
         (
             Aspect::Changes,
             minority(
-                changes.map(|(id, it)| (id, (it.trail.revision, it.trail.digest))),
+                changes.map(|(id, it)| (id, (it.running_checksum.revision, it.running_checksum.digest))),
                 voters,
             ),
         ),
@@ -49,9 +49,9 @@ pub(crate) fn find_diverged(
             minority(contents.map(|(id, point)| (id, &point.sums)), voters),
         ),
         (
-            Aspect::Rest,
+            Aspect::Metadata,
             minority(
-                all().map(|(id, point)| (id, (point.compacted, point.rest))),
+                all().map(|(id, point)| (id, (point.compacted, point.metadata))),
                 voters,
             ),
         ),
@@ -65,15 +65,15 @@ pub(crate) fn find_diverged(
 
 /// Returns the most common start revision of the running checksums, the earliest on a tie. Checksums with another start
 /// are not comparable.
-fn common_origin(reports: &BTreeMap<u64, CheckPoint>) -> Option<Revision> {
+fn common_origin(reports: &BTreeMap<u64, StateSummary>) -> Option<Revision> {
     let mut counts: BTreeMap<Revision, usize> = BTreeMap::new();
     for point in reports.values() {
-        *counts.entry(point.trail.origin).or_default() += 1;
+        *counts.entry(point.running_checksum.origin).or_default() += 1;
     }
-    let most = counts.values().copied().max()?;
+    let max = counts.values().copied().max()?;
     counts
         .into_iter()
-        .find(|(_, count)| *count == most)
+        .find(|(_, count)| *count == max)
         .map(|(origin, _)| origin)
 }
 
@@ -90,10 +90,10 @@ fn minority<V: Ord>(
         return BTreeSet::new();
     }
     let votes = |group: &BTreeSet<u64>| group.intersection(voters).count();
-    let cast: usize = groups.values().map(votes).sum();
+    let total_votes: usize = groups.values().map(votes).sum();
     groups
         .into_values()
-        .filter(|group| votes(group) * 2 <= cast)
+        .filter(|group| votes(group) * 2 <= total_votes)
         .flatten()
         .collect()
 }
@@ -104,11 +104,11 @@ pub(crate) fn first_differing(
     one: &[u64],
     other: &[u64],
 ) -> Option<RevisionRange> {
-    let place = one
+    let position = one
         .iter()
         .zip(other)
         .position(|(one, other)| one != other)?;
-    let (first, until) = sum_bounds(from, to, place);
+    let (first, until) = sum_bounds(from, to, position);
     Some(RevisionRange {
         after: Revision(first.0 - 1),
         until,
@@ -121,20 +121,20 @@ mod tests {
 
     use super::*;
 
-    fn point(digest: u64, sums: &[u64], rest: u64) -> CheckPoint {
-        CheckPoint {
-            trail: ChecksumPoint {
+    fn point(digest: u64, sums: &[u64], metadata: u64) -> StateSummary {
+        StateSummary {
+            running_checksum: ChecksumPoint {
                 origin: Revision::FIRST,
                 revision: Revision(9),
                 digest,
             },
             compacted: Revision(0),
-            rest,
+            metadata,
             sums: sums.to_vec(),
         }
     }
 
-    fn found(points: &[CheckPoint], voters: u64) -> Vec<(u64, Aspect)> {
+    fn found(points: &[StateSummary], voters: u64) -> Vec<(u64, Aspect)> {
         let reports = (1..).zip(points.iter().cloned()).collect();
         let voters = (1..=voters).collect();
         let findings = find_diverged(&reports, &voters);
@@ -146,13 +146,13 @@ mod tests {
 
     #[test]
     fn the_majority_decides_and_without_one_all_are_named() {
-        use Aspect::{Changes, Contents, Rest};
+        use Aspect::{Changes, Contents, Metadata};
         let (a, b, c) = (point(1, &[], 0), point(2, &[], 0), point(3, &[], 0));
         let (held, lost) = (point(1, &[5], 0), point(1, &[6], 0));
         let lease = point(1, &[], 7);
         let both = point(2, &[6], 0);
         // Reports, number of voters, expected findings.
-        type Row<'a> = (Vec<&'a CheckPoint>, u64, Vec<(u64, Aspect)>);
+        type Row<'a> = (Vec<&'a StateSummary>, u64, Vec<(u64, Aspect)>);
         let table: Vec<Row<'_>> = vec![
             (vec![&a], 1, vec![]),
             (vec![&a, &a, &a], 3, vec![]),
@@ -180,12 +180,12 @@ mod tests {
                 3,
                 vec![(3, Changes), (3, Contents)],
             ),
-            (vec![&a, &a, &lease], 3, vec![(3, Rest)]),
+            (vec![&a, &a, &lease], 3, vec![(3, Metadata)]),
             // A member that was not audited is left out of the contents comparison.
             (vec![&held, &held, &a], 3, vec![]),
         ];
         for (points, voters, expected) in table {
-            let points: Vec<CheckPoint> = points.into_iter().cloned().collect();
+            let points: Vec<StateSummary> = points.into_iter().cloned().collect();
             assert_eq!(found(&points, voters), expected, "{points:?}");
         }
     }
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn trails_of_another_origin_are_not_compared() {
         let mut later = point(2, &[], 0);
-        later.trail.origin = Revision(5);
+        later.running_checksum.origin = Revision(5);
         assert_eq!(
             found(&[point(1, &[], 0), later.clone(), point(1, &[], 0)], 3),
             []

@@ -159,7 +159,7 @@ impl World {
             snapshot_part_bytes: self.plan.snapshot_part_bytes,
             // More membership changes overlap with faults if they need not wait for stable connections.
             stable_elections: 0,
-            asks_peers: self.bug != Some(Bug::WipedComesBack),
+            admission_check: self.bug != Some(Bug::WipedComesBack),
             limits: Limits {
                 quota_bytes: u64::MAX,
             },
@@ -217,7 +217,7 @@ impl World {
     /// The member that leads in the highest term, by its own word.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leading = self.hosts.iter().enumerate().filter_map(|(place, host)| {
-            let member = host.member().filter(|member| member.leads())?;
+            let member = host.member().filter(|member| member.is_leader())?;
             Some((member.counts().term, place))
         });
         leading.max().map(|(_, place)| place)
@@ -289,7 +289,7 @@ impl World {
             } => {
                 self.confuse_rounds(host, &mut message);
                 self.say(|| format!("{from} to {}: {}", host + 1, brief(&message)));
-                self.tell(host, Input::PeerSaid { from, message });
+                self.tell(host, Input::PeerMessage { from, message });
                 Ok(())
             }
             Event::Request { op, .. } => {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{MarksRequest, Narrow, Round, send};
+use super::{MarksRequest, Mismatch, Round, send};
 use crate::effects::{Effects, Notice};
 use crate::limits::CHECK_RESPONSE_TIMEOUT_MS;
 use crate::member::Member;
@@ -14,7 +14,7 @@ use crate::verdict::{Aspect, first_differing};
 impl Member {
     /// Requests the checksum marks that show where `member` diverged from the leader. If the leader itself diverged,
     /// another member is the reference.
-    pub(super) fn trace(
+    pub(super) fn request_marks(
         &mut self,
         now: Moment,
         round: &Round,
@@ -22,12 +22,12 @@ impl Member {
         named: &BTreeSet<u64>,
         out: &mut Effects,
     ) {
-        let own = round.reports.get(&self.config.id).map(|point| point.trail);
-        let differs = |id: &u64| round.reports.get(id).map(|point| point.trail) != own;
+        let own = round.reports.get(&self.config.id).map(|point| point.running_checksum);
+        let differs = |id: &u64| round.reports.get(id).map(|point| point.running_checksum) != own;
         let mut others = round.reports.keys().copied().filter(differs);
         let from = if member == self.config.id {
-            let sound = others.clone().find(|id| !named.contains(id));
-            sound.or_else(|| others.next())
+            let healthy = others.clone().find(|id| !named.contains(id));
+            healthy.or_else(|| others.next())
         } else {
             Some(member).filter(differs)
         };
@@ -35,18 +35,18 @@ impl Member {
             return;
         };
         self.checks.marks_requests.push(MarksRequest {
-            round: round.order.round,
+            round: round.request.round,
             from,
             member,
             deadline: now.plus_ms(CHECK_RESPONSE_TIMEOUT_MS),
         });
-        let round = round.order.round;
-        send(from, CheckMessage::MarksWanted { round }, out);
+        let round = round.request.round;
+        send(from, CheckMessage::MarksRequest { round }, out);
     }
 
     /// Schedules a narrower round for a contents mismatch, or reports the exact revision once it is known. Also reports
     /// the current range unless the mismatch has been reported before.
-    pub(super) fn narrow(
+    pub(super) fn narrow_mismatch(
         &mut self,
         round: &Round,
         member: u64,
@@ -56,7 +56,7 @@ impl Member {
     ) {
         let sums = |id| round.reports.get(&id).map(|point| &point.sums[..]);
         let (Some(one), Some(two), Some(audited)) =
-            (sums(member), sums(other), round.order.contents)
+            (sums(member), sums(other), round.request.contents)
         else {
             return;
         };
@@ -66,7 +66,7 @@ impl Member {
             && !exact
         {
             let revisions = (since.after.next(), since.until);
-            self.checks.narrow = Some(Narrow {
+            self.checks.mismatch = Some(Mismatch {
                 member,
                 other,
                 revisions,
@@ -80,15 +80,15 @@ impl Member {
                 aspect,
                 since,
             };
-            self.announce(difference, out);
+            self.report_difference(difference, out);
         }
     }
 
     /// Logs the difference here and on the affected member.
-    pub(super) fn announce(&self, difference: Difference, out: &mut Effects) {
-        out.notices.push(Notice::Differs(difference));
+    pub(super) fn report_difference(&self, difference: Difference, out: &mut Effects) {
+        out.notices.push(Notice::Diverged(difference));
         if difference.member != self.config.id {
-            send(difference.member, CheckMessage::Differs(difference), out);
+            send(difference.member, CheckMessage::Diverged(difference), out);
         }
     }
 }

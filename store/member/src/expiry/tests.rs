@@ -58,7 +58,7 @@ proptest! {
                     if twin.leases.contains_key(&id) {
                         continue;
                     }
-                    expiry.granted(now, id, ttl);
+                    expiry.on_granted(now, id, ttl);
                     let ends = now.plus_ms(1_000 * ttl.cast_unsigned());
                     twin.leases.insert(id, (ttl, ends, false));
                 }
@@ -66,7 +66,7 @@ proptest! {
                     let id = LeaseId(id);
                     let expected = match twin.leases.get_mut(&id) {
                         None => Renewal::Unknown,
-                        Some((_, ends, revoking)) if *revoking || *ends <= now => Renewal::Waits,
+                        Some((_, ends, revoking)) if *revoking || *ends <= now => Renewal::Deferred,
                         Some((ttl, ends, _)) => {
                             *ends = now.plus_ms(1_000 * ttl.cast_unsigned());
                             Renewal::Renewed(*ttl)
@@ -75,7 +75,7 @@ proptest! {
                     prop_assert_eq!(expiry.renew(now, id, Requester::Client(Token(1)), Moment::NEVER), expected);
                 }
                 Step::Revoke(id) => {
-                    expiry.revoked(LeaseId(id));
+                    expiry.on_revoked(LeaseId(id));
                     twin.leases.remove(&LeaseId(id));
                 }
                 Step::Pass(ms) => now = now.plus_ms(ms),
@@ -87,7 +87,7 @@ proptest! {
             due.sort_unstable();
             prop_assert_eq!(due, expected);
             for (&id, &(_, ends, _)) in &twin.leases {
-                prop_assert_eq!(expiry.left_ms(now, id), Some(ends.ms_since(now)));
+                prop_assert_eq!(expiry.remaining_ms(now, id), Some(ends.ms_since(now)));
             }
         }
     }
@@ -99,7 +99,7 @@ fn revokes_under_way_are_bounded_and_go_on() {
     expiry.start(Moment(0), Vec::new(), 1_000);
     let count = REVOKES_IN_FLIGHT_MAX + 10;
     for id in 1..=count {
-        expiry.granted(Moment(0), LeaseId(i64::try_from(id).unwrap()), 1);
+        expiry.on_granted(Moment(0), LeaseId(i64::try_from(id).unwrap()), 1);
     }
     let now = Moment(1_000);
     let mut due = Vec::new();
@@ -107,7 +107,7 @@ fn revokes_under_way_are_bounded_and_go_on() {
     assert_eq!(due.len(), REVOKES_IN_FLIGHT_MAX);
     assert!(expiry.next_deadline() > now, "must not spin");
     for &id in &due[..4] {
-        expiry.revoked(id);
+        expiry.on_revoked(id);
     }
     assert!(expiry.next_deadline() <= now);
     let mut more = 0;
@@ -125,16 +125,16 @@ fn a_revoke_that_was_refused_is_tried_again() {
         due
     };
     let id = LeaseId(1);
-    expiry.granted(Moment(0), id, 10);
+    expiry.on_granted(Moment(0), id, 10);
     assert_eq!(due(&mut expiry, Moment(10_000)), [id]);
     assert_eq!(due(&mut expiry, Moment(60_000)), [], "it is under way");
-    expiry.refused(Moment(60_000), id);
+    expiry.on_revoke_refused(Moment(60_000), id);
     assert_eq!(due(&mut expiry, Moment(60_000 + REVOKE_RETRY_MS - 1)), []);
     assert_eq!(due(&mut expiry, Moment(60_000 + REVOKE_RETRY_MS)), [id]);
     // Another's refusal changes nothing of one that is not under way.
     let other = LeaseId(2);
-    expiry.granted(Moment(60_000), other, 10);
-    expiry.refused(Moment(60_000), other);
+    expiry.on_granted(Moment(60_000), other, 10);
+    expiry.on_revoke_refused(Moment(60_000), other);
     assert_eq!(due(&mut expiry, Moment(69_999)), []);
     assert_eq!(due(&mut expiry, Moment(70_000)), [other]);
 }
@@ -144,9 +144,9 @@ fn checkpoints_hold_long_leases_that_have_run_for_a_while() {
     let hour = 3_600;
     let mut expiry = Expiry::default();
     expiry.start(Moment(0), Vec::new(), 1_000);
-    expiry.granted(Moment(0), LeaseId(1), hour);
-    expiry.granted(Moment(0), LeaseId(2), 60);
-    expiry.granted(Moment(0), LeaseId(3), hour);
+    expiry.on_granted(Moment(0), LeaseId(1), hour);
+    expiry.on_granted(Moment(0), LeaseId(2), 60);
+    expiry.on_granted(Moment(0), LeaseId(3), hour);
     let now = Moment(CHECKPOINT_AGE_MS);
     let renewed = expiry.renew(
         Moment(now.0 - 1),
@@ -160,11 +160,11 @@ fn checkpoints_hold_long_leases_that_have_run_for_a_while() {
     assert_eq!(recorded, [(LeaseId(1), hour - 300)]);
     // A renewal must take it back before it counts, even if it is not recorded yet.
     let renewal = expiry.renew(now, LeaseId(1), Requester::Client(Token(2)), Moment::NEVER);
-    assert_eq!(renewal, Renewal::WaitsForReset);
+    assert_eq!(renewal, Renewal::DeferredUntilReset);
     let renewal = expiry.renew(now, LeaseId(1), Requester::Client(Token(3)), Moment::NEVER);
-    assert_eq!(renewal, Renewal::Waits);
-    assert_eq!(expiry.checkpointed(now, LeaseId(1), hour - 300).0, []);
-    let (told, ttl) = expiry.checkpointed(now, LeaseId(1), 0);
+    assert_eq!(renewal, Renewal::Deferred);
+    assert_eq!(expiry.on_checkpointed(now, LeaseId(1), hour - 300).0, []);
+    let (told, ttl) = expiry.on_checkpointed(now, LeaseId(1), 0);
     assert_eq!(
         (told, ttl),
         (
@@ -178,8 +178,8 @@ fn checkpoints_hold_long_leases_that_have_run_for_a_while() {
 fn a_short_lease_is_recorded_from_half_its_time_on_and_not_too_often() {
     let mut expiry = Expiry::default();
     expiry.start(Moment(0), Vec::new(), 1_000);
-    expiry.granted(Moment(0), LeaseId(1), 160);
-    expiry.granted(Moment(0), LeaseId(2), 160);
+    expiry.on_granted(Moment(0), LeaseId(1), 160);
+    expiry.on_granted(Moment(0), LeaseId(2), 160);
     let mut recorded = Vec::new();
     for second in 0..160 {
         let now = Moment(second * 1_000);

@@ -12,15 +12,15 @@ use super::Incarnation;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdmissionMessage {
     /// Requests the peer's admission state and the latest promise it holds from the sender.
-    Ask {
+    Request {
         /// The sender's incarnation.
         incarnation: Incarnation,
     },
-    Tell {
+    Response {
         /// Copied from the request.
         incarnation: Incarnation,
         /// The responder's admission state.
-        standing: AdmissionState,
+        state: AdmissionState,
         /// The latest promise that the responder holds from the requester.
         promise: Promise,
         /// The responder's applied index.
@@ -54,7 +54,7 @@ pub struct Promise {
 const VERSION: u8 = 1;
 
 /// The kind byte of a request. A response uses 1 plus the position of its state in the array below.
-const ASK: u8 = 0;
+const REQUEST: u8 = 0;
 const ADMISSION_STATES: [AdmissionState; 3] = [
     AdmissionState::Empty,
     AdmissionState::Ready,
@@ -65,19 +65,19 @@ impl AdmissionMessage {
     /// Wraps the message in a raft `MsgPropose`.
     pub(super) fn wrap(&self) -> Message {
         let (kind, numbers) = match self {
-            Self::Ask { incarnation } => (ASK, vec![incarnation.0]),
-            Self::Tell {
+            Self::Request { incarnation } => (REQUEST, vec![incarnation.0]),
+            Self::Response {
                 incarnation,
-                standing,
+                state,
                 promise,
                 applied,
                 started,
             } => {
-                let place = ADMISSION_STATES.iter().position(|it| it == standing);
-                let place = u8::try_from(place.unwrap_or_default()).unwrap_or_default();
+                let position = ADMISSION_STATES.iter().position(|it| it == state);
+                let position = u8::try_from(position.unwrap_or_default()).unwrap_or_default();
                 let mut numbers = vec![incarnation.0, promise.term, promise.index, *applied];
                 numbers.extend(started);
-                (ASK + 1 + place, numbers)
+                (REQUEST + 1 + position, numbers)
             }
         };
         let mut bytes = vec![VERSION, kind];
@@ -97,13 +97,13 @@ impl AdmissionMessage {
         };
         let numbers = numbers.as_chunks().0.iter();
         let numbers: Vec<u64> = numbers.map(|bytes| u64::from_be_bytes(*bytes)).collect();
-        let found = match (kind.checked_sub(ASK + 1), &numbers[..]) {
-            (None, [incarnation]) => Self::Ask {
+        let found = match (kind.checked_sub(REQUEST + 1), &numbers[..]) {
+            (None, [incarnation]) => Self::Request {
                 incarnation: Incarnation(*incarnation),
             },
-            (Some(place), [incarnation, term, index, applied, started @ ..]) => Self::Tell {
+            (Some(position), [incarnation, term, index, applied, started @ ..]) => Self::Response {
                 incarnation: Incarnation(*incarnation),
-                standing: *ADMISSION_STATES.get(usize::from(place))?,
+                state: *ADMISSION_STATES.get(usize::from(position))?,
                 promise: Promise {
                     term: *term,
                     index: *index,

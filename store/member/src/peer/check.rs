@@ -11,20 +11,20 @@ use crate::verdict::Aspect;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckMessage {
     /// To the leader: the sender has just started and requests a check round.
-    Wanted {
+    RoundRequest {
         /// Also compare contents. Set if the sender must not serve before that check passes.
         contents: bool,
     },
     /// From the leader: requests a report of the state at a log index.
-    Order(CheckRequest),
+    ReportRequest(CheckRequest),
     /// To the leader: the requested report.
     Report {
         round: u64,
         /// `None` if the member had already applied later entries, or a compaction interrupted the audit.
-        point: Option<Box<CheckPoint>>,
+        summary: Option<Box<StateSummary>>,
     },
     /// From the leader, after a running checksum mismatch: requests the member's checksum marks.
-    MarksWanted { round: u64 },
+    MarksRequest { round: u64 },
     /// To the leader: the requested marks.
     Marks {
         round: u64,
@@ -32,9 +32,9 @@ pub enum CheckMessage {
         marks: Vec<ChecksumMark>,
     },
     /// From the leader: the recipient's contents match the majority's.
-    Sound,
+    Consistent,
     /// From the leader: the recipient's state differs.
-    Differs(Difference),
+    Diverged(Difference),
 }
 
 /// The request sent to every member in a check round.
@@ -50,12 +50,12 @@ pub struct CheckRequest {
 
 /// The summary of a member's state that the leader compares.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CheckPoint {
+pub struct StateSummary {
     /// The running checksum and its revision.
-    pub trail: ChecksumPoint,
+    pub running_checksum: ChecksumPoint,
     pub compacted: Revision,
     /// Checksum of leases, alarms, members and sizes.
-    pub rest: u64,
+    pub metadata: u64,
     /// The audit's hashes; empty if contents were not requested.
     pub sums: Vec<u64>,
 }
@@ -71,17 +71,17 @@ pub struct Difference {
 
 /// Message tags. Never reuse a number.
 mod tag {
-    pub(super) const WANTED: u8 = 1;
-    pub(super) const ORDER: u8 = 2;
+    pub(super) const ROUND_REQUEST: u8 = 1;
+    pub(super) const REPORT_REQUEST: u8 = 2;
     pub(super) const REPORT: u8 = 3;
-    pub(super) const MARKS_WANTED: u8 = 4;
+    pub(super) const MARKS_REQUEST: u8 = 4;
     pub(super) const MARKS: u8 = 5;
-    pub(super) const SOUND: u8 = 6;
-    pub(super) const DIFFERS: u8 = 7;
+    pub(super) const CONSISTENT: u8 = 6;
+    pub(super) const DIVERGED: u8 = 7;
 }
 
 /// An aspect is encoded as its position here. Append only.
-const ASPECTS: [Aspect; 3] = [Aspect::Changes, Aspect::Contents, Aspect::Rest];
+const ASPECTS: [Aspect; 3] = [Aspect::Changes, Aspect::Contents, Aspect::Metadata];
 
 impl CheckMessage {
     /// Returns the approximate size in bytes.
@@ -89,8 +89,8 @@ impl CheckMessage {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Report {
-                point: Some(point), ..
-            } => size_of_val(&*point.sums),
+                summary: Some(summary), ..
+            } => size_of_val(&*summary.sums),
             Self::Marks { marks, .. } => size_of_val(&**marks),
             _ => 0,
         }
@@ -98,23 +98,23 @@ impl CheckMessage {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Wanted { contents } => out.extend([tag::WANTED, u8::from(*contents)]),
-            Self::Order(order) => {
-                out.push(tag::ORDER);
-                put_u64(order.round, out);
-                put_u64(order.index, out);
-                put_range(order.contents, out);
+            Self::RoundRequest { contents } => out.extend([tag::ROUND_REQUEST, u8::from(*contents)]),
+            Self::ReportRequest(request) => {
+                out.push(tag::REPORT_REQUEST);
+                put_u64(request.round, out);
+                put_u64(request.index, out);
+                put_range(request.contents, out);
             }
-            Self::Report { round, point } => {
+            Self::Report { round, summary } => {
                 out.push(tag::REPORT);
                 put_u64(*round, out);
-                out.push(u8::from(point.is_some()));
-                if let Some(point) = point {
-                    put_point(point, out);
+                out.push(u8::from(summary.is_some()));
+                if let Some(summary) = summary {
+                    put_summary(summary, out);
                 }
             }
-            Self::MarksWanted { round } => {
-                out.push(tag::MARKS_WANTED);
+            Self::MarksRequest { round } => {
+                out.push(tag::MARKS_REQUEST);
                 put_u64(*round, out);
             }
             Self::Marks { round, marks } => {
@@ -126,12 +126,12 @@ impl CheckMessage {
                     put_u64(mark.digest, out);
                 }
             }
-            Self::Sound => out.push(tag::SOUND),
-            Self::Differs(difference) => {
-                out.push(tag::DIFFERS);
+            Self::Consistent => out.push(tag::CONSISTENT),
+            Self::Diverged(difference) => {
+                out.push(tag::DIVERGED);
                 put_u64(difference.member, out);
-                let place = ASPECTS.iter().position(|it| *it == difference.aspect);
-                out.push(u8::try_from(place.unwrap_or_default()).unwrap_or_default());
+                let position = ASPECTS.iter().position(|it| *it == difference.aspect);
+                out.push(u8::try_from(position.unwrap_or_default()).unwrap_or_default());
                 put_range(
                     difference.since.map(|range| (range.after, range.until)),
                     out,
@@ -142,23 +142,23 @@ impl CheckMessage {
 
     pub(super) fn decode(reader: &mut Reader) -> Decoded<Self> {
         Ok(match reader.u8("a kind of check")? {
-            tag::WANTED => Self::Wanted {
+            tag::ROUND_REQUEST => Self::RoundRequest {
                 contents: reader.flag()?,
             },
-            tag::ORDER => Self::Order(CheckRequest {
+            tag::REPORT_REQUEST => Self::ReportRequest(CheckRequest {
                 round: reader.u64()?,
                 index: reader.u64()?,
                 contents: take_range(reader)?,
             }),
             tag::REPORT => Self::Report {
                 round: reader.u64()?,
-                point: if reader.flag()? {
-                    Some(Box::new(take_point(reader)?))
+                summary: if reader.flag()? {
+                    Some(Box::new(take_summary(reader)?))
                 } else {
                     None
                 },
             },
-            tag::MARKS_WANTED => Self::MarksWanted {
+            tag::MARKS_REQUEST => Self::MarksRequest {
                 round: reader.u64()?,
             },
             tag::MARKS => Self::Marks {
@@ -170,12 +170,12 @@ impl CheckMessage {
                     })
                 })?,
             },
-            tag::SOUND => Self::Sound,
-            tag::DIFFERS => Self::Differs(Difference {
+            tag::CONSISTENT => Self::Consistent,
+            tag::DIVERGED => Self::Diverged(Difference {
                 member: reader.u64()?,
                 aspect: {
-                    let place = usize::from(reader.u8("an aspect")?);
-                    let aspect = ASPECTS.get(place).copied();
+                    let position = usize::from(reader.u8("an aspect")?);
+                    let aspect = ASPECTS.get(position).copied();
                     aspect.ok_or_else(|| reader.error_before("an aspect"))?
                 },
                 since: take_range(reader)?.map(|(after, until)| RevisionRange { after, until }),
@@ -185,27 +185,27 @@ impl CheckMessage {
     }
 }
 
-fn put_point(point: &CheckPoint, out: &mut Vec<u8>) {
-    put_i64(point.trail.origin.0, out);
-    put_i64(point.trail.revision.0, out);
-    put_u64(point.trail.digest, out);
-    put_i64(point.compacted.0, out);
-    put_u64(point.rest, out);
-    put_len(point.sums.len(), out);
-    for &sum in &point.sums {
+fn put_summary(summary: &StateSummary, out: &mut Vec<u8>) {
+    put_i64(summary.running_checksum.origin.0, out);
+    put_i64(summary.running_checksum.revision.0, out);
+    put_u64(summary.running_checksum.digest, out);
+    put_i64(summary.compacted.0, out);
+    put_u64(summary.metadata, out);
+    put_len(summary.sums.len(), out);
+    for &sum in &summary.sums {
         put_u64(sum, out);
     }
 }
 
-fn take_point(reader: &mut Reader) -> Decoded<CheckPoint> {
-    Ok(CheckPoint {
-        trail: ChecksumPoint {
+fn take_summary(reader: &mut Reader) -> Decoded<StateSummary> {
+    Ok(StateSummary {
+        running_checksum: ChecksumPoint {
             origin: Revision(reader.i64()?),
             revision: Revision(reader.i64()?),
             digest: reader.u64()?,
         },
         compacted: Revision(reader.i64()?),
-        rest: reader.u64()?,
+        metadata: reader.u64()?,
         sums: reader.list(Reader::u64)?,
     })
 }

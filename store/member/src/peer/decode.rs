@@ -10,8 +10,8 @@ use store_machine::revision::LeaseId;
 use super::admission::AdmissionMessage;
 use super::check::CheckMessage;
 use super::encode::VERSION;
-use super::{Answer, Ask, Declined, Forward, Incarnation, PeerMessage, SnapshotAck, SnapshotPart};
-use crate::answer::{Body, Failure, Forbidden, LeaseLife};
+use super::{LeaseResponse, LeaseQuery, Declined, Forward, Incarnation, PeerMessage, SnapshotAck, SnapshotPart};
+use crate::answer::{Body, Failure, Forbidden, LeaseTtl};
 use crate::input::Read;
 use crate::record::{Mark, Voters};
 
@@ -20,8 +20,8 @@ pub(super) mod kind {
     pub(in super::super) const RAFT: u8 = 1;
     pub(in super::super) const FORWARD: u8 = 2;
     pub(in super::super) const DECLINED: u8 = 3;
-    pub(in super::super) const ASK: u8 = 4;
-    pub(in super::super) const ANSWER: u8 = 5;
+    pub(in super::super) const LEASE_QUERY: u8 = 4;
+    pub(in super::super) const LEASE_RESPONSE: u8 = 5;
     pub(in super::super) const SNAPSHOT_PART: u8 = 6;
     pub(in super::super) const SNAPSHOT_ACK: u8 = 7;
     pub(in super::super) const REMOVED: u8 = 8;
@@ -31,8 +31,8 @@ pub(super) mod kind {
 /// Lease query tags. Never reuse a number.
 pub(super) mod read {
     pub(in super::super) const KEEP_ALIVE: u8 = 1;
-    pub(in super::super) const LEASE_LIFE: u8 = 2;
-    pub(in super::super) const LEASE_LIFE_KEYS: u8 = 3;
+    pub(in super::super) const LEASE_TTL: u8 = 2;
+    pub(in super::super) const LEASE_TTL_KEYS: u8 = 3;
     pub(in super::super) const LEASES: u8 = 4;
     /// Followed by the actor, then the query.
     pub(in super::super) const AS: u8 = 5;
@@ -43,7 +43,7 @@ pub(super) mod outcome {
     pub(in super::super) const FAILURE: u8 = 0;
     pub(in super::super) const KEEP_ALIVE: u8 = 1;
     pub(in super::super) const NO_LEASE: u8 = 2;
-    pub(in super::super) const LEASE_LIFE: u8 = 3;
+    pub(in super::super) const LEASE_TTL: u8 = 3;
     pub(in super::super) const LEASES: u8 = 4;
 }
 
@@ -105,7 +105,7 @@ impl PeerMessage {
     /// Decodes a message. Commands and entries share the `bytes` buffer.
     pub fn decode(bytes: Bytes) -> Result<Self, PeerDecodeError> {
         let mut reader = Reader {
-            whole: bytes.len(),
+            total_len: bytes.len(),
             rest: bytes,
         };
         if reader.u8("version 1")? != VERSION {
@@ -115,8 +115,8 @@ impl PeerMessage {
             kind::RAFT => return reader.raft(),
             kind::FORWARD => Self::Forward(Box::new(reader.forward()?)),
             kind::DECLINED => Self::Declined(Box::new(reader.declined()?)),
-            kind::ASK => Self::Ask(Box::new(reader.ask()?)),
-            kind::ANSWER => Self::Answer(Box::new(reader.answer()?)),
+            kind::LEASE_QUERY => Self::LeaseQuery(Box::new(reader.lease_query()?)),
+            kind::LEASE_RESPONSE => Self::LeaseResponse(Box::new(reader.lease_response()?)),
             kind::SNAPSHOT_PART => Self::SnapshotPart(Box::new(reader.part()?)),
             kind::REMOVED => Self::Removed,
             kind::CHECK => Self::Check(CheckMessage::decode(&mut reader)?),
@@ -137,7 +137,7 @@ pub(super) type Decoded<T> = Result<T, PeerDecodeError>;
 
 pub(super) struct Reader {
     /// Length of the message.
-    whole: usize,
+    total_len: usize,
     /// The unread bytes.
     rest: Bytes,
 }
@@ -172,8 +172,8 @@ impl Reader {
         })
     }
 
-    fn ask(&mut self) -> Decoded<Ask> {
-        Ok(Ask {
+    fn lease_query(&mut self) -> Decoded<LeaseQuery> {
+        Ok(LeaseQuery {
             incarnation: Incarnation(self.u64()?),
             number: self.u64()?,
             read: match self.u8("a query type")? {
@@ -181,7 +181,7 @@ impl Reader {
                     let actor = Actor::decode(self.bytes()?);
                     let actor = actor.ok_or_else(|| self.error_before("an actor"))?;
                     let kind = self.u8("a query type")?;
-                    self.read(kind)?.by(Some(actor))
+                    self.read(kind)?.with_actor(Some(actor))
                 }
                 kind => self.read(kind)?,
             },
@@ -191,11 +191,11 @@ impl Reader {
     fn read(&mut self, kind: u8) -> Decoded<Read> {
         Ok(match kind {
             read::KEEP_ALIVE => Read::KeepAlive(self.lease()?),
-            read::LEASE_LIFE => Read::LeaseLife {
+            read::LEASE_TTL => Read::LeaseTtl {
                 id: self.lease()?,
                 keys: false,
             },
-            read::LEASE_LIFE_KEYS => Read::LeaseLife {
+            read::LEASE_TTL_KEYS => Read::LeaseTtl {
                 id: self.lease()?,
                 keys: true,
             },
@@ -204,15 +204,15 @@ impl Reader {
         })
     }
 
-    fn answer(&mut self) -> Decoded<Answer> {
-        Ok(Answer {
+    fn lease_response(&mut self) -> Decoded<LeaseResponse> {
+        Ok(LeaseResponse {
             incarnation: Incarnation(self.u64()?),
             number: self.u64()?,
             outcome: match self.u8("an outcome")? {
                 outcome::FAILURE => Err(self.failure()?),
                 outcome::KEEP_ALIVE => Ok(Body::KeepAlive(self.i64()?)),
-                outcome::NO_LEASE => Ok(Body::LeaseLife(None)),
-                outcome::LEASE_LIFE => Ok(Body::LeaseLife(Some(LeaseLife {
+                outcome::NO_LEASE => Ok(Body::LeaseTtl(None)),
+                outcome::LEASE_TTL => Ok(Body::LeaseTtl(Some(LeaseTtl {
                     granted_seconds: self.i64()?,
                     remaining_seconds: self.i64()?,
                     keys: self.list(Self::bytes)?,
@@ -256,8 +256,8 @@ impl Reader {
             failure_tag::NOT_LEADER => Failure::Forbidden(Forbidden::NotLeader),
             failure_tag::BAD_TRANSFEREE => Failure::Forbidden(Forbidden::BadTransferee),
             _ => {
-                let place = tag.checked_sub(failure_tag::REFUSED).map(usize::from);
-                let refusal = place.and_then(|place| REFUSALS.get(place));
+                let position = tag.checked_sub(failure_tag::REFUSED).map(usize::from);
+                let refusal = position.and_then(|position| REFUSALS.get(position));
                 Failure::Refused(*refusal.ok_or_else(|| self.error_before("a failure"))?)
             }
         })
@@ -323,7 +323,7 @@ impl Reader {
 
     fn error(&self, expected: &'static str) -> PeerDecodeError {
         PeerDecodeError {
-            offset: self.whole - self.rest.len(),
+            offset: self.total_len - self.rest.len(),
             expected,
         }
     }

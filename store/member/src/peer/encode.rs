@@ -5,7 +5,7 @@ use protobuf::Message as _;
 use store_machine::error::Refusal;
 
 use super::decode::{failure_tag, kind, outcome, read};
-use super::{Answer, Ask, Declined, Forward, PeerMessage, SnapshotPart};
+use super::{LeaseResponse, LeaseQuery, Declined, Forward, PeerMessage, SnapshotPart};
 use crate::answer::{Body, Failure, Forbidden};
 use crate::input::Read;
 
@@ -31,13 +31,13 @@ impl PeerMessage {
                 out.push(kind::DECLINED);
                 put_declined(declined, &mut out);
             }
-            Self::Ask(ask) => {
-                out.push(kind::ASK);
-                put_ask(ask, &mut out);
+            Self::LeaseQuery(query) => {
+                out.push(kind::LEASE_QUERY);
+                put_lease_query(query, &mut out);
             }
-            Self::Answer(answer) => {
-                out.push(kind::ANSWER);
-                put_answer(answer, &mut out);
+            Self::LeaseResponse(response) => {
+                out.push(kind::LEASE_RESPONSE);
+                put_lease_response(response, &mut out);
             }
             Self::SnapshotPart(part) => {
                 out.push(kind::SNAPSHOT_PART);
@@ -52,10 +52,10 @@ impl PeerMessage {
                 out.push(kind::RAFT);
                 message.encode(&mut out);
             }
-            Self::SnapshotAck(got) => {
+            Self::SnapshotAck(ack) => {
                 out.push(kind::SNAPSHOT_ACK);
-                put_u64(got.transfer, &mut out);
-                put_u64(got.next, &mut out);
+                put_u64(ack.transfer, &mut out);
+                put_u64(ack.next, &mut out);
             }
         }
         out
@@ -91,10 +91,10 @@ fn put_declined(declined: &Declined, out: &mut Vec<u8>) {
     }
 }
 
-fn put_ask(ask: &Ask, out: &mut Vec<u8>) {
-    put_u64(ask.incarnation.0, out);
-    put_u64(ask.number, out);
-    let read = match &ask.read {
+fn put_lease_query(query: &LeaseQuery, out: &mut Vec<u8>) {
+    put_u64(query.incarnation.0, out);
+    put_u64(query.number, out);
+    let read = match &query.read {
         Read::As { actor, read } => {
             out.push(read::AS);
             let mut bytes = Vec::new();
@@ -109,11 +109,11 @@ fn put_ask(ask: &Ask, out: &mut Vec<u8>) {
             out.push(read::KEEP_ALIVE);
             put_i64(id.0, out);
         }
-        Read::LeaseLife { id, keys } => {
+        Read::LeaseTtl { id, keys } => {
             out.push(if *keys {
-                read::LEASE_LIFE_KEYS
+                read::LEASE_TTL_KEYS
             } else {
-                read::LEASE_LIFE
+                read::LEASE_TTL
             });
             put_i64(id.0, out);
         }
@@ -123,17 +123,17 @@ fn put_ask(ask: &Ask, out: &mut Vec<u8>) {
     }
 }
 
-fn put_answer(answer: &Answer, out: &mut Vec<u8>) {
-    put_u64(answer.incarnation.0, out);
-    put_u64(answer.number, out);
-    match &answer.outcome {
+fn put_lease_response(response: &LeaseResponse, out: &mut Vec<u8>) {
+    put_u64(response.incarnation.0, out);
+    put_u64(response.number, out);
+    match &response.outcome {
         Ok(Body::KeepAlive(seconds)) => {
             out.push(outcome::KEEP_ALIVE);
             put_i64(*seconds, out);
         }
-        Ok(Body::LeaseLife(None)) => out.push(outcome::NO_LEASE),
-        Ok(Body::LeaseLife(Some(ttl))) => {
-            out.push(outcome::LEASE_LIFE);
+        Ok(Body::LeaseTtl(None)) => out.push(outcome::NO_LEASE),
+        Ok(Body::LeaseTtl(Some(ttl))) => {
+            out.push(outcome::LEASE_TTL);
             put_i64(ttl.granted_seconds, out);
             put_i64(ttl.remaining_seconds, out);
             put_len(ttl.keys.len(), out);
@@ -192,11 +192,11 @@ fn put_failure(failure: Failure, out: &mut Vec<u8>) {
 
 /// Place in [`super::decode::REFUSALS`].
 fn refusal_number(refusal: Refusal) -> u8 {
-    let place = super::decode::REFUSALS
+    let position = super::decode::REFUSALS
         .iter()
         .position(|known| *known == refusal);
     // A test checks that the list covers the enum.
-    u8::try_from(place.unwrap_or_default()).unwrap_or_default()
+    u8::try_from(position.unwrap_or_default()).unwrap_or_default()
 }
 
 pub(super) fn put_u64(number: u64, out: &mut Vec<u8>) {

@@ -10,9 +10,9 @@ use store_machine::error::Refusal;
 use store_machine::revision::{LeaseId, Revision};
 
 use super::admission::{AdmissionState, Promise};
-use super::check::{CheckPoint, CheckRequest, Difference};
+use super::check::{StateSummary, CheckRequest, Difference};
 use super::*;
-use crate::answer::{Forbidden, LeaseLife};
+use crate::answer::{Forbidden, LeaseTtl};
 use crate::record::Voters;
 use crate::verdict::Aspect;
 
@@ -39,7 +39,7 @@ fn u64s(numbers: &[u64]) -> Vec<u8> {
 }
 
 fn ask(read: Read) -> PeerMessage {
-    PeerMessage::Ask(Box::new(Ask {
+    PeerMessage::LeaseQuery(Box::new(LeaseQuery {
         incarnation: Incarnation(7),
         number: 8,
         read,
@@ -47,7 +47,7 @@ fn ask(read: Read) -> PeerMessage {
 }
 
 fn answer(outcome: Result<Body, Failure>) -> PeerMessage {
-    PeerMessage::Answer(Box::new(Answer {
+    PeerMessage::LeaseResponse(Box::new(LeaseResponse {
         incarnation: Incarnation(7),
         number: 8,
         outcome,
@@ -118,14 +118,14 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
             asked(&[1, 255, 255, 255, 255, 255, 255, 255, 255]),
         ),
         (
-            ask(Read::LeaseLife {
+            ask(Read::LeaseTtl {
                 id: LeaseId(3),
                 keys: false,
             }),
             asked(&[2, 0, 0, 0, 0, 0, 0, 0, 3]),
         ),
         (
-            ask(Read::LeaseLife {
+            ask(Read::LeaseTtl {
                 id: LeaseId(3),
                 keys: true,
             }),
@@ -133,7 +133,7 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
         ),
         (ask(Read::Leases), asked(&[4])),
         (
-            ask(Read::Leases.by(Some(Actor::User {
+            ask(Read::Leases.with_actor(Some(Actor::User {
                 name: "u".into(),
                 revision: 7,
             }))),
@@ -144,9 +144,9 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
             answer(Ok(Body::KeepAlive(5))),
             answered(&[1, 0, 0, 0, 0, 0, 0, 0, 5]),
         ),
-        (answer(Ok(Body::LeaseLife(None))), answered(&[2])),
+        (answer(Ok(Body::LeaseTtl(None))), answered(&[2])),
         (
-            answer(Ok(Body::LeaseLife(Some(LeaseLife {
+            answer(Ok(Body::LeaseTtl(Some(LeaseTtl {
                 granted_seconds: 2,
                 remaining_seconds: 1,
                 keys: vec![Bytes::from_static(b"ab")],
@@ -194,16 +194,16 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
         ),
         (PeerMessage::Removed, vec![1, 8]),
         (
-            PeerMessage::Admission(AdmissionMessage::Ask {
+            PeerMessage::Admission(AdmissionMessage::Request {
                 incarnation: Incarnation(2),
             }),
             // A proposal of raft's with a context.
             [&[1, 1, 8, 2, 98, 10, 1, 0][..], &u64s(&[2])].concat(),
         ),
         (
-            PeerMessage::Admission(AdmissionMessage::Tell {
+            PeerMessage::Admission(AdmissionMessage::Response {
                 incarnation: Incarnation(2),
-                standing: AdmissionState::Participating,
+                state: AdmissionState::Participating,
                 promise: Promise { term: 3, index: 4 },
                 applied: 5,
                 started: vec![6],
@@ -218,20 +218,20 @@ fn golden() -> Vec<(PeerMessage, Vec<u8>)> {
 
 fn golden_checks() -> Vec<(PeerMessage, Vec<u8>)> {
     let bytes = |rest: &[&[u8]]| [&[1, 9][..], &rest.concat()].concat();
-    let point = CheckPoint {
-        trail: ChecksumPoint {
+    let point = StateSummary {
+        running_checksum: ChecksumPoint {
             origin: Revision(1),
             revision: Revision(2),
             digest: 3,
         },
         compacted: Revision(4),
-        rest: 5,
+        metadata: 5,
         sums: vec![6],
     };
     let rows = [
-        (CheckMessage::Wanted { contents: true }, bytes(&[&[1, 1]])),
+        (CheckMessage::RoundRequest { contents: true }, bytes(&[&[1, 1]])),
         (
-            CheckMessage::Order(CheckRequest {
+            CheckMessage::ReportRequest(CheckRequest {
                 round: 1,
                 index: 2,
                 contents: Some((Revision(3), Revision(4))),
@@ -241,14 +241,14 @@ fn golden_checks() -> Vec<(PeerMessage, Vec<u8>)> {
         (
             CheckMessage::Report {
                 round: 1,
-                point: None,
+                summary: None,
             },
             bytes(&[&[3], &u64s(&[1]), &[0]]),
         ),
         (
             CheckMessage::Report {
                 round: 1,
-                point: Some(Box::new(point)),
+                summary: Some(Box::new(point)),
             },
             bytes(&[
                 &[3],
@@ -260,7 +260,7 @@ fn golden_checks() -> Vec<(PeerMessage, Vec<u8>)> {
             ]),
         ),
         (
-            CheckMessage::MarksWanted { round: 1 },
+            CheckMessage::MarksRequest { round: 1 },
             bytes(&[&[4], &u64s(&[1])]),
         ),
         (
@@ -273,9 +273,9 @@ fn golden_checks() -> Vec<(PeerMessage, Vec<u8>)> {
             },
             bytes(&[&[5], &u64s(&[1]), &[0, 0, 0, 1], &u64s(&[2, 3])]),
         ),
-        (CheckMessage::Sound, bytes(&[&[6]])),
+        (CheckMessage::Consistent, bytes(&[&[6]])),
         (
-            CheckMessage::Differs(Difference {
+            CheckMessage::Diverged(Difference {
                 member: 1,
                 aspect: Aspect::Contents,
                 since: Some(RevisionRange {

@@ -208,7 +208,7 @@ impl Chaos {
             );
         }
         for node in self.world.nodes.values() {
-            let differs = |notice: &&Notice| matches!(notice, Notice::Differs(_));
+            let differs = |notice: &&Notice| matches!(notice, Notice::Diverged(_));
             assert_eq!(node.notices.iter().find(differs), None);
         }
         let mut history = Vec::new();

@@ -9,7 +9,7 @@ use store_machine::error::Refusal;
 use store_machine::revision::{LeaseId, Revision};
 use store_member::Config;
 use store_member::answer::{Body, Consistency, Failure};
-use store_member::effects::{Notice, Unfit};
+use store_member::effects::{Notice, TransferReason};
 use store_member::input::{Input, Read, StreamEvent};
 use store_member::peer::check::Difference;
 use store_member::verdict::Aspect;
@@ -84,7 +84,7 @@ fn differences(world: &World) -> Vec<(u64, Difference)> {
     let notices = world.nodes.iter().flat_map(|(&id, node)| {
         let notices = node.notices.iter();
         notices.filter_map(move |notice| match notice {
-            Notice::Differs(difference) => Some((id, *difference)),
+            Notice::Diverged(difference) => Some((id, *difference)),
             _ => None,
         })
     });
@@ -339,8 +339,8 @@ fn a_leader_that_differs_leads_no_more() {
         notices.any(|notice| {
             matches!(
                 notice,
-                Notice::Yields {
-                    unfit: Unfit::Corrupt,
+                Notice::TransferringLeadership {
+                    reason: TransferReason::Corrupt,
                     ..
                 }
             )
@@ -434,7 +434,7 @@ fn with_nobody_there_a_member_serves_unchecked_after_a_minute() {
     assert_eq!(read(&mut world), Some(Err(Failure::NoLeader)));
     world.pass(15_000);
     assert!(matches!(read(&mut world), Some(Ok(Body::Range(_)))));
-    assert!(world.node(1).notices.contains(&Notice::ServesUnchecked));
+    assert!(world.node(1).notices.contains(&Notice::InitialCheckSkipped));
 }
 
 #[test]

@@ -237,10 +237,10 @@ fn leases_live_and_end_through_any_member() {
         );
     }
     world.pass(4_000);
-    let life = Read::LeaseLife { id, keys: true };
+    let life = Read::LeaseTtl { id, keys: true };
     for member in [leader, follower] {
         match asked(&mut world, member, life.clone()) {
-            Body::LeaseLife(Some(life)) => {
+            Body::LeaseTtl(Some(life)) => {
                 assert_eq!((life.granted_seconds, life.remaining_seconds), (10, 6));
                 assert_eq!(life.keys.len(), 1);
             }
@@ -277,7 +277,7 @@ fn lost_questions_are_asked_again() {
     let token = world.read(follower, Read::KeepAlive(id), Consistency::Linearizable);
     world
         .wire
-        .retain(|(_, envelope)| !matches!(envelope.message, PeerMessage::Ask(_)));
+        .retain(|(_, envelope)| !matches!(envelope.message, PeerMessage::LeaseQuery(_)));
     world.pass_until(3_000, |world| world.outcome(token).is_some());
     assert!(world.acknowledged(token));
 }

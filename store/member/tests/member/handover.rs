@@ -109,7 +109,7 @@ fn complaints(world: &World, id: u64) -> (usize, usize) {
     };
     (
         count(|notice| matches!(notice, Notice::DiskSlow { .. })),
-        count(|notice| matches!(notice, Notice::Yields { .. })),
+        count(|notice| matches!(notice, Notice::TransferringLeadership { .. })),
     )
 }
 

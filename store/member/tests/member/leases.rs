@@ -293,12 +293,12 @@ fn left(world: &mut World, lease: i64) -> i64 {
     let id = LeaseId(lease);
     let token = world.read(
         leader,
-        Read::LeaseLife { id, keys: false },
+        Read::LeaseTtl { id, keys: false },
         Consistency::Linearizable,
     );
     world.pass(100);
     match world.outcome(token) {
-        Some(Ok(Body::LeaseLife(Some(life)))) => life.remaining_seconds,
+        Some(Ok(Body::LeaseTtl(Some(life)))) => life.remaining_seconds,
         other => panic!("{other:?}"),
     }
 }

@@ -265,7 +265,7 @@ fn a_removed_leader_is_not_alone() {
     // It may lead for a while, but it serves nobody: the other may lead, too, and has all the say.
     world.cut.insert((leader, other));
     world.cut.insert((other, leader));
-    assert!(!world.member(leader).alone());
+    assert!(!world.member(leader).is_sole_leader());
     let read = world.read(
         leader,
         Read::Range(range("serves")),
@@ -310,18 +310,18 @@ fn a_former_member_is_named_only_by_who_knows_it_after_a_power_cut() {
             }
         }
         let member = world.member(leader);
-        if member.former().contains(&gone) {
+        if member.removed_members().contains(&gone) {
             break;
         }
         too_early += usize::from(member.machine().is_removed(gone));
     }
-    assert!(world.member(leader).former().contains(&gone));
+    assert!(world.member(leader).removed_members().contains(&gone));
     assert!(too_early > 0, "it took no time to become durable");
     world.crash(leader, 0);
     world.start(leader);
     world.sync(leader);
     assert!(world.member(leader).machine().is_removed(gone));
-    world.pass_until(5_000, |world| world.member(leader).former().contains(&gone));
+    world.pass_until(5_000, |world| world.member(leader).removed_members().contains(&gone));
 }
 
 #[test]

@@ -95,7 +95,7 @@ fn delayed_answers_do_not_confirm_a_later_round() {
     let stale = world.read(old, Read::Range(range("a")), Consistency::Linearizable);
     for (from, envelope) in std::iter::once(request).chain(answers) {
         let message = envelope.message;
-        world.say(old, Input::PeerSaid { from, message });
+        world.say(old, Input::PeerMessage { from, message });
     }
     assert!(
         world.outcome(stale).is_none(),

@@ -296,7 +296,7 @@ impl World {
             let bytes = envelope.message.encode();
             let message = PeerMessage::decode(bytes.into()).expect("a message must be readable");
             assert_eq!(message, envelope.message);
-            self.say(envelope.to, Input::PeerSaid { from, message });
+            self.say(envelope.to, Input::PeerMessage { from, message });
         }
         true
     }
@@ -362,7 +362,7 @@ impl World {
     pub(crate) fn leaders(&self) -> Vec<u64> {
         self.nodes
             .iter()
-            .filter(|(_, node)| node.member.as_ref().is_some_and(Member::leads))
+            .filter(|(_, node)| node.member.as_ref().is_some_and(Member::is_leader))
             .map(|(&id, _)| id)
             .collect()
     }

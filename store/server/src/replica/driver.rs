@@ -180,7 +180,7 @@ impl Driver {
                 self.disk.note_durable(number);
                 Input::Synced { number }
             }
-            DriverMessage::Peer { from, message } => Input::PeerSaid { from, message },
+            DriverMessage::Peer { from, message } => Input::PeerMessage { from, message },
             DriverMessage::PeerUnreachable(member) => Input::PeerUnreachable { member },
             DriverMessage::SnapshotSynced => Input::SnapshotSynced,
             DriverMessage::SnapshotFailed => Input::SnapshotFailed,
@@ -207,7 +207,7 @@ impl Driver {
     /// Tries to write the turn's only append on this thread. Returns its number on success.
     fn append_now(&mut self) -> Option<u64> {
         let effects = &mut self.effects;
-        if effects.appends.len() != 1 || effects.fatal.is_some() || !self.member.alone() {
+        if effects.appends.len() != 1 || effects.fatal.is_some() || !self.member.is_sole_leader() {
             return None;
         }
         match self.disk.append_now(effects.appends.pop()?) {
@@ -258,7 +258,7 @@ impl Driver {
             notices::log(notice);
         }
         if std::mem::take(&mut effects.members_changed) {
-            let former = self.member.former().clone();
+            let former = self.member.removed_members().clone();
             self.outbox.set_members(&self.member.members(), former);
         }
         if let Some(fatal) = effects.fatal.take() {
@@ -283,7 +283,7 @@ impl Driver {
         }
         counters.leader.set(counts.leader);
         counters.term.set(counts.term);
-        counters.learner.set(self.member.learns().into());
+        counters.learner.set(self.member.is_learner().into());
         counters.published.set(self.member.is_published().into());
         counters.leader_changes.set(counts.leader_changes);
         counters.proposals_committed.set(counts.committed_index);
@@ -302,7 +302,7 @@ impl Driver {
         counters.size_bytes.set(machine.size_bytes());
         counters.size_in_use_bytes.set(machine.size_in_use_bytes());
         counters.keys.set(machine.keys());
-        let watched = self.member.watched();
+        let watched = self.member.watch_counts();
         counters.watch_streams.set(watched.streams as u64);
         counters.watchers.set(watched.watchers as u64);
         counters.watchers_lagging.set(watched.lagging as u64);

@@ -22,7 +22,7 @@ use store_watch::batch::{Batch, StreamId, WatchId};
 use store_watch::watcher::WatchSpec;
 use tokio::sync::oneshot;
 
-pub use store_member::answer::{Consistency, Failure, Header, LeaseLife, MemberInfo, StatusReport};
+pub use store_member::answer::{Consistency, Failure, Header, LeaseTtl, MemberInfo, StatusReport};
 
 use crate::process::counters::Counters;
 use crate::replica::auth_view::AuthView;
@@ -155,11 +155,11 @@ impl Handle {
         .await
     }
 
-    /// Estimates the bytes of the pairs that a transaction would return, from local state. Stops counting at `enough`.
-    pub(crate) async fn weigh(&self, txn: TxnRequest, enough: u64) -> Result<u64, Failure> {
-        let read = Read::Weigh { txn, enough };
+    /// Estimates the bytes of the pairs that a transaction would return, from local state. Stops counting at `limit`.
+    pub(crate) async fn weigh(&self, txn: TxnRequest, limit: u64) -> Result<u64, Failure> {
+        let read = Read::EstimateSize { txn, limit };
         let weighed = self.read(read, Consistency::Serializable, |body| match body {
-            Body::Weight(bytes) => Some(bytes),
+            Body::SizeEstimate(bytes) => Some(bytes),
             _ => None,
         });
         weighed.await.map(|answer| answer.body)
@@ -218,10 +218,10 @@ impl Handle {
         &self,
         id: LeaseId,
         keys: bool,
-    ) -> Result<WithHeader<Option<LeaseLife>>, Failure> {
-        let read = Read::LeaseLife { id, keys };
+    ) -> Result<WithHeader<Option<LeaseTtl>>, Failure> {
+        let read = Read::LeaseTtl { id, keys };
         self.read(read, Consistency::Linearizable, |body| match body {
-            Body::LeaseLife(life) => Some(life),
+            Body::LeaseTtl(life) => Some(life),
             _ => None,
         })
         .await
@@ -321,7 +321,7 @@ impl Handle {
         pick: P,
     ) -> Result<PendingResponse<P>, Failure> {
         let (sender, outcome) = oneshot::channel();
-        let request = Request::Read(read.by(self.actor.clone()), consistency);
+        let request = Request::Read(read.with_actor(self.actor.clone()), consistency);
         self.count_refusal(self.inbox.ask(request, 0, sender))?;
         Ok(PendingResponse { outcome, pick })
     }

@@ -313,7 +313,7 @@ impl Store {
         if !members.iter().all(reachable) || members.is_empty() {
             members = first;
         }
-        directory.set(&members, member.former().clone());
+        directory.set(&members, member.removed_members().clone());
         let outbox = Arc::new(Outbox::new(Arc::clone(&directory), Arc::clone(&inbox)));
         let log = Arc::new(Mutex::new(Log::new(wal, Arc::clone(&counters))));
         let disk_thread = DiskThread::new(
@@ -412,7 +412,7 @@ fn member_config(config: &StoreConfig, bootstrap: Bootstrap) -> Config {
     Config {
         members: bootstrap.members,
         joining: bootstrap.joining,
-        asks_peers: bootstrap.asks_peers,
+        admission_check: bootstrap.asks_peers,
         strict_reconfig: config.strict_reconfig,
         learners_max: config.learners_max,
         heartbeat_ms: config.heartbeat_ms,

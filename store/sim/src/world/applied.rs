@@ -40,7 +40,7 @@ impl World {
             return Ok(());
         };
         for entry in &append.entries {
-            let own = life.member.leads() && life.member.header().term == entry.term;
+            let own = life.member.is_leader() && life.member.header().term == entry.term;
             if own && entry.kind == EntryKind::MembersJoint && !self.blind {
                 let place = (entry.index, entry.term);
                 membership::proposed(host.id, &life.shadow, life.applied, place)?;

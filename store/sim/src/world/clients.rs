@@ -59,7 +59,7 @@ impl World {
     /// A request arrives at a member.
     pub(super) fn request(&mut self, host: usize, op: OpId) {
         let mut what = self.history.ops[op.0].what.clone();
-        let leads = self.hosts[host].member().is_some_and(Member::leads);
+        let leads = self.hosts[host].member().is_some_and(Member::is_leader);
         let careless = match self.bug {
             Some(Bug::ReadWithoutRound) => leads,
             Some(Bug::ReadFromFollower) => !leads,

@@ -70,12 +70,12 @@ impl World {
 
     /// A bug: what this member believes to have ended is revoked through whoever leads now.
     pub(super) fn revoke_as_old_leader(&mut self, place: usize) {
-        let Some(member) = self.hosts[place].member().filter(|member| member.leads()) else {
+        let Some(member) = self.hosts[place].member().filter(|member| member.is_leader()) else {
             return;
         };
         let leases = member.machine().leases();
         let mut others = (0..self.hosts.len()).filter(|other| *other != place);
-        let leads = |other: &usize| self.hosts[*other].member().is_some_and(|m| m.leads());
+        let leads = |other: &usize| self.hosts[*other].member().is_some_and(|m| m.is_leader());
         let Some(leader) = others.find(leads) else {
             return;
         };

@@ -1,7 +1,7 @@
 //! Logs the member's notices.
 //! The level, text and hint of each notice are defined here.
 
-use store_member::effects::{Notice, Shortfall, Unfit};
+use store_member::effects::{Notice, Shortfall, TransferReason};
 use store_member::peer::check::Difference;
 use store_member::verdict::Aspect;
 
@@ -12,7 +12,7 @@ pub(super) fn log(notice: Notice) {
             tracing::info!(leader = id(leader), term, "following a leader");
         }
         Notice::Leaderless { term } => tracing::info!(term, "no leader"),
-        Notice::Awaits { members } => {
+        Notice::WaitingForPeers { members } => {
             let members: Vec<String> = members.into_iter().map(id).collect();
             tracing::warn!(
                 members = members.join(","),
@@ -39,22 +39,22 @@ pub(super) fn log(notice: Notice) {
                 "the log's disk is slow: writes are delayed"
             );
         }
-        Notice::Yields { to, unfit } => {
-            let why = match unfit {
-                Unfit::SlowDisk => "this member's disk is slower than its peers'",
-                Unfit::FullDisk => "this member's disk is full",
-                Unfit::Corrupt => "this member's state is corrupt",
+        Notice::TransferringLeadership { to, reason } => {
+            let why = match reason {
+                TransferReason::SlowDisk => "this member's disk is slower than its peers'",
+                TransferReason::FullDisk => "this member's disk is full",
+                TransferReason::Corrupt => "this member's state is corrupt",
             };
             tracing::warn!(to = id(to), "transferring leadership: {why}");
         }
-        Notice::TooFew(left) => too_few(&left),
-        Notice::Differs(difference) => differs(&difference),
+        Notice::QuorumShortfall(left) => too_few(&left),
+        Notice::Diverged(difference) => differs(&difference),
         Notice::StoppedServing => tracing::error!(
             hint = "remove this member and add it again with an empty data folder, then disarm the alarm",
             "this member stopped serving clients: it has a CORRUPT alarm"
         ),
-        Notice::ServesAgain => tracing::info!("this member is serving clients"),
-        Notice::ServesUnchecked => tracing::warn!(
+        Notice::ResumedServing => tracing::info!("this member is serving clients"),
+        Notice::InitialCheckSkipped => tracing::warn!(
             "this member is serving clients without a corruption check: no peer was available to compare with"
         ),
     }
@@ -66,15 +66,15 @@ fn too_few(left: &Shortfall) {
         quorum,
         started,
         active,
-        away,
+        inactive,
     } = left;
-    let away: Vec<String> = away.iter().map(|member| id(*member).to_string()).collect();
+    let inactive: Vec<String> = inactive.iter().map(|member| id(*member).to_string()).collect();
     tracing::warn!(
         voters,
         quorum,
         started,
         active,
-        away = away.join(","),
+        away = inactive.join(","),
         hint = "start the unreachable members, or remove them first; a new connection counts after five election timeouts",
         "membership change refused: it would leave {voters} voters with {started} started and {active} active, \
          but a quorum needs {quorum}"
@@ -87,7 +87,7 @@ fn differs(difference: &Difference) {
         Aspect::Contents => {
             "holds different data than its peers, although it applied the same changes"
         }
-        Aspect::Rest => "holds different leases, alarms, members or sizes than its peers",
+        Aspect::Metadata => "holds different leases, alarms, members or sizes than its peers",
     };
     let member = id(difference.member);
     match difference.since {

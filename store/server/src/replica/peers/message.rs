@@ -20,11 +20,11 @@ pub(super) fn bytes(message: &PeerMessage) -> usize {
         PeerMessage::Forward(forward) => {
             REST + of_all(forward.commands.iter().map(command_bytes).sum())
         }
-        PeerMessage::Ask(_) => REST,
-        PeerMessage::Answer(answer) => {
+        PeerMessage::LeaseQuery(_) => REST,
+        PeerMessage::LeaseResponse(answer) => {
             REST + match &answer.outcome {
                 Ok(Body::Leases(leases)) => size_of_val(&**leases),
-                Ok(Body::LeaseLife(Some(life))) => life.keys.iter().map(bytes::Bytes::len).sum(),
+                Ok(Body::LeaseTtl(Some(life))) => life.keys.iter().map(bytes::Bytes::len).sum(),
                 _ => 0,
             }
         }

@@ -22,7 +22,7 @@ pub(super) fn survivor<D: Disk>(
         tracing::warn!("--force-new-cluster has no effect on an empty data folder");
         return Ok(None);
     };
-    let Some((entries, vote)) = store_member::survivor(identity.member, &machine, &recovered)
+    let Some((entries, vote)) = store_member::force_new_cluster(identity.member, &machine, &recovered)
     else {
         return Err(StartError::NoSurvivor {
             dir: config.dir.clone(),

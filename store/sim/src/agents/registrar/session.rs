@@ -155,7 +155,7 @@ impl Registrar {
     // ---- the lease --------------------------------------------------------------------------
 
     fn look(&mut self, desk: &mut Desk<'_>, settled: bool) {
-        let read = Read::LeaseLife {
+        let read = Read::LeaseTtl {
             id: LeaseId(self.lease),
             keys: true,
         };
@@ -170,7 +170,7 @@ impl Registrar {
 
     /// The machine wants to know which keys hang on the lease.
     pub(super) fn check_lease(&mut self, desk: &mut Desk<'_>) {
-        let read = Read::LeaseLife {
+        let read = Read::LeaseTtl {
             id: LeaseId(self.lease),
             keys: true,
         };
@@ -337,7 +337,7 @@ impl Registrar {
             Err(failure) => return self.failed(desk, &call, failure),
         };
         match (call, body) {
-            (Call::Look { settled }, Body::LeaseLife(life)) => {
+            (Call::Look { settled }, Body::LeaseTtl(life)) => {
                 match life.filter(|life| life.remaining_seconds > 0) {
                     Some(life) => self.leased(desk, settled, true, life.keys),
                     None => self.grant(desk, settled),
@@ -376,7 +376,7 @@ impl Registrar {
             (Call::Commit { token, keys }, Body::Applied(Reply::Txn(reply))) => {
                 self.committed(desk, token, keys, &reply);
             }
-            (Call::Check, Body::LeaseLife(Some(life))) if life.remaining_seconds > 0 => {
+            (Call::Check, Body::LeaseTtl(Some(life))) if life.remaining_seconds > 0 => {
                 let text = |key: &Bytes| String::from_utf8(key.to_vec()).ok();
                 let keys = life.keys.iter().filter(|key| **key != self.presence);
                 let keys = keys.filter_map(text).collect();
