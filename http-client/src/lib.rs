@@ -13,7 +13,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{HeaderMap, RETRY_AFTER};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
-use store_transport::dial::{self, Place, Target};
+use store_transport::dial::{self, Destination, Target};
 use store_transport::tls::rustls::ClientConfig;
 use store_transport::tls::{CertificateFiles, Material, Settings};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -161,12 +161,12 @@ impl Client {
     pub fn new(target: Target, files: &TlsFiles, headers: HeaderMap) -> Result<Self, String> {
         let tls = if target.secure == Some(true) {
             let settings = Settings {
-                own_as_client: files
+                client_certificate: files
                     .identity
                     .clone()
                     .map(|(certificate, key)| CertificateFiles { certificate, key }),
                 authorities: files.authorities.clone(),
-                dials: true,
+                outbound: true,
                 ..Settings::default()
             };
             Material::load(&settings)
@@ -201,9 +201,9 @@ impl Client {
     /// The server's URL or socket path, for messages.
     #[must_use]
     pub fn name(&self) -> String {
-        match &self.target.place {
-            Place::File(path) => path.display().to_string(),
-            Place::Host(..) => {
+        match &self.target.destination {
+            Destination::File(path) => path.display().to_string(),
+            Destination::Host(..) => {
                 let scheme = if self.tls.is_some() { "https" } else { "http" };
                 format!("{scheme}://{}", self.target.authority)
             }
@@ -285,7 +285,7 @@ impl Client {
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
-        let stream = dial::open(&self.target.place, self.tls.clone()).await?;
+        let stream = dial::open(&self.target.destination, self.tls.clone()).await?;
         Ok(sender(stream).await?)
     }
 

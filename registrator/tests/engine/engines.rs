@@ -33,7 +33,7 @@ impl Secured {
         std::fs::copy(own.certificate, folder.join("cert.pem")).unwrap();
         std::fs::copy(own.key, folder.join("key.pem")).unwrap();
         let settings = Settings {
-            own: Some(CertificateFiles {
+            certificate: Some(CertificateFiles {
                 certificate: server.certificate,
                 key: server.key,
             }),

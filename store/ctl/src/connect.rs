@@ -9,7 +9,7 @@ use std::sync::Arc;
 use diagnostics::root_cause;
 use hyper_util::rt::TokioIo;
 use store_transport::Stream;
-use store_transport::dial::{self, Place};
+use store_transport::dial::{self, Destination};
 use store_transport::tls::rustls::ClientConfig;
 use tokio::sync::oneshot;
 use tonic::transport::{Channel, Endpoint};
@@ -50,7 +50,7 @@ pub(crate) async fn stream(
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) secure: bool,
-    place: Place,
+    place: Destination,
     /// Host and port in URL form.
     authority: String,
     /// tonic's settings: the request authority and the timeouts.
@@ -63,7 +63,7 @@ impl Target {
         let wrong = |why: String| Failure::bad_arguments(format!("endpoint {name:?}: {why}"));
         let dial::Target {
             secure,
-            place,
+            destination,
             authority,
         } = dial::Target::parse(name).map_err(|why| wrong(why.to_string()))?;
         let secure = secure.unwrap_or_else(|| {
@@ -78,13 +78,13 @@ impl Target {
             .keep_alive_timeout(globals.keepalive_timeout);
         Ok(Self {
             secure,
-            place,
+            place: destination,
             authority: authority.to_owned(),
             endpoint,
         })
     }
 
-    pub(crate) const fn place(&self) -> &Place {
+    pub(crate) const fn place(&self) -> &Destination {
         &self.place
     }
 

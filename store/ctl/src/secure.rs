@@ -13,10 +13,10 @@ use crate::flags::Globals;
 pub(crate) fn config(globals: &Globals) -> Result<Arc<ClientConfig>, Failure> {
     let files = globals.cert.clone().zip(globals.key.clone());
     let settings = Settings {
-        own_as_client: files.map(|(certificate, key)| CertificateFiles { certificate, key }),
+        client_certificate: files.map(|(certificate, key)| CertificateFiles { certificate, key }),
         authorities: globals.cacert.clone(),
         trust_all: globals.insecure_skip_tls_verify,
-        dials: true,
+        outbound: true,
         ..Settings::default()
     };
     let material = Material::load(&settings)

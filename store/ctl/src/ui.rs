@@ -113,7 +113,7 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
     }
     TcpListener::bind(address).await.map_err(|cause| {
         let failure = Failure::error(format!("--listen {address}: {cause}"));
-        match occupant::of_port(address.port()) {
+        match occupant::find(address.port()) {
             Some(occupant) => failure.hint(format!(
                 "{occupant} is using the port; port 0 picks a free one"
             )),

@@ -326,7 +326,7 @@ impl Registry {
         let endpoint = endpoint
             .http2_keep_alive_interval(self.keep_alive.0)
             .keep_alive_timeout(self.keep_alive.1);
-        Ok(dial::channel(&endpoint, target.place, tls, self.dial_timeout).await)
+        Ok(dial::channel(&endpoint, target.destination, tls, self.dial_timeout).await)
     }
 }
 

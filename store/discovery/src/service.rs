@@ -272,7 +272,7 @@ impl Service {
             .tls
             .clone()
             .filter(|_| self.target.secure == Some(true));
-        let stream = dial::open(&self.target.place, tls).await;
+        let stream = dial::open(&self.target.destination, tls).await;
         let stream = stream.map_err(|cause| failed(&cause))?;
         let request = Request::builder()
             .method(method)

@@ -114,7 +114,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
     );
     let files = async {
         match reloader {
-            Some(reloader) => reloader.follow().await,
+            Some(reloader) => reloader.run().await,
             None => std::future::pending().await,
         }
     };

@@ -141,10 +141,10 @@ impl UpstreamTls {
     /// Builds the rustls client configuration.
     pub(crate) fn client(&self) -> Result<Option<Arc<ClientConfig>>, UpstreamError> {
         let settings = Settings {
-            own_as_client: self.certificate.clone(),
+            client_certificate: self.certificate.clone(),
             authorities: self.authorities.clone(),
             trust_all: self.skip_verify,
-            dials: true,
+            outbound: true,
             ..Settings::default()
         };
         Ok(Material::load(&settings)?.client)
@@ -167,7 +167,7 @@ impl UpstreamTls {
         config: Option<Arc<ClientConfig>>,
     ) -> std::io::Result<Stream> {
         let config = config.filter(|_| self.secures(target));
-        dial::open_timeout(&target.place, config, DIAL_TIMEOUT).await
+        dial::open_timeout(&target.destination, config, DIAL_TIMEOUT).await
     }
 
     /// Opens a gRPC channel for the proxy's own requests.
@@ -184,7 +184,7 @@ impl UpstreamTls {
         // Our connector handles TLS, so tonic always sees plain HTTP.
         let endpoint =
             Endpoint::from_shared(format!("http://{}", target.authority)).map_err(failed)?;
-        let connecting = dial::channel(&endpoint, target.place, config, DIAL_TIMEOUT);
+        let connecting = dial::channel(&endpoint, target.destination, config, DIAL_TIMEOUT);
         connecting.await.map_err(failed)
     }
 }
@@ -193,7 +193,7 @@ impl UpstreamTls {
 pub(crate) async fn plain(url: &str) -> std::io::Result<Socket> {
     let target = Target::parse(url)
         .map_err(|error| std::io::Error::new(std::io::ErrorKind::InvalidInput, error))?;
-    let opened = dial::plain(&target.place, None);
+    let opened = dial::plain(&target.destination, None);
     // Safe to cancel: the pending connection is dropped.
     let opened = tokio::time::timeout(DIAL_TIMEOUT, opened).await;
     opened.map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))?

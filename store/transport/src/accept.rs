@@ -29,16 +29,16 @@ pub enum Preamble {
     Http2,
     Other,
     /// The connection was closed without data.
-    Nothing,
+    Closed,
 }
 
 impl Preamble {
     /// Peeks at the first bytes. Safe to cancel.
-    pub async fn of(socket: &Socket) -> io::Result<Self> {
+    pub async fn peek(socket: &Socket) -> io::Result<Self> {
         let mut first = [0; 4];
         let bytes = socket.peek(&mut first).await?;
         Ok(match &first[..bytes] {
-            [] => Self::Nothing,
+            [] => Self::Closed,
             [HANDSHAKE_RECORD, ..] => Self::Tls,
             b"PRI " => Self::Http2,
             _ => Self::Other,
@@ -60,7 +60,7 @@ pub enum Rejected {
     Address(#[from] AddressMismatch),
     /// The client closed the connection without sending data.
     #[error("the client disconnected")]
-    Gone,
+    Closed,
     #[error("no server certificate is configured")]
     NoCertificate,
 }
@@ -72,10 +72,10 @@ pub async fn secure(
     remote: Remote,
     reloader: &TlsReloader,
 ) -> Result<(Stream, Option<Certificate>), Rejected> {
-    let preamble = Preamble::of(&socket).await.map_err(Rejected::Handshake)?;
+    let preamble = Preamble::peek(&socket).await.map_err(Rejected::Handshake)?;
     match preamble {
         Preamble::Tls => {}
-        Preamble::Nothing => return Err(Rejected::Gone),
+        Preamble::Closed => return Err(Rejected::Closed),
         Preamble::Http2 | Preamble::Other => return Err(Rejected::Plain { preamble, socket }),
     }
     let material = reloader.material();
@@ -91,7 +91,7 @@ pub async fn secure(
     let presented = session.get_ref().1.peer_certificates();
     let mut certificate = None;
     if let Some(der) = presented.and_then(<[_]>::first) {
-        if let (false, Some(ip)) = (reloader.settings().any_address, remote.ip()) {
+        if let (false, Some(ip)) = (reloader.settings().skip_address_check, remote.ip()) {
             check_address(der, ip).await?;
         }
         certificate = Certificate::parse(der).ok();

@@ -110,19 +110,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFilter<S> {
                 Poll::Ready(read) => read?,
                 Poll::Pending => return this.wait(cx),
             }
-            let came = &buf.filled()[before..];
-            if came.is_empty() {
+            let received = &buf.filled()[before..];
+            if received.is_empty() {
                 // End of stream. Pass on any buffered partial frame.
-                std::mem::swap(&mut this.ready, &mut this.filter.held);
+                std::mem::swap(&mut this.ready, &mut this.filter.buffered);
                 if this.ready.is_empty() {
                     return Poll::Ready(Ok(()));
                 }
                 continue;
             }
-            if this.filter.passes(came) {
+            if this.filter.try_pass_through(received) {
                 return Poll::Ready(Ok(()));
             }
-            this.filter.pass(came, &mut this.ready);
+            this.filter.filter_into(received, &mut this.ready);
             buf.set_filled(before);
         }
     }
@@ -164,14 +164,14 @@ enum Position {
 struct Filter {
     at: Position,
     /// An incomplete frame header or HEADERS frame. Bounded by [`FRAME_BYTES_MAX`] plus one read.
-    held: Vec<u8>,
+    buffered: Vec<u8>,
 }
 
 impl Default for Filter {
     fn default() -> Self {
         Self {
             at: Position::Preface(0),
-            held: Vec::new(),
+            buffered: Vec::new(),
         }
     }
 }
@@ -188,8 +188,8 @@ enum Action {
 
 impl Filter {
     /// Fast path: if all bytes can pass unchanged, advances and returns true.
-    fn passes(&mut self, bytes: &[u8]) -> bool {
-        if !self.held.is_empty() {
+    fn try_pass_through(&mut self, bytes: &[u8]) -> bool {
+        if !self.buffered.is_empty() {
             return false;
         }
         let begin = self.at;
@@ -207,10 +207,10 @@ impl Filter {
     }
 
     /// Filters the buffered bytes and `bytes`, and appends the result to `out`.
-    fn pass(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
-        self.held.extend_from_slice(bytes);
-        let held = std::mem::take(&mut self.held);
-        let mut rest = &held[..];
+    fn filter_into(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
+        self.buffered.extend_from_slice(bytes);
+        let buffered = std::mem::take(&mut self.buffered);
+        let mut rest = &buffered[..];
         while !rest.is_empty() {
             match self.next(rest) {
                 Action::Pass(pass) => {
@@ -227,7 +227,7 @@ impl Filter {
                     rest = &rest[frame..];
                 }
                 Action::More => {
-                    self.held = rest.to_vec();
+                    self.buffered = rest.to_vec();
                     return;
                 }
             }
@@ -251,9 +251,9 @@ impl Filter {
                 Action::Pass(part.len())
             }
             Position::Frames(0) => self.frame(bytes),
-            Position::Frames(to_go) => {
-                let pass = to_go.min(bytes.len());
-                self.at = Position::Frames(to_go - pass);
+            Position::Frames(remaining) => {
+                let pass = remaining.min(bytes.len());
+                self.at = Position::Frames(remaining - pass);
                 Action::Pass(pass)
             }
         }
@@ -270,10 +270,10 @@ impl Filter {
             self.at = Position::Frames(frame - pass);
             return Action::Pass(pass);
         }
-        let Some(whole) = bytes.get(..frame) else {
+        let Some(frame_bytes) = bytes.get(..frame) else {
             return Action::More;
         };
-        match invalid_authority(whole, flags) {
+        match invalid_authority(frame_bytes, flags) {
             Some(literal) => Action::Replace(frame, literal),
             None => Action::Pass(frame),
         }

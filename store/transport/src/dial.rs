@@ -17,7 +17,7 @@ use crate::stream::{Socket, Stream};
 
 /// The destination of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum Destination {
     /// A name or address (IPv6 without brackets) and a port.
     Host(String, u16),
     /// A Unix socket.
@@ -29,7 +29,7 @@ pub enum Place {
 pub struct Target {
     /// Whether to use TLS. `None` if the URL has no scheme.
     pub secure: Option<bool>,
-    pub place: Place,
+    pub destination: Destination,
     /// The HTTP authority: host and port.
     pub authority: String,
 }
@@ -74,7 +74,7 @@ impl Target {
         if scheme.starts_with("unix") {
             return Ok(Self {
                 secure,
-                place: Place::File(PathBuf::from(rest)),
+                destination: Destination::File(PathBuf::from(rest)),
                 authority: "localhost".to_owned(),
             });
         }
@@ -87,48 +87,48 @@ impl Target {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         Ok(Self {
             secure,
-            place: Place::Host(host.to_owned(), port),
+            destination: Destination::Host(host.to_owned(), port),
             authority: rest.to_owned(),
         })
     }
 }
 
 /// Opens a connection, with TLS if `tls` is set.
-pub async fn open(place: &Place, tls: Option<Arc<rustls::ClientConfig>>) -> io::Result<Stream> {
+pub async fn open(destination: &Destination, tls: Option<Arc<rustls::ClientConfig>>) -> io::Result<Stream> {
     match tls {
-        Some(config) => secure(place, None, config, None).await,
-        None => plain(place, None).await.map(Stream::Plain),
+        Some(config) => secure(destination, None, config, None).await,
+        None => plain(destination, None).await.map(Stream::Plain),
     }
 }
 
 /// Like [`open`], with a timeout that includes the TLS handshake.
 pub async fn open_timeout(
-    place: &Place,
+    destination: &Destination,
     tls: Option<Arc<rustls::ClientConfig>>,
     timeout: Duration,
 ) -> io::Result<Stream> {
-    tokio::time::timeout(timeout, open(place, tls)).await?
+    tokio::time::timeout(timeout, open(destination, tls)).await?
 }
 
 /// Opens a gRPC channel that connects with [`open_timeout`]. The scheme of `endpoint` must be `http`, even with TLS.
 pub async fn channel(
     endpoint: &Endpoint,
-    place: Place,
+    destination: Destination,
     tls: Option<Arc<rustls::ClientConfig>>,
     timeout: Duration,
 ) -> Result<Channel, tonic::transport::Error> {
     let connector = tower::service_fn(move |_| {
-        let (place, tls) = (place.clone(), tls.clone());
-        async move { open_timeout(&place, tls, timeout).await.map(TokioIo::new) }
+        let (destination, tls) = (destination.clone(), tls.clone());
+        async move { open_timeout(&destination, tls, timeout).await.map(TokioIo::new) }
     });
     endpoint.connect_with_connector(connector).await
 }
 
 /// Opens a plaintext connection.
-pub async fn plain(place: &Place, options: Option<SocketOptions>) -> io::Result<Socket> {
-    let (host, port) = match place {
-        Place::Host(host, port) => (host, *port),
-        Place::File(path) => return Ok(Socket::Unix(UnixStream::connect(path).await?)),
+pub async fn plain(destination: &Destination, options: Option<SocketOptions>) -> io::Result<Socket> {
+    let (host, port) = match destination {
+        Destination::Host(host, port) => (host, *port),
+        Destination::File(path) => return Ok(Socket::Unix(UnixStream::connect(path).await?)),
     };
     let options = options.unwrap_or_default();
     let mut last = io::ErrorKind::NotFound.into();
@@ -159,20 +159,20 @@ pub async fn plain(place: &Place, options: Option<SocketOptions>) -> io::Result<
 
 /// Opens a TLS connection. `name` overrides the host name that the server's certificate must match.
 pub async fn secure(
-    place: &Place,
+    destination: &Destination,
     name: Option<&str>,
     config: Arc<rustls::ClientConfig>,
     options: Option<SocketOptions>,
 ) -> io::Result<Stream> {
-    let name = match (name, place) {
+    let name = match (name, destination) {
         (Some(name), _) => name,
-        (None, Place::Host(host, _)) => host,
+        (None, Destination::Host(host, _)) => host,
         // A Unix socket has no host name. etcd's certificates use "localhost" for it.
-        (None, Place::File(_)) => "localhost",
+        (None, Destination::File(_)) => "localhost",
     };
     let name = ServerName::try_from(name.to_owned())
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let socket = plain(place, options).await?;
+    let socket = plain(destination, options).await?;
     let session = TlsConnector::from(config).connect(name, socket).await?;
     Ok(Stream::Tls(Box::new(TlsStream::Client(session))))
 }
@@ -185,7 +185,7 @@ mod tests {
     async fn a_stream_leaves_from_the_address_that_is_said() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let place = Place::Host("127.0.0.1".to_owned(), port);
+        let place = Destination::Host("127.0.0.1".to_owned(), port);
         for (own, seen) in [
             (None, "127.0.0.1"),
             (Some("127.0.0.7"), "127.0.0.7"),
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn urls_say_where_and_how() {
-        let host = |host: &str, port| Place::Host(host.to_owned(), port);
+        let host = |host: &str, port| Destination::Host(host.to_owned(), port);
         for (url, secure, place, authority) in [
             ("h:1", None, host("h", 1), "h:1"),
             ("http://h:1/", Some(false), host("h", 1), "h:1"),
@@ -212,19 +212,19 @@ mod tests {
             (
                 "unixs:///run/s",
                 Some(true),
-                Place::File("/run/s".into()),
+                Destination::File("/run/s".into()),
                 "localhost",
             ),
             (
                 "unix:/run/s",
                 Some(false),
-                Place::File("/run/s".into()),
+                Destination::File("/run/s".into()),
                 "localhost",
             ),
             (
                 "unixs:host:1",
                 Some(true),
-                Place::File("host:1".into()),
+                Destination::File("host:1".into()),
                 "localhost",
             ),
             ("unix:1", None, host("unix", 1), "unix:1"),
@@ -232,7 +232,7 @@ mod tests {
             let target = Target::parse(url).unwrap();
             assert_eq!(target.secure, secure);
             assert_eq!(
-                (target.place, target.authority.as_str()),
+                (target.destination, target.authority.as_str()),
                 (place, authority)
             );
         }

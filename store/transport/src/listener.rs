@@ -16,9 +16,9 @@ use crate::stream::Socket;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remote {
     /// A TCP peer.
-    Machine(SocketAddr),
+    Tcp(SocketAddr),
     /// A local process, connected through a Unix socket.
-    Local,
+    Unix,
 }
 
 impl Remote {
@@ -26,8 +26,8 @@ impl Remote {
     pub fn ip(&self) -> Option<IpAddr> {
         match self {
             // A dual-stack socket reports IPv4 peers as IPv4-mapped IPv6 addresses.
-            Self::Machine(address) => Some(address.ip().to_canonical()),
-            Self::Local => None,
+            Self::Tcp(address) => Some(address.ip().to_canonical()),
+            Self::Unix => None,
         }
     }
 }
@@ -35,8 +35,8 @@ impl Remote {
 impl fmt::Display for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Machine(address) => address.fmt(f),
-            Self::Local => f.write_str("a local process"),
+            Self::Tcp(address) => address.fmt(f),
+            Self::Unix => f.write_str("a local process"),
         }
     }
 }
@@ -141,11 +141,11 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, from) = listener.accept().await?;
-                Ok((Socket::Tcp(stream), Remote::Machine(from)))
+                Ok((Socket::Tcp(stream), Remote::Tcp(from)))
             }
             Self::Unix(listener, _) => {
                 let (stream, _) = listener.accept().await?;
-                Ok((Socket::Unix(stream), Remote::Local))
+                Ok((Socket::Unix(stream), Remote::Unix))
             }
         }
     }

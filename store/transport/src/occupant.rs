@@ -8,12 +8,12 @@ use std::path::Path;
 const LISTEN: &str = "0A";
 
 #[derive(Debug)]
-pub struct Occupant {
+pub struct PortOwner {
     pub name: String,
     pub pid: u32,
 }
 
-impl std::fmt::Display for Occupant {
+impl std::fmt::Display for PortOwner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} (process {})", self.name, self.pid)
     }
@@ -21,7 +21,7 @@ impl std::fmt::Display for Occupant {
 
 /// Returns the process that listens on this TCP port, if this user may inspect it.
 #[must_use]
-pub fn of_port(port: u16) -> Option<Occupant> {
+pub fn find(port: u16) -> Option<PortOwner> {
     let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
         .filter_map(|table| fs::read_to_string(table).ok())
@@ -47,7 +47,7 @@ fn inode_of_listener(table: &str, port: u16) -> Option<String> {
 }
 
 /// Returns the process if it holds the socket.
-fn owner(process: &Path, socket: &str) -> Option<Occupant> {
+fn owner(process: &Path, socket: &str) -> Option<PortOwner> {
     let pid = process.file_name()?.to_str()?.parse().ok()?;
     let holds = fs::read_dir(process.join("fd"))
         .ok()?
@@ -58,7 +58,7 @@ fn owner(process: &Path, socket: &str) -> Option<Occupant> {
         return None;
     }
     let name = fs::read_to_string(process.join("comm")).ok()?;
-    Some(Occupant {
+    Some(PortOwner {
         name: name.trim().to_owned(),
         pid,
     })
@@ -87,7 +87,7 @@ short line
     fn this_process_finds_itself() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let occupant = of_port(port).unwrap().to_string();
+        let occupant = find(port).unwrap().to_string();
         let id = format!("(process {})", std::process::id());
         assert!(occupant.ends_with(&id), "{occupant}");
     }

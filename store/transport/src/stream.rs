@@ -32,11 +32,11 @@ impl Socket {
         match self {
             Self::Tcp(stream) => stream.peek(buf).await,
             Self::Unix(stream) => {
-                let look = || {
+                let try_peek = || {
                     let (_, bytes) = recv(stream, &mut *buf, RecvFlags::PEEK)?;
                     Ok(bytes)
                 };
-                stream.async_io(Interest::READABLE, look).await
+                stream.async_io(Interest::READABLE, try_peek).await
             }
         }
     }

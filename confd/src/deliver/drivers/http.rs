@@ -7,7 +7,7 @@ use http_client::{Client, Response, TlsFiles};
 use hyper::body::Bytes;
 use hyper::header::HeaderMap;
 use hyper::{Method, Uri};
-use store_transport::dial::{Place, Target};
+use store_transport::dial::{Destination, Target};
 use syntax::percent;
 
 use super::{fault, hinted};
@@ -63,7 +63,7 @@ pub(crate) fn parse(url: &str) -> Result<(Target, String), String> {
 fn unix_target(socket: &Path, authority: &str) -> Target {
     Target {
         secure: Some(false),
-        place: Place::File(socket.to_owned()),
+        destination: Destination::File(socket.to_owned()),
         authority: authority.to_owned(),
     }
 }

@@ -107,7 +107,7 @@ impl Transport {
             Self::Shell { program, args } => Ok(shell(program, args)?),
             Self::Tls { target, config } => {
                 let config = Arc::clone(config);
-                let stream = dial::secure(&target.place, None, config, None).await?;
+                let stream = dial::secure(&target.destination, None, config, None).await?;
                 Ok(Dialled {
                     stream: Box::new(stream),
                     stderr: None,
@@ -226,11 +226,11 @@ fn relative<B>(request: Request<B>) -> Result<Request<B>, Error> {
 
 fn material(tls: Option<&EngineTls>) -> Result<Arc<ClientConfig>, String> {
     let settings = Settings {
-        own_as_client: tls
+        client_certificate: tls
             .and_then(|tls| tls.identity.clone())
             .map(|(certificate, key)| CertificateFiles { certificate, key }),
         authorities: tls.and_then(|tls| tls.authorities.clone()),
-        dials: true,
+        outbound: true,
         ..Settings::default()
     };
     let material = Material::load(&settings).map_err(|error| error.to_string())?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use registrator_catalog::layout::{Kind, Layout};
 use store_client::endpoint::Endpoint;
-use store_transport::dial::{Place, Target};
+use store_transport::dial::{Destination, Target};
 
 use super::ConfigError;
 
@@ -154,7 +154,7 @@ fn consul(host: &str, secure: bool) -> Option<Target> {
 fn socket(path: &str) -> Target {
     Target {
         secure: Some(false),
-        place: Place::File(PathBuf::from(path)),
+        destination: Destination::File(PathBuf::from(path)),
         authority: "localhost".to_owned(),
     }
 }
@@ -228,9 +228,9 @@ mod tests {
                 } else {
                     "plain"
                 };
-                match &target.place {
-                    Place::Host(..) => format!("{} {how}", target.authority),
-                    Place::File(path) => format!("{} {how}", path.display()),
+                match &target.destination {
+                    Destination::Host(..) => format!("{} {how}", target.authority),
+                    Destination::File(path) => format!("{} {how}", path.display()),
                 }
             };
             let at = match &got.at {

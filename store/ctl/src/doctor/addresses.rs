@@ -134,7 +134,7 @@ pub(super) fn listenable(url: &str) -> Finding {
     let bound = addresses.and_then(|all| TcpListener::bind(&*all.collect::<Vec<_>>()));
     match bound {
         Ok(_) => Finding::fine(CHECK, format!("{url} is free to listen on")),
-        Err(cause) if cause.kind() == ErrorKind::AddrInUse => taken(url, occupant::of_port(port)),
+        Err(cause) if cause.kind() == ErrorKind::AddrInUse => taken(url, occupant::find(port)),
         Err(cause) if host(url).contains(':') => Finding::wrong(
             CHECK,
             format!("cannot listen on {url}: {cause}"),
@@ -149,7 +149,7 @@ pub(super) fn listenable(url: &str) -> Finding {
 }
 
 /// A port in use is fine if a store holds it, and an error otherwise.
-fn taken(url: &str, by: Option<occupant::Occupant>) -> Finding {
+fn taken(url: &str, by: Option<occupant::PortOwner>) -> Finding {
     let detail = format!("{url} is in use already");
     match by {
         // The process is not visible, for example because another user owns it.
@@ -209,7 +209,7 @@ mod tests {
             (Some("etcd"), Severity::Fine),
             (Some("etcd-proxy"), Severity::Wrong),
         ] {
-            let by = by.map(|name| occupant::Occupant {
+            let by = by.map(|name| occupant::PortOwner {
                 name: name.to_owned(),
                 pid: 7,
             });

@@ -23,7 +23,7 @@ const NOW_DAYS: i64 = 3;
 /// Checks the certificates in a file and reports the earliest expiry.
 pub(super) fn of_file(kind: &str, path: &Path) -> Finding {
     let name = format!("{kind} {}", path.display());
-    match Certificate::of_file(path) {
+    match Certificate::from_file(path) {
         Ok(all) => evaluate_chain(&name, &all),
         Err(error) => {
             let cause = std::error::Error::source(&error);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http_client::{Client, RequestError};
 use serde_json::Value;
-use store_transport::dial::{Place, Target};
+use store_transport::dial::{Destination, Target};
 
 use super::finding::Finding;
 
@@ -29,7 +29,7 @@ pub(super) async fn check(host: &str, named: bool) -> Finding {
     };
     let target = Target {
         secure: None,
-        place: Place::File(path.to_owned()),
+        destination: Destination::File(path.to_owned()),
         authority: "docker".to_owned(),
     };
     let client = Client::with_tls(target, None);

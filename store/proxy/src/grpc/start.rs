@@ -9,7 +9,7 @@ use clap::ArgAction;
 use diagnostics::chain;
 use store_transport::tls::certificate::Certificate;
 use store_transport::tls::{
-    CertificateFiles, OwnCertificate, Policy, Settings, TlsError, TlsReloader,
+    CertificateFiles, SelfSigned, Policy, Settings, TlsError, TlsReloader,
 };
 
 use crate::outcome::{StartError, go_duration};
@@ -160,7 +160,7 @@ impl Start {
         let certificate = pair(self.cert.as_ref(), self.key.as_ref());
         if let Some(files) = &certificate {
             let path = &files.certificate;
-            let shown = Certificate::of_file(path).map_err(|error| {
+            let shown = Certificate::from_file(path).map_err(|error| {
                 StartError::failed(format!("failed to {error}")).hint(error.hint())
             })?;
             let name = shown.first().map_or("", |first| &first.common_name);
@@ -185,13 +185,13 @@ impl Start {
     /// Loads the server certificates, if client connections use TLS.
     pub(super) fn reloader(&self) -> Result<Option<Arc<TlsReloader>>, StartError> {
         let given = pair(self.cert_file.as_ref(), self.key_file.as_ref());
-        let own = (self.auto_tls && given.is_none()).then(|| OwnCertificate {
+        let own = (self.auto_tls && given.is_none()).then(|| SelfSigned {
             folder: self.data_dir.join("fixtures").join("proxy"),
             hosts: vec![self.host(), "localhost".to_owned()],
             years: OWN_YEARS,
             as_client: false,
         });
-        let Some(files) = given.or_else(|| own.as_ref().map(OwnCertificate::files)) else {
+        let Some(files) = given.or_else(|| own.as_ref().map(SelfSigned::files)) else {
             return Ok(None);
         };
         let lowest = &self.tls_min_version;
@@ -199,7 +199,7 @@ impl Start {
         let policy =
             policy.map_err(|error| StartError::failed(error.to_string()).hint(error.hint()))?;
         let settings = Settings {
-            own: Some(files),
+            certificate: Some(files),
             authorities: self.trusted_ca_file.clone(),
             revoked: self.client_crl_file.clone(),
             policy,

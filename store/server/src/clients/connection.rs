@@ -273,7 +273,7 @@ impl Connection {
                     let response = match preamble {
                         Preamble::Http2 => NEEDS_TLS_HTTP2,
                         Preamble::Tls => NEEDS_NO_TLS,
-                        Preamble::Other | Preamble::Nothing => NEEDS_TLS,
+                        Preamble::Other | Preamble::Closed => NEEDS_TLS,
                     };
                     let written = timeout(REFUSAL_TIMEOUT, socket.write_all(response)).await;
                     if written.is_ok_and(|written| written.is_ok()) {
@@ -291,9 +291,9 @@ impl Connection {
 
     async fn handshake(self) -> Result<(Stream, Option<Arc<Caller>>), Rejected> {
         if self.plain {
-            let preamble = Preamble::of(&self.socket).await;
+            let preamble = Preamble::peek(&self.socket).await;
             match preamble.map_err(Rejected::Handshake)? {
-                Preamble::Nothing => return Err(Rejected::Gone),
+                Preamble::Closed => return Err(Rejected::Closed),
                 Preamble::Http2 | Preamble::Other => return Ok((Stream::Plain(self.socket), None)),
                 Preamble::Tls => {}
             }

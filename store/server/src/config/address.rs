@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-use store_transport::dial::Place;
+use store_transport::dial::Destination;
 
 use super::error::ConfigError;
 
@@ -121,12 +121,12 @@ impl Address {
     }
 
     /// The address to dial. `localhost` means 127.0.0.1, as it does for listeners.
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> Destination {
         match self.file() {
-            Some(path) => Place::File(path.to_owned()),
+            Some(path) => Destination::File(path.to_owned()),
             None => {
                 let ip = self.bind_ip().map(|ip| ip.to_string());
-                Place::Host(ip.unwrap_or_else(|| self.host.clone()), self.port)
+                Destination::Host(ip.unwrap_or_else(|| self.host.clone()), self.port)
             }
         }
     }

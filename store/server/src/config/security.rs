@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use store_transport::tls::{Allowed, CertificateFiles, OwnCertificate, Policy, Settings};
+use store_transport::tls::{Allowed, CertificateFiles, SelfSigned, Policy, Settings};
 
 use super::address::Address;
 use super::args::go_bool;
@@ -190,7 +190,7 @@ pub struct SecurityArgs {
 pub struct Tls {
     pub settings: Settings,
     /// The self-signed certificate to generate, if any.
-    pub own: Option<OwnCertificate>,
+    pub own: Option<SelfSigned>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -311,7 +311,7 @@ impl Ports<'_> {
         let prefix = self.prefix;
         let (cert_flag, key_flag) = (format!("{prefix}cert-file"), format!("{prefix}key-file"));
         let given = pair((&cert_flag, self.certificate), (&key_flag, self.key))?;
-        let own_as_client = pair(
+        let client_certificate = pair(
             ("peer-client-cert-file", self.client_certificate),
             ("peer-client-key-file", self.client_key),
         )?;
@@ -344,14 +344,14 @@ impl Ports<'_> {
         }
         let trust_all = own.is_some() && authorities.is_none();
         let settings = Settings {
-            own: given.or_else(|| own.as_ref().map(OwnCertificate::files)),
-            own_as_client,
+            certificate: given.or_else(|| own.as_ref().map(SelfSigned::files)),
+            client_certificate,
             authorities,
             revoked: path(self.crl),
             allowed,
-            any_address: self.any_address,
+            skip_address_check: self.any_address,
             trust_all,
-            dials: self.dials,
+            outbound: self.dials,
             policy: policy.clone(),
         };
         Ok(Some(Tls { settings, own }))
@@ -404,7 +404,7 @@ impl Ports<'_> {
         given: bool,
         secure: bool,
         warnings: &mut Vec<String>,
-    ) -> Option<OwnCertificate> {
+    ) -> Option<SelfSigned> {
         if !self.auto {
             return None;
         }
@@ -432,7 +432,7 @@ impl Ports<'_> {
             .collect();
         hosts.sort_unstable();
         hosts.dedup();
-        Some(OwnCertificate {
+        Some(SelfSigned {
             folder: self.fixtures.clone(),
             hosts,
             years: args.self_signed_cert_validity,
@@ -497,11 +497,11 @@ mod tests {
             "--client-cert-auth",
         ]);
         let tls = tls.unwrap().client_tls.unwrap();
-        let own = tls.settings.own.clone().unwrap();
+        let own = tls.settings.certificate.clone().unwrap();
         assert_eq!(own.certificate, Path::new("c.pem"));
         assert_eq!(own.key, Path::new("k.pem"));
-        assert!(tls.settings.demands_certificate());
-        assert!(!tls.settings.dials && tls.own.is_none());
+        assert!(tls.settings.requires_certificate());
+        assert!(!tls.settings.outbound && tls.own.is_none());
         assert!(config(&[]).unwrap().client_tls.is_none());
     }
 

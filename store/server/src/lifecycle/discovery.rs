@@ -214,10 +214,10 @@ fn settings(flags: &DiscoveryArgs) -> Settings {
     let file = |path: &String| (!path.is_empty()).then(|| PathBuf::from(path));
     let own = file(&flags.discovery_cert).zip(file(&flags.discovery_key));
     Settings {
-        own_as_client: own.map(|(certificate, key)| CertificateFiles { certificate, key }),
+        client_certificate: own.map(|(certificate, key)| CertificateFiles { certificate, key }),
         authorities: file(&flags.discovery_cacert),
         trust_all: flags.discovery_insecure_skip_tls_verify,
-        dials: true,
+        outbound: true,
         ..Settings::default()
     }
 }

@@ -236,7 +236,7 @@ impl Server {
         }
         for reloader in &api.reloaders {
             let closing = api.closing.clone();
-            let follow = Arc::clone(reloader).follow();
+            let follow = Arc::clone(reloader).run();
             tasks.spawn(async move {
                 // Safe to cancel: it only watches files.
                 closing.run_until_cancelled(follow).await;
@@ -418,7 +418,7 @@ fn refused(flag: &'static str, address: &Address, source: io::Error) -> StartErr
     let address = address.clone();
     if source.kind() == io::ErrorKind::AddrInUse && address.file().is_none() {
         let occupant =
-            store_transport::occupant::of_port(address.port).map(|found| found.to_string());
+            store_transport::occupant::find(address.port).map(|found| found.to_string());
         return StartError::PortInUse {
             flag,
             address,

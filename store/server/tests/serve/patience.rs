@@ -229,7 +229,7 @@ async fn handshakes_that_do_not_go_on_are_closed() {
         config.client_timeout = PATIENCE;
         config.client_tls = Some(Tls {
             settings: Settings {
-                own: Some(own),
+                certificate: Some(own),
                 ..Settings::default()
             },
             own: None,

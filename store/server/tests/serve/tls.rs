@@ -12,10 +12,10 @@ use store_server::config::address::Address;
 use store_server::config::security::Tls;
 use store_server::lifecycle::server::Server;
 use store_transport::Stream;
-use store_transport::dial::{self, Place};
+use store_transport::dial::{self, Destination};
 use store_transport::tls::rustls::ClientConfig;
 use store_transport::tls::{
-    Allowed, CertificateFiles, Material, OwnCertificate, Policy, Settings, TlsReloader,
+    Allowed, CertificateFiles, Material, SelfSigned, Policy, Settings, TlsReloader,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -63,8 +63,8 @@ async fn secured(change: impl FnOnce(&mut Settings, &mut Authority)) -> Secured 
     let mut authority = Authority::new(folder.path(), "authority");
     let shown = authority.issue("server", Holder::default());
     let mut settings = Settings {
-        own: Some(files(&shown)),
-        any_address: true,
+        certificate: Some(files(&shown)),
+        skip_address_check: true,
         ..Settings::default()
     };
     change(&mut settings, &mut authority);
@@ -81,7 +81,7 @@ async fn secured(change: impl FnOnce(&mut Settings, &mut Authority)) -> Secured 
 }
 
 fn demanding(settings: &mut Settings, _: &mut Authority) {
-    let folder = settings.own.as_ref().unwrap().certificate.parent().unwrap();
+    let folder = settings.certificate.as_ref().unwrap().certificate.parent().unwrap();
     settings.authorities = Some(folder.join("authority.pem"));
 }
 
@@ -97,7 +97,7 @@ impl Secured {
     /// Connects, trusting the authority, with a certificate or none.
     async fn connect(&self, shown: Option<&Pair>) -> std::io::Result<Stream> {
         let client = client(Some(self.file("authority.pem")), shown);
-        let place = Place::Host("127.0.0.1".to_owned(), self.address().port());
+        let place = Destination::Host("127.0.0.1".to_owned(), self.address().port());
         dial::secure(&place, None, client, None).await
     }
 
@@ -112,8 +112,8 @@ fn client(authorities: Option<PathBuf>, shown: Option<&Pair>) -> Arc<ClientConfi
     let settings = Settings {
         trust_all: authorities.is_none(),
         authorities,
-        own_as_client: shown.map(files),
-        dials: true,
+        client_certificate: shown.map(files),
+        outbound: true,
         ..Settings::default()
     };
     Material::load(&settings).unwrap().client.unwrap()
@@ -144,8 +144,8 @@ async fn one_port_serves_in_the_clear_and_over_tls() {
     let mut authority = Authority::new(folder.path(), "authority");
     let shown = authority.issue("server", Holder::default());
     let settings = Settings {
-        own: Some(files(&shown)),
-        any_address: true,
+        certificate: Some(files(&shown)),
+        skip_address_check: true,
         ..Settings::default()
     };
     let tls = Tls {
@@ -158,7 +158,7 @@ async fn one_port_serves_in_the_clear_and_over_tls() {
     assert_eq!(server.client_addrs().len(), 1);
     let mut plain = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let client = client(Some(folder.path().join("authority.pem")), None);
-    let place = Place::Host("127.0.0.1".to_owned(), port);
+    let place = Destination::Host("127.0.0.1".to_owned(), port);
     let mut secure = dial::secure(&place, None, client, None).await.unwrap();
     for answer in [
         ask(&mut plain, HEALTH).await,
@@ -213,12 +213,12 @@ async fn versions_below_the_lowest_are_not_spoken() {
     assert!(secured.ask(None).await.is_ok());
     let settings = Settings {
         trust_all: true,
-        dials: true,
+        outbound: true,
         policy: Policy::new("TLS1.2", "TLS1.2", &[]).unwrap(),
         ..Settings::default()
     };
     let old = Material::load(&settings).unwrap().client.unwrap();
-    let place = Place::Host("127.0.0.1".to_owned(), secured.address().port());
+    let place = Destination::Host("127.0.0.1".to_owned(), secured.address().port());
     let error = dial::secure(&place, None, old, None).await.unwrap_err();
     assert!(error.to_string().contains("ProtocolVersion"), "{error}");
 }
@@ -334,7 +334,7 @@ async fn who_speaks_in_the_clear_is_told_so() {
 #[tokio::test]
 async fn who_speaks_tls_to_a_plain_port_is_told_so() {
     let plain = super::running::start().await;
-    let place = Place::Host("127.0.0.1".to_owned(), plain.address().port());
+    let place = Destination::Host("127.0.0.1".to_owned(), plain.address().port());
     let error = dial::secure(&place, None, client(None, None), None).await;
     assert!(error.is_err());
     let mut raw = TcpStream::connect(plain.address()).await.unwrap();
@@ -352,14 +352,14 @@ async fn who_speaks_tls_to_a_plain_port_is_told_so() {
 #[tokio::test]
 async fn a_certificate_of_our_own_is_kept() {
     let folder = tempfile::tempdir().unwrap();
-    let own = OwnCertificate {
+    let own = SelfSigned {
         folder: folder.path().join("fixtures/client"),
         hosts: vec!["127.0.0.1".to_owned()],
         years: 1,
         as_client: false,
     };
     let settings = Settings {
-        own: Some(own.files()),
+        certificate: Some(own.files()),
         ..Settings::default()
     };
     let tls = Tls {
@@ -367,7 +367,7 @@ async fn a_certificate_of_our_own_is_kept() {
         own: Some(own.clone()),
     };
     let server = start(&["https://127.0.0.1:0"], folder.path(), Some(tls)).await;
-    let place = Place::Host("127.0.0.1".to_owned(), server.client_addrs()[0].port());
+    let place = Destination::Host("127.0.0.1".to_owned(), server.client_addrs()[0].port());
     let mut stream = dial::secure(&place, None, client(None, None), None)
         .await
         .unwrap();
@@ -387,7 +387,7 @@ async fn socket_files_are_served_in_the_clear_and_over_tls() {
     let folder = tempfile::tempdir().unwrap();
     let mut authority = Authority::new(folder.path(), "authority");
     let settings = Settings {
-        own: Some(files(&authority.issue("server", Holder::default()))),
+        certificate: Some(files(&authority.issue("server", Holder::default()))),
         ..Settings::default()
     };
     let (plain, secure) = (folder.path().join("p.sock"), folder.path().join("s.sock"));
@@ -405,7 +405,7 @@ async fn socket_files_are_served_in_the_clear_and_over_tls() {
     let mut stream = UnixStream::connect(&plain).await.unwrap();
     assert!(ask(&mut stream, HEALTH).await.unwrap().contains("200 OK"));
     let trusting = client(Some(folder.path().join("authority.pem")), None);
-    let mut stream = dial::secure(&Place::File(secure.clone()), None, trusting, None)
+    let mut stream = dial::secure(&Destination::File(secure.clone()), None, trusting, None)
         .await
         .unwrap();
     assert!(ask(&mut stream, HEALTH).await.unwrap().contains("200 OK"));

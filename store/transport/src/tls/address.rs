@@ -45,8 +45,8 @@ pub async fn check_address(der: &[u8], from: IpAddr) -> Result<(), AddressMismat
 async fn resolves_to(name: &str, address: IpAddr) -> bool {
     if let Some(domain) = name.strip_prefix("*.") {
         let domain = domain.to_owned();
-        let back = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address));
-        return match back.await {
+        let reverse_lookup = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address));
+        return match reverse_lookup.await {
             Ok(Ok(found)) => is_within(&found, &domain),
             Ok(Err(_)) | Err(_) => false,
         };

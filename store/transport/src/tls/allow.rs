@@ -36,11 +36,11 @@ impl Allowed {
             }
             Self::Hosts(hosts) => {
                 let parsed = ParsedCertificate::try_from(der).map_err(|error| error.to_string())?;
-                let good = hosts.iter().any(|host| {
+                let allowed = hosts.iter().any(|host| {
                     ServerName::try_from(host.as_str())
                         .is_ok_and(|host| verify_server_name(&parsed, &host).is_ok())
                 });
-                if good {
+                if allowed {
                     return Ok(());
                 }
                 Err(format!(

@@ -56,11 +56,11 @@ impl Certificate {
     }
 
     /// Parses all certificates in a PEM file.
-    pub fn of_file(path: &Path) -> Result<Vec<Self>, TlsError> {
-        const WHAT: &str = "certificate";
-        pem::certificates(WHAT, path)?
+    pub fn from_file(path: &Path) -> Result<Vec<Self>, TlsError> {
+        const PURPOSE: &str = "certificate";
+        pem::certificates(PURPOSE, path)?
             .iter()
-            .map(|der| Self::parse(der).map_err(|why| pem::content(WHAT, path, why)))
+            .map(|der| Self::parse(der).map_err(|reason| pem::content_error(PURPOSE, path, reason)))
             .collect()
     }
 }

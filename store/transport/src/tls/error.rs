@@ -9,38 +9,38 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    #[error("read {what} {}", .path.display())]
+    #[error("read {purpose} {}", .path.display())]
     Read {
         /// The file's purpose, such as "certificate".
-        what: &'static str,
+        purpose: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
     /// A file has invalid content.
-    #[error("read {what} {}: {why}", .path.display())]
+    #[error("read {purpose} {}: {reason}", .path.display())]
     Content {
         /// The file's purpose, such as "certificate".
-        what: &'static str,
+        purpose: &'static str,
         path: PathBuf,
-        why: String,
+        reason: String,
     },
     /// The key cannot be used with the certificate.
-    #[error("use certificate {} with key {}: {why}", .certificate.display(), .key.display())]
+    #[error("use certificate {} with key {}: {reason}", .certificate.display(), .key.display())]
     Pair {
         certificate: PathBuf,
         key: PathBuf,
-        why: String,
+        reason: String,
     },
     /// Generating a self-signed certificate failed.
-    #[error("create a self-signed certificate in {}: {why}", .folder.display())]
-    Make { folder: PathBuf, why: String },
+    #[error("create a self-signed certificate in {}: {reason}", .folder.display())]
+    Generate { folder: PathBuf, reason: String },
     /// No CA is configured, and the system's trust store is empty.
     #[error("load CA certificates: the system's trust store is empty")]
     NoRoots,
     /// Any other error from rustls.
     #[error("set up TLS: {0}")]
-    Library(String),
+    Rustls(String),
 }
 
 impl TlsError {
@@ -57,9 +57,9 @@ impl TlsError {
                  being replaced"
                     .into()
             }
-            Self::Make { .. } => "give this process's user write access to the folder".into(),
+            Self::Generate { .. } => "give this process's user write access to the folder".into(),
             Self::NoRoots => "specify a file with the CA certificates to trust".into(),
-            Self::Library(_) => "check the certificates and the TLS versions".into(),
+            Self::Rustls(_) => "check the certificates and the TLS versions".into(),
         }
     }
 }

@@ -71,7 +71,7 @@ pub struct Expiry {
 pub struct Material {
     /// For incoming connections. `None` without a certificate.
     pub server: Option<Arc<ServerConfig>>,
-    /// For outgoing connections. `None` unless [`Settings::dials`] is set.
+    /// For outgoing connections. `None` unless [`Settings::outbound`] is set.
     pub client: Option<Arc<ClientConfig>>,
     pub expiries: Vec<Expiry>,
 }
@@ -104,14 +104,14 @@ impl Material {
             ..Rules::default()
         };
         if let Some(path) = &settings.revoked {
-            let (numbers, next) = revoked(path)?;
+            let (numbers, next) = load_crls(path)?;
             rules.revoked = numbers;
             if let Some(next) = next {
                 note(FileKind::Revoked, next);
             }
         }
         let mut server = None;
-        if let Some(files) = &settings.own {
+        if let Some(files) = &settings.certificate {
             let loaded = load_pair(files)?;
             note(FileKind::Server, expiry_of(&loaded, files)?);
             server = Some(server_config(
@@ -123,10 +123,10 @@ impl Material {
                 rules.clone(),
             )?);
         }
-        if let Some(files) = &settings.own_as_client {
+        if let Some(files) = &settings.client_certificate {
             note(FileKind::Client, expiry_of(&load_pair(files)?, files)?);
         }
-        let client = if settings.dials {
+        let client = if settings.outbound {
             Some(client_config(settings, &provider, authorities, rules)?)
         } else {
             None
@@ -139,8 +139,8 @@ impl Material {
     }
 }
 
-fn library(error: &dyn Display) -> TlsError {
-    TlsError::Library(error.to_string())
+fn rustls_error(error: &dyn Display) -> TlsError {
+    TlsError::Rustls(error.to_string())
 }
 
 fn load_pair(files: &CertificateFiles) -> Result<ChainAndKey, TlsError> {
@@ -152,28 +152,28 @@ fn load_pair(files: &CertificateFiles) -> Result<ChainAndKey, TlsError> {
 fn expiry_of(loaded: &ChainAndKey, files: &CertificateFiles) -> Result<i64, TlsError> {
     let path = &files.certificate;
     let read = Certificate::parse(&loaded.0[0]);
-    let read = read.map_err(|why| pem::content("certificate", path, why))?;
+    let read = read.map_err(|reason| pem::content_error("certificate", path, reason))?;
     Ok(read.not_after)
 }
 
 fn authorities(path: &Path) -> Result<(Authorities, i64), TlsError> {
-    const WHAT: &str = "CA certificates";
-    let found = pem::certificates(WHAT, path)?;
+    const PURPOSE: &str = "CA certificates";
+    let found = pem::certificates(PURPOSE, path)?;
     let mut roots = RootCertStore::empty();
-    let (taken, _) = roots.add_parsable_certificates(found.iter().cloned());
-    if taken == 0 {
-        return Err(pem::content(
-            WHAT,
+    let (added, _) = roots.add_parsable_certificates(found.iter().cloned());
+    if added == 0 {
+        return Err(pem::content_error(
+            PURPOSE,
             path,
             "none of its certificates can be used",
         ));
     }
-    let ends = found
+    let expiries = found
         .iter()
         .map(|der| Certificate::parse(der).map(|certificate| certificate.not_after));
-    let ends: Result<Vec<i64>, String> = ends.collect();
-    let ends = ends.map_err(|why| pem::content(WHAT, path, why))?;
-    let first_end = ends.into_iter().min().unwrap_or(i64::MAX);
+    let expiries: Result<Vec<i64>, String> = expiries.collect();
+    let expiries = expiries.map_err(|reason| pem::content_error(PURPOSE, path, reason))?;
+    let first_end = expiries.into_iter().min().unwrap_or(i64::MAX);
     let authorities = Authorities {
         roots: Arc::new(roots),
         pinned: Pinned(found),
@@ -196,13 +196,13 @@ fn system_roots() -> Result<Authorities, TlsError> {
 }
 
 /// Returns the revoked serial numbers and the earliest next update.
-fn revoked(path: &Path) -> Result<(BTreeSet<Vec<u8>>, Option<i64>), TlsError> {
-    const WHAT: &str = "revoked certificates";
+fn load_crls(path: &Path) -> Result<(BTreeSet<Vec<u8>>, Option<i64>), TlsError> {
+    const PURPOSE: &str = "revoked certificates";
     let mut numbers = BTreeSet::new();
     let mut next: Option<i64> = None;
-    for list in pem::revoked(WHAT, path)? {
+    for list in pem::crls(PURPOSE, path)? {
         let (_, list) = CertificateRevocationList::from_der(&list)
-            .map_err(|error| pem::content(WHAT, path, format!("not a revocation list: {error}")))?;
+            .map_err(|error| pem::content_error(PURPOSE, path, format!("not a revocation list: {error}")))?;
         numbers.extend(
             list.iter_revoked_certificates()
                 .map(|revoked| revoked.raw_serial().to_vec()),
@@ -223,12 +223,12 @@ fn server_config(
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let verifier: Arc<dyn ClientCertVerifier> = match authorities {
         Some(authorities) => Arc::new(ClientVerifier {
-            library: WebPkiClientVerifier::builder_with_provider(
+            inner: WebPkiClientVerifier::builder_with_provider(
                 Arc::clone(&authorities.roots),
                 Arc::clone(provider),
             )
             .build()
-            .map_err(|error| library(&error))?,
+            .map_err(|error| rustls_error(&error))?,
             pinned: authorities.pinned.clone(),
             rules,
         }),
@@ -236,7 +236,7 @@ fn server_config(
     };
     let mut config = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(&settings.policy.versions())
-        .map_err(|error| library(&error))?
+        .map_err(|error| rustls_error(&error))?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key)
         .map_err(|error| pair(files, &error))?;
@@ -252,21 +252,21 @@ fn client_config(
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(&settings.policy.versions())
-        .map_err(|error| library(&error))?
+        .map_err(|error| rustls_error(&error))?
         .dangerous();
     let builder = if settings.trust_all {
         builder.with_custom_certificate_verifier(Arc::new(InsecureVerifier::new(provider, rules)))
     } else {
         let authorities = authorities.map_or_else(system_roots, Ok)?;
-        let library =
+        let inner =
             WebPkiServerVerifier::builder_with_provider(authorities.roots, Arc::clone(provider));
         builder.with_custom_certificate_verifier(Arc::new(ServerVerifier {
-            library: library.build().map_err(|error| self::library(&error))?,
+            inner: inner.build().map_err(|error| rustls_error(&error))?,
             pinned: authorities.pinned,
             rules,
         }))
     };
-    let config = match settings.own_as_client.as_ref().or(settings.own.as_ref()) {
+    let config = match settings.client_certificate.as_ref().or(settings.certificate.as_ref()) {
         Some(files) => {
             let (chain, key) = load_pair(files)?;
             builder
@@ -282,7 +282,7 @@ fn pair(files: &CertificateFiles, error: &rustls::Error) -> TlsError {
     TlsError::Pair {
         certificate: files.certificate.clone(),
         key: files.key.clone(),
-        why: match error {
+        reason: match error {
             rustls::Error::InconsistentKeys(_) => "the key does not match the certificate".into(),
             error => error.to_string(),
         },

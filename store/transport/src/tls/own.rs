@@ -20,11 +20,11 @@ use super::settings::CertificateFiles;
 /// A certificate is regenerated this long before it expires. That is safe because clients do not pin it.
 const RENEW_BEFORE: Duration = Duration::days(7);
 
-pub type OwnPaths = CertificateFiles;
+pub type SelfSignedPaths = CertificateFiles;
 
 /// A self-signed certificate that is generated on demand and renewed before it expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OwnCertificate {
+pub struct SelfSigned {
     pub folder: PathBuf,
     /// The subject alternative names.
     pub hosts: Vec<String>,
@@ -34,9 +34,9 @@ pub struct OwnCertificate {
     pub as_client: bool,
 }
 
-impl OwnCertificate {
+impl SelfSigned {
     #[must_use]
-    pub fn files(&self) -> OwnPaths {
+    pub fn files(&self) -> SelfSignedPaths {
         CertificateFiles {
             certificate: self.folder.join("cert.pem"),
             key: self.folder.join("key.pem"),
@@ -49,11 +49,11 @@ impl OwnCertificate {
         if is_current(&files) {
             return Ok(());
         }
-        let failed = |why: String| TlsError::Make {
+        let failed = |reason: String| TlsError::Generate {
             folder: self.folder.clone(),
-            why,
+            reason,
         };
-        let (certificate, key) = self.make().map_err(|error| failed(error.to_string()))?;
+        let (certificate, key) = self.generate().map_err(|error| failed(error.to_string()))?;
         let kept = fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -66,7 +66,7 @@ impl OwnCertificate {
     }
 
     /// Certificate and key as PEM.
-    fn make(&self) -> Result<(String, String), rcgen::Error> {
+    fn generate(&self) -> Result<(String, String), rcgen::Error> {
         let mut params = CertificateParams::new(self.hosts.clone())?;
         let mut name = DistinguishedName::new();
         name.push(DnType::OrganizationName, "etcd");
@@ -92,7 +92,7 @@ impl OwnCertificate {
 }
 
 fn is_current(files: &CertificateFiles) -> bool {
-    let Ok(certificates) = Certificate::of_file(&files.certificate) else {
+    let Ok(certificates) = Certificate::from_file(&files.certificate) else {
         return false;
     };
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -103,9 +103,9 @@ fn is_current(files: &CertificateFiles) -> bool {
 
 /// Atomically replaces a file, with mode 0600.
 fn replace(path: &Path, content: &str) -> std::io::Result<()> {
-    let beside = path.with_extension("new");
+    let temporary = path.with_extension("new");
     // A leftover temporary file may have other permissions.
-    match fs::remove_file(&beside) {
+    match fs::remove_file(&temporary) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
@@ -113,8 +113,8 @@ fn replace(path: &Path, content: &str) -> std::io::Result<()> {
         .write(true)
         .create_new(true)
         .mode(0o600)
-        .open(&beside)?;
+        .open(&temporary)?;
     file.write_all(content.as_bytes())?;
     file.sync_all()?;
-    fs::rename(beside, path)
+    fs::rename(temporary, path)
 }

@@ -83,15 +83,15 @@ pub enum PolicyError {
     #[error("unexpected TLS version {0:?}")]
     Version(String),
     #[error("the minimum TLS version is above the maximum")]
-    Order,
+    MinAboveMax,
     #[error("unexpected TLS cipher suite {0:?}")]
     Suite(String),
     #[error("TLS cipher suite {0:?} is not supported: it is known to be weak")]
     Weak(String),
     #[error("cipher suites cannot be configured when only TLS 1.3 is enabled")]
-    OnlyNewest,
+    SuitesWithTls13Only,
     #[error("none of the cipher suites supports TLS 1.2")]
-    NoneLeft,
+    NoUsableSuite,
 }
 
 impl PolicyError {
@@ -99,8 +99,8 @@ impl PolicyError {
     pub fn hint(&self) -> String {
         match self {
             Self::Version(_) => "use one of TLS1.2, TLS1.3".into(),
-            Self::Order => "the default is TLS1.2 and above".into(),
-            Self::Suite(_) | Self::Weak(_) | Self::NoneLeft => {
+            Self::MinAboveMax => "the default is TLS1.2 and above".into(),
+            Self::Suite(_) | Self::Weak(_) | Self::NoUsableSuite => {
                 let names: Vec<&str> = SUITES
                     .iter()
                     .map(|(name, _)| *name)
@@ -108,7 +108,7 @@ impl PolicyError {
                     .collect();
                 format!("supported suites: {}", names.join(", "))
             }
-            Self::OnlyNewest => "omit the cipher suites, or enable TLS1.2 as well".into(),
+            Self::SuitesWithTls13Only => "omit the cipher suites, or enable TLS1.2 as well".into(),
         }
     }
 }
@@ -116,18 +116,18 @@ impl PolicyError {
 impl Policy {
     /// Parses the minimum version, the maximum version and the suite names. Empty values select the defaults.
     pub fn new(lowest: &str, highest: &str, suites: &[String]) -> Result<Self, PolicyError> {
-        let version = |word: &str, otherwise: u8| match word {
-            "" => Ok(otherwise),
+        let version = |text: &str, default: u8| match text {
+            "" => Ok(default),
             "TLS1.2" => Ok(2),
             "TLS1.3" => Ok(3),
-            _ => Err(PolicyError::Version(word.to_owned())),
+            _ => Err(PolicyError::Version(text.to_owned())),
         };
         let (lowest, highest) = (version(lowest, 2)?, version(highest, 3)?);
         if lowest > highest {
-            return Err(PolicyError::Order);
+            return Err(PolicyError::MinAboveMax);
         }
         if lowest == 3 && !suites.is_empty() {
-            return Err(PolicyError::OnlyNewest);
+            return Err(PolicyError::SuitesWithTls13Only);
         }
         let chosen: Vec<CipherSuite> = suites
             .iter()
@@ -135,7 +135,7 @@ impl Policy {
             .collect::<Result<_, _>>()?;
         let newest = |suite: &CipherSuite| SUITES[..3].iter().any(|(_, new)| new == suite);
         if !chosen.is_empty() && highest == 2 && chosen.iter().all(newest) {
-            return Err(PolicyError::NoneLeft);
+            return Err(PolicyError::NoUsableSuite);
         }
         Ok(Self {
             tls12: lowest == 2,
@@ -210,8 +210,8 @@ mod tests {
         let good = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
         let table = [
             ("TLS1.1", "", "", PolicyError::Version("TLS1.1".into())),
-            ("TLS1.3", "TLS1.2", "", PolicyError::Order),
-            ("TLS1.3", "", good, PolicyError::OnlyNewest),
+            ("TLS1.3", "TLS1.2", "", PolicyError::MinAboveMax),
+            ("TLS1.3", "", good, PolicyError::SuitesWithTls13Only),
             ("", "", rsa, PolicyError::Weak(rsa.into())),
             ("", "", cbc, PolicyError::Weak(cbc.into())),
             ("", "", "AES", PolicyError::Suite("AES".into())),
@@ -219,7 +219,7 @@ mod tests {
                 "",
                 "TLS1.2",
                 "TLS_AES_128_GCM_SHA256",
-                PolicyError::NoneLeft,
+                PolicyError::NoUsableSuite,
             ),
         ];
         for (lowest, highest, suite, wanted) in table {

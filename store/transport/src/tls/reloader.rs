@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::error::TlsError;
 use super::material::{Expiry, Material};
-use super::own::OwnCertificate;
+use super::own::SelfSigned;
 use super::settings::Settings;
 
 /// Delay after an event, because a certificate and its key are replaced one after the other.
@@ -38,7 +38,7 @@ pub struct TlsReloader {
     name: &'static str,
     settings: Settings,
     /// The self-signed certificate, if any. It is renewed before it expires.
-    own: Option<OwnCertificate>,
+    self_signed: Option<SelfSigned>,
     current: RwLock<Arc<Material>>,
 }
 
@@ -50,16 +50,16 @@ impl TlsReloader {
     pub fn new(
         name: &'static str,
         settings: Settings,
-        own: Option<OwnCertificate>,
+        self_signed: Option<SelfSigned>,
     ) -> Result<Arc<Self>, TlsError> {
-        if let Some(own) = &own {
-            own.ensure()?;
+        if let Some(self_signed) = &self_signed {
+            self_signed.ensure()?;
         }
         let material = Material::load(&settings)?;
         let reloader = Arc::new(Self {
             name,
             settings,
-            own,
+            self_signed,
             current: RwLock::new(Arc::new(material)),
         });
         reloader.warn_of_expiry();
@@ -95,7 +95,7 @@ impl TlsReloader {
     }
 
     /// Watches and reloads the files. Never returns.
-    pub async fn follow(self: Arc<Self>) {
+    pub async fn run(self: Arc<Self>) {
         let files: Vec<PathBuf> = self.settings.files().cloned().collect();
         if files.is_empty() {
             return std::future::pending().await;
@@ -103,22 +103,22 @@ impl TlsReloader {
         let changed = Arc::new(Notify::new());
         // Dropping the watcher would stop the events.
         let _watcher = watch(&files, &changed);
-        let mut known = content(&files).await;
+        let mut last_content = content(&files).await;
         let mut last_error = String::new();
         loop {
             if timeout(POLL_INTERVAL, changed.notified()).await.is_ok() {
                 sleep(DEBOUNCE).await;
             }
-            if let Some(own) = &self.own
+            if let Some(own) = &self.self_signed
                 && let Err(error) = own.ensure()
             {
                 tracing::warn!("failed to renew the {} certificate: {error}", self.name);
             }
             let now = content(&files).await;
-            if now == known {
+            if now == last_content {
                 continue;
             }
-            known = now;
+            last_content = now;
             self.reload(&mut last_error);
         }
     }
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn files_that_do_not_fit_change_nothing() {
         let folder = tempfile::tempdir().unwrap();
-        let own = OwnCertificate {
+        let own = SelfSigned {
             folder: folder.path().to_owned(),
             hosts: vec!["localhost".to_owned()],
             years: 1,
@@ -232,7 +232,7 @@ mod tests {
         };
         let files = own.files();
         let settings = Settings {
-            own: Some(files.clone()),
+            certificate: Some(files.clone()),
             ..Settings::default()
         };
         let reloader = TlsReloader::new("client", settings, Some(own.clone())).unwrap();

@@ -17,9 +17,9 @@ pub struct CertificateFiles {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The server certificate. Required for accepting TLS.
-    pub own: Option<CertificateFiles>,
+    pub certificate: Option<CertificateFiles>,
     /// A separate certificate for outgoing connections.
-    pub own_as_client: Option<CertificateFiles>,
+    pub client_certificate: Option<CertificateFiles>,
     /// The trusted CAs. If set, clients must present a certificate, as in etcd.
     pub authorities: Option<PathBuf>,
     /// The certificate revocation list.
@@ -27,24 +27,24 @@ pub struct Settings {
     /// Restricts the names in remote certificates.
     pub allowed: Allowed,
     /// Skip checking a client's certificate against its source address.
-    pub any_address: bool,
+    pub skip_address_check: bool,
     /// Skip verifying server certificates. Used with self-signed certificates.
     pub trust_all: bool,
     /// Whether to build a configuration for outgoing connections.
-    pub dials: bool,
+    pub outbound: bool,
     pub policy: Policy,
 }
 
 impl Settings {
     /// Whether clients must present a certificate.
     #[must_use]
-    pub fn demands_certificate(&self) -> bool {
+    pub fn requires_certificate(&self) -> bool {
         self.authorities.is_some()
     }
 
     /// All configured file paths.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let pairs = self.own.iter().chain(&self.own_as_client);
+        let pairs = self.certificate.iter().chain(&self.client_certificate);
         pairs
             .flat_map(|pair| [&pair.certificate, &pair.key])
             .chain(&self.authorities)

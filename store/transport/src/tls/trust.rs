@@ -50,8 +50,8 @@ impl Rules {
 #[error("{0}")]
 struct Refused(String);
 
-fn refused(why: String) -> Error {
-    CertificateError::Other(OtherError(Arc::new(Refused(why)))).into()
+fn refused(reason: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(Refused(reason)))).into()
 }
 
 /// The exact certificates in the CA file.
@@ -62,15 +62,15 @@ impl Pinned {
     /// Returns rustls's verdict, unless it rejected a pinned certificate for being a CA.
     fn unless_pinned(
         &self,
-        verdict: Result<(), Error>,
+        result: Result<(), Error>,
         leaf: &CertificateDer<'_>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let Err(Error::InvalidCertificate(CertificateError::Other(_))) = &verdict else {
-            return verdict;
+        let Err(Error::InvalidCertificate(CertificateError::Other(_))) = &result else {
+            return result;
         };
         if !self.0.iter().any(|known| known.as_ref() == leaf.as_ref()) {
-            return verdict;
+            return result;
         }
         let certificate = Certificate::parse(leaf).map_err(refused)?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
@@ -87,22 +87,22 @@ impl Pinned {
 /// Verifies client certificates.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    pub(super) library: Arc<dyn ClientCertVerifier>,
+    pub(super) inner: Arc<dyn ClientCertVerifier>,
     pub(super) pinned: Pinned,
     pub(super) rules: Rules,
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn offer_client_auth(&self) -> bool {
-        self.library.offer_client_auth()
+        self.inner.offer_client_auth()
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.library.client_auth_mandatory()
+        self.inner.client_auth_mandatory()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.library.root_hint_subjects()
+        self.inner.root_hint_subjects()
     }
 
     fn verify_client_cert(
@@ -111,8 +111,8 @@ impl ClientCertVerifier for ClientVerifier {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verdict = self.library.verify_client_cert(leaf, chain, now);
-        self.pinned.unless_pinned(verdict.map(|_| ()), leaf, now)?;
+        let result = self.inner.verify_client_cert(leaf, chain, now);
+        self.pinned.unless_pinned(result.map(|_| ()), leaf, now)?;
         self.rules.check(leaf, chain)?;
         Ok(ClientCertVerified::assertion())
     }
@@ -123,7 +123,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.library.verify_tls12_signature(message, cert, signed)
+        self.inner.verify_tls12_signature(message, cert, signed)
     }
 
     fn verify_tls13_signature(
@@ -132,18 +132,18 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.library.verify_tls13_signature(message, cert, signed)
+        self.inner.verify_tls13_signature(message, cert, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.library.supported_verify_schemes()
+        self.inner.supported_verify_schemes()
     }
 }
 
 /// Verifies server certificates.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
-    pub(super) library: Arc<dyn ServerCertVerifier>,
+    pub(super) inner: Arc<dyn ServerCertVerifier>,
     pub(super) pinned: Pinned,
     pub(super) rules: Rules,
 }
@@ -157,12 +157,12 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verdict = self
-            .library
+        let result = self
+            .inner
             .verify_server_cert(leaf, chain, name, ocsp, now)
             .map(|_| ());
-        if verdict.is_err() {
-            self.pinned.unless_pinned(verdict, leaf, now)?;
+        if result.is_err() {
+            self.pinned.unless_pinned(result, leaf, now)?;
             // rustls failed before it checked the name.
             verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
         }
@@ -176,7 +176,7 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.library.verify_tls12_signature(message, cert, signed)
+        self.inner.verify_tls12_signature(message, cert, signed)
     }
 
     fn verify_tls13_signature(
@@ -185,11 +185,11 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.library.verify_tls13_signature(message, cert, signed)
+        self.inner.verify_tls13_signature(message, cert, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.library.supported_verify_schemes()
+        self.inner.supported_verify_schemes()
     }
 }
 

@@ -10,7 +10,7 @@ use store_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, StatusRequest,
 };
-use store_transport::dial::{Place, Target};
+use store_transport::dial::{Destination, Target};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -69,7 +69,7 @@ pub(super) async fn add_learner(
 /// Returns a member that has only loopback addresses, unless `urls` are loopback addresses too.
 fn unreachable_from<'a>(urls: &[String], members: &'a [Member]) -> Option<&'a Member> {
     let local = |url: &String| match Target::parse(url).map(|target| target.place) {
-        Ok(Place::Host(host, _)) => {
+        Ok(Destination::Host(host, _)) => {
             host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
         }
         _ => false,

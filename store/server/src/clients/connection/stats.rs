@@ -51,7 +51,7 @@ impl ConnectionStats {
 
     /// Counts and logs a rejected connection.
     pub(super) fn reject(&self, remote: Remote, why: &Rejected) {
-        if matches!(why, Rejected::Gone) {
+        if matches!(why, Rejected::Closed) {
             return;
         }
         self.rejected.fetch_add(1, Relaxed);

@@ -184,7 +184,7 @@ impl PeerServer {
     ) -> Result<(Stream, Hello), AcceptError> {
         let mut stream = match tls {
             Some(reloader) => accept::secure(socket, remote, reloader).await?.0,
-            None if Preamble::of(&socket).await? == Preamble::Tls => return Err(AcceptError::Tls),
+            None if Preamble::peek(&socket).await? == Preamble::Tls => return Err(AcceptError::Tls),
             None => Stream::Plain(socket),
         };
         let hello = self.greet(&mut stream).await??;
@@ -298,7 +298,7 @@ impl PeerServer {
         );
         if matches!(
             error,
-            AcceptError::Read(_) | AcceptError::Rejected(Rejected::Gone)
+            AcceptError::Read(_) | AcceptError::Rejected(Rejected::Closed)
         ) {
             tracing::debug!("{text}");
             return;

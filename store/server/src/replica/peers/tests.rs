@@ -353,13 +353,13 @@ fn pair_over_tls(
     let second = second(&mut authority);
     let reloader = |pair: Pair| {
         let settings = Settings {
-            own: Some(CertificateFiles {
+            certificate: Some(CertificateFiles {
                 certificate: pair.certificate,
                 key: pair.key,
             }),
             authorities: Some(folder.join("authority.pem")),
             allowed: allowed.clone(),
-            dials: true,
+            outbound: true,
             ..Settings::default()
         };
         Some(TlsReloader::new("peer", settings, None).unwrap())
@@ -441,12 +441,12 @@ fn over_tls_or_not_must_be_the_same_on_both_sides() {
     let mut authority = Authority::new(folder.path(), "authority");
     let pair = authority.issue("first", Holder::default());
     let settings = Settings {
-        own: Some(CertificateFiles {
+        certificate: Some(CertificateFiles {
             certificate: pair.certificate,
             key: pair.key,
         }),
         authorities: Some(folder.path().join("authority.pem")),
-        dials: true,
+        outbound: true,
         ..Settings::default()
     };
     let reloader = TlsReloader::new("peer", settings, None).unwrap();

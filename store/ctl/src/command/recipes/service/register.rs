@@ -13,7 +13,7 @@ use registrator_catalog::record::{
 };
 use registrator_catalog::route::Route;
 use registrator_catalog::timestamp;
-use store_transport::dial::Place as Dial;
+use store_transport::dial::Destination as Dial;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::sleep;
 
