@@ -55,7 +55,7 @@ impl Discovered {
     async fn find(&self) -> Result<Vec<SrvEndpoint>, String> {
         let mut failed = None;
         for (name, secure) in &self.records {
-            match srv::named(name, *secure, self.server).await {
+            match srv::find_by_name(name, *secure, self.server).await {
                 Ok(found) if found.is_empty() => {}
                 Ok(found) => return Ok(found),
                 Err(error) => failed = Some(chain(&error)),

@@ -153,7 +153,7 @@ impl Registry {
             match self.try_to_join(registration, &mut report).await {
                 Ok(cluster) => return Ok(cluster),
                 Err(AttemptError::Permanent(error)) => return Err(error),
-                Err(AttemptError::Transient(why)) => report(&format!("{why}; trying again")),
+                Err(AttemptError::Transient(reason)) => report(&format!("{reason}; trying again")),
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_DELAY_MAX);
@@ -168,21 +168,21 @@ impl Registry {
         let calls = self.connect().await?;
         let size = self.size(&calls).await?;
         let (found, _) = self.members(&calls).await?;
-        if admitted(&found, size, registration, &self.token)? == RegistrationState::Unknown {
+        if check_admission(&found, size, registration, &self.token)? == RegistrationState::Unknown {
             let request = PutRequest {
                 key: format!("{}{:x}", self.members_prefix(), registration.id).into(),
                 value: registration.entry.clone().into(),
                 ..PutRequest::default()
             };
             let mut client = KvClient::new(calls.channel.clone());
-            self.with_timeout(client.put(calls.with(request)?)).await?;
+            self.with_timeout(client.put(calls.request(request)?)).await?;
         }
         loop {
             let (found, revision) = self.members(&calls).await?;
-            admitted(&found, size, registration, &self.token)?;
+            check_admission(&found, size, registration, &self.token)?;
             if found.len() >= size {
                 let entries: Vec<String> =
-                    found.into_iter().take(size).map(|one| one.entry).collect();
+                    found.into_iter().take(size).map(|registered| registered.entry).collect();
                 return Ok(entries.join(","));
             }
             report(&format!(
@@ -209,9 +209,9 @@ impl Registry {
         let requests = tokio_stream::once(request).chain(tokio_stream::pending());
         let mut client = WatchClient::new(calls.channel.clone());
         let watched = async {
-            let mut answers = client.watch(calls.with(requests)?).await?.into_inner();
-            while let Some(answer) = answers.message().await? {
-                if answer.canceled || !answer.events.is_empty() {
+            let mut responses = client.watch(calls.request(requests)?).await?.into_inner();
+            while let Some(response) = responses.message().await? {
+                if response.canceled || !response.events.is_empty() {
                     break;
                 }
             }
@@ -223,8 +223,8 @@ impl Registry {
 
     async fn size(&self, calls: &Connection) -> Result<usize, AttemptError> {
         let key = self.size_key();
-        let answer = self.range(calls, key.clone(), Vec::new()).await?;
-        let Some(pair) = answer.kvs.first() else {
+        let response = self.range(calls, key.clone(), Vec::new()).await?;
+        let Some(pair) = response.kvs.first() else {
             return Err(RegistryError::NoSize { key }.into());
         };
         let value = String::from_utf8_lossy(&pair.value).into_owned();
@@ -237,12 +237,12 @@ impl Registry {
     /// Returns the members in registration order, and the store revision.
     async fn members(&self, calls: &Connection) -> Result<(Vec<Registration>, i64), AttemptError> {
         let prefix = self.members_prefix();
-        let answer = self
+        let response = self
             .range(calls, prefix.clone(), prefix_end(prefix.as_bytes()).into())
             .await?;
-        let revision = answer.header.map_or(0, |header| header.revision);
+        let revision = response.header.map_or(0, |header| header.revision);
         let mut by_revision = BTreeMap::new();
-        for pair in answer.kvs {
+        for pair in response.kvs {
             let key = String::from_utf8_lossy(&pair.key).into_owned();
             let id = key
                 .strip_prefix(&prefix)
@@ -267,7 +267,7 @@ impl Registry {
             ..RangeRequest::default()
         };
         let mut client = KvClient::new(calls.channel.clone());
-        self.with_timeout(client.range(calls.with(request)?)).await
+        self.with_timeout(client.range(calls.request(request)?)).await
     }
 
     async fn with_timeout<T>(
@@ -276,13 +276,13 @@ impl Registry {
     ) -> Result<T, AttemptError> {
         // Safe to cancel: all requests are idempotent.
         match timeout(self.request_timeout, call).await {
-            Ok(answer) => Ok(answer?.into_inner()),
+            Ok(response) => Ok(response?.into_inner()),
             Err(_) => Err(AttemptError::Transient("request timed out".to_owned())),
         }
     }
 
     async fn connect(&self) -> Result<Connection, AttemptError> {
-        let mut why = String::from("no endpoint given");
+        let mut last_error = String::from("no endpoint given");
         for url in &self.endpoints {
             match self.channel(url).await? {
                 Ok(channel) => {
@@ -296,15 +296,15 @@ impl Registry {
                             password: password.clone(),
                         };
                         let mut client = AuthClient::new(calls.channel.clone());
-                        let answer = self.with_timeout(client.authenticate(request)).await?;
-                        calls.token = Some(answer.token);
+                        let response = self.with_timeout(client.authenticate(request)).await?;
+                        calls.token = Some(response.token);
                     }
                     return Ok(calls);
                 }
-                Err(error) => why = format!("{url} cannot be reached: {}", root_cause(&error)),
+                Err(error) => last_error = format!("{url} cannot be reached: {}", root_cause(&error)),
             }
         }
-        Err(AttemptError::Transient(why))
+        Err(AttemptError::Transient(last_error))
     }
 
     async fn channel(
@@ -338,7 +338,7 @@ struct Connection {
 
 impl Connection {
     /// Builds a request with the auth token.
-    fn with<M>(&self, message: M) -> Result<Request<M>, AttemptError> {
+    fn request<M>(&self, message: M) -> Result<Request<M>, AttemptError> {
         let mut request = Request::new(message);
         if let Some(token) = &self.token {
             let token = token.parse().map_err(|_| {
@@ -360,7 +360,7 @@ pub(crate) enum RegistrationState {
 }
 
 /// Checks that the member is, or can still become, one of the first `size` registrations.
-pub(crate) fn admitted(
+pub(crate) fn check_admission(
     found: &[Registration],
     size: usize,
     registration: &Registration,
@@ -399,7 +399,7 @@ mod tests {
             registration(2, "b"),
             registration(3, "c"),
         ];
-        let judge = |size, registration: &Registration| admitted(&three, size, registration, "t");
+        let judge = |size, registration: &Registration| check_admission(&three, size, registration, "t");
         assert_eq!(judge(3, &three[2]).unwrap(), RegistrationState::Member);
         assert_eq!(
             judge(4, &registration(4, "d")).unwrap(),

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::registry::{
     POLL_INTERVAL, RETRY_DELAY_MAX, RETRY_DELAY_MIN, Registration, RegistrationState,
-    RegistryError, SIZE_MAX, admitted,
+    RegistryError, SIZE_MAX, check_admission,
 };
 
 /// 1 MiB: a response lists at most a thousand members with their URLs.
@@ -48,8 +48,8 @@ pub enum ServiceError {
     #[error("discovery: size key not found at {url}/_config/size")]
     NoSize { url: String },
     /// The server does not implement the v2 keys API.
-    #[error("discovery: bad discovery endpoint {url}: {answer}")]
-    Foreign { url: String, answer: String },
+    #[error("discovery: bad discovery endpoint {url}: {response}")]
+    NotV2Api { url: String, response: String },
     /// An error shared with v3 discovery.
     #[error(transparent)]
     Members(#[from] RegistryError),
@@ -66,7 +66,7 @@ impl ServiceError {
             Self::NoSize { url } => format!(
                 "set the cluster size first: curl -X PUT {url}/_config/size -d value=3"
             ),
-            Self::Foreign { .. } => {
+            Self::NotV2Api { .. } => {
                 "the URL must point to a v2 keys API (etcd with --enable-v2, or muster)"
                     .to_owned()
             }
@@ -97,25 +97,25 @@ impl From<RegistryError> for AttemptError {
 impl Service {
     /// Parses a discovery URL. `tls` is used for `https`.
     pub fn new(url: &str, tls: Option<Arc<ClientConfig>>) -> Result<Self, ServiceError> {
-        let wrong = |reason: &str| ServiceError::Url {
+        let invalid = |reason: &str| ServiceError::Url {
             url: url.to_owned(),
             reason: reason.to_owned(),
         };
-        let (scheme, rest) = url.split_once("://").ok_or_else(|| wrong("no scheme"))?;
+        let (scheme, rest) = url.split_once("://").ok_or_else(|| invalid("no scheme"))?;
         let port = match scheme {
             "http" => 80,
             "https" => 443,
-            _ => return Err(wrong("the scheme is not http or https")),
+            _ => return Err(invalid("the scheme is not http or https")),
         };
-        let (place, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let path = path.trim_matches('/');
         if path.is_empty() {
-            return Err(wrong("no token after the host"));
+            return Err(invalid("no token after the host"));
         }
-        let target = http_client::target(place, scheme, port);
+        let target = http_client::target(authority, scheme, port);
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
-            target: target.map_err(|error| wrong(&error.problem))?,
+            target: target.map_err(|error| invalid(&error.problem))?,
             path: format!("/{path}"),
             tls,
         })
@@ -133,7 +133,7 @@ impl Service {
             match self.try_to_join(registration, &mut report).await {
                 Ok(cluster) => return Ok(cluster),
                 Err(AttemptError::Permanent(error)) => return Err(error),
-                Err(AttemptError::Transient(why)) => report(&format!("{why}; trying again")),
+                Err(AttemptError::Transient(reason)) => report(&format!("{reason}; trying again")),
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_DELAY_MAX);
@@ -147,14 +147,14 @@ impl Service {
     ) -> Result<String, AttemptError> {
         let size = self.size().await?;
         let (found, _) = self.members().await?;
-        if admitted(&found, size, registration, &self.url)? == RegistrationState::Unknown {
+        if check_admission(&found, size, registration, &self.url)? == RegistrationState::Unknown {
             self.add(registration).await?;
         }
         loop {
             let (found, index) = self.members().await?;
-            admitted(&found, size, registration, &self.url)?;
+            check_admission(&found, size, registration, &self.url)?;
             if found.len() >= size {
-                let entries = found.into_iter().take(size).map(|one| one.entry);
+                let entries = found.into_iter().take(size).map(|registered| registered.entry);
                 return Ok(entries.collect::<Vec<_>>().join(","));
             }
             report(&format!(
@@ -163,24 +163,24 @@ impl Service {
             ));
             let wait = format!("?wait=true&recursive=true&waitIndex={}", index + 1);
             // Safe to cancel. The response is ignored, because the list is read again.
-            let waited = timeout(POLL_INTERVAL, self.ask(Method::GET, &wait, String::new()));
-            if let Ok(Err(why)) = waited.await {
-                return Err(why);
+            let waited = timeout(POLL_INTERVAL, self.send(Method::GET, &wait, String::new()));
+            if let Ok(Err(reason)) = waited.await {
+                return Err(reason);
             }
         }
     }
 
     async fn size(&self) -> Result<usize, AttemptError> {
         let key = "/_config/size";
-        let (answer, _) = self.with_timeout(Method::GET, key, String::new()).await?;
-        let Some(value) = answer["node"]["value"].as_str() else {
-            if answer["errorCode"] == NOT_FOUND {
+        let (response, _) = self.with_timeout(Method::GET, key, String::new()).await?;
+        let Some(value) = response["node"]["value"].as_str() else {
+            if response["errorCode"] == NOT_FOUND {
                 return Err(ServiceError::NoSize {
                     url: self.url.clone(),
                 }
                 .into());
             }
-            return Err(self.unexpected(&answer));
+            return Err(self.unexpected(&response));
         };
         match value.trim().parse() {
             Ok(size) if (1..=SIZE_MAX).contains(&size) => Ok(size),
@@ -194,11 +194,11 @@ impl Service {
 
     /// Returns the members in registration order, and the store's index.
     async fn members(&self) -> Result<(Vec<Registration>, u64), AttemptError> {
-        let (answer, index) = self.with_timeout(Method::GET, "", String::new()).await?;
-        if answer["node"]["dir"] != true {
-            return Err(self.unexpected(&answer));
+        let (response, index) = self.with_timeout(Method::GET, "", String::new()).await?;
+        if response["node"]["dir"] != true {
+            return Err(self.unexpected(&response));
         }
-        let nodes = answer["node"]["nodes"].as_array().into_iter().flatten();
+        let nodes = response["node"]["nodes"].as_array().into_iter().flatten();
         let found = nodes.filter_map(|node| {
             let (_, id) = node["key"].as_str()?.rsplit_once('/')?;
             let id = u64::from_str_radix(id, 16).ok()?;
@@ -210,8 +210,8 @@ impl Service {
             Some((node["createdIndex"].as_u64()?, registration))
         });
         let mut found: Vec<_> = found.collect();
-        found.sort_unstable_by_key(|(created, one)| (*created, one.id));
-        Ok((found.into_iter().map(|(_, one)| one).collect(), index))
+        found.sort_unstable_by_key(|(created, registered)| (*created, registered.id));
+        Ok((found.into_iter().map(|(_, registered)| registered).collect(), index))
     }
 
     /// Registers the member. An existing key is accepted: it is either from an attempt whose response was lost, or a
@@ -219,25 +219,25 @@ impl Service {
     async fn add(&self, registration: &Registration) -> Result<(), AttemptError> {
         let key = format!("/{:x}?prevExist=false", registration.id);
         let form = format!("value={}", percent::component(&registration.entry));
-        let (answer, _) = self.with_timeout(Method::PUT, &key, form).await?;
-        if answer["action"] == "create" || answer["errorCode"] == ALREADY_EXISTS {
+        let (response, _) = self.with_timeout(Method::PUT, &key, form).await?;
+        if response["action"] == "create" || response["errorCode"] == ALREADY_EXISTS {
             Ok(())
         } else {
-            Err(self.unexpected(&answer))
+            Err(self.unexpected(&response))
         }
     }
 
     /// Classifies an unexpected response. Codes from 300 up, such as "no leader", are transient.
-    fn unexpected(&self, answer: &Value) -> AttemptError {
-        let said = match answer["message"].as_str() {
+    fn unexpected(&self, response: &Value) -> AttemptError {
+        let detail = match response["message"].as_str() {
             Some(message) => message.to_owned(),
-            None => answer.to_string(),
+            None => response.to_string(),
         };
-        match answer["errorCode"].as_u64() {
-            Some(code) if code >= 300 => AttemptError::Transient(said),
-            _ => AttemptError::Permanent(ServiceError::Foreign {
+        match response["errorCode"].as_u64() {
+            Some(code) if code >= 300 => AttemptError::Transient(detail),
+            _ => AttemptError::Permanent(ServiceError::NotV2Api {
                 url: self.url.clone(),
-                answer: said,
+                response: detail,
             }),
         }
     }
@@ -249,8 +249,8 @@ impl Service {
         form: String,
     ) -> Result<(Value, u64), AttemptError> {
         // Safe to cancel: reads are idempotent, and a repeated write finds the existing key.
-        let asked = timeout(REQUEST_TIMEOUT, self.ask(method, key, form)).await;
-        asked.unwrap_or_else(|_| {
+        let request = timeout(REQUEST_TIMEOUT, self.send(method, key, form)).await;
+        request.unwrap_or_else(|_| {
             Err(AttemptError::Transient(format!(
                 "{} does not answer",
                 self.url
@@ -259,7 +259,7 @@ impl Service {
     }
 
     /// Sends one request on a new connection. Returns the body and the store's index.
-    async fn ask(
+    async fn send(
         &self,
         method: Method,
         key: &str,
@@ -284,12 +284,12 @@ impl Service {
             url: self.url.clone(),
             reason: cause.to_string(),
         })?;
-        let answer = http_client::send_once(stream, request).await;
-        let answer = answer.map_err(|cause| failed(&cause))?;
-        let status = answer.status();
-        let index = answer.headers().get("x-etcd-index");
+        let response = http_client::send_once(stream, request).await;
+        let response = response.map_err(|cause| failed(&cause))?;
+        let status = response.status();
+        let index = response.headers().get("x-etcd-index");
         let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
-        let body = Limited::new(answer.into_body(), RESPONSE_BYTES_MAX);
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
         let body = body.collect().await.map_err(|cause| failed(&cause))?;
         let body = body.to_bytes();
         if status.is_server_error() {
@@ -297,9 +297,9 @@ impl Service {
         }
         match serde_json::from_slice(&body) {
             Ok(value) => Ok((value, index.unwrap_or_default())),
-            Err(_) => Err(ServiceError::Foreign {
+            Err(_) => Err(ServiceError::NotV2Api {
                 url: self.url.clone(),
-                answer: status.to_string(),
+                response: status.to_string(),
             }
             .into()),
         }

@@ -77,7 +77,7 @@ pub enum SrvError {
         source: NetError,
     },
     #[error("neither {names} has a record")]
-    Nothing { names: String },
+    NoRecords { names: String },
 }
 
 impl SrvError {
@@ -88,7 +88,7 @@ impl SrvError {
             Self::Lookup { .. } => {
                 "check the name server, or choose another with --discovery-dns-server"
             }
-            Self::Nothing { .. } => {
+            Self::NoRecords { .. } => {
                 "add SRV records for the members, or check --discovery-srv and --discovery-srv-name"
             }
         }
@@ -124,7 +124,7 @@ impl Domain {
             // One successful lookup is enough, even if the other failed.
             _ if !all.is_empty() => Ok(all),
             Some(error) => Err(error),
-            None => Err(SrvError::Nothing {
+            None => Err(SrvError::NoRecords {
                 names: [true, false]
                     .map(|secure| self.record(role, secure))
                     .join(" nor "),
@@ -135,7 +135,7 @@ impl Domain {
 
 /// Looks up an arbitrary SRV name and marks all results with `secure`. The result is sorted by priority, host and port,
 /// and may be empty.
-pub async fn named(
+pub async fn find_by_name(
     record: &str,
     secure: bool,
     server: Option<SocketAddr>,
@@ -171,13 +171,13 @@ async fn look_up(
     name: String,
     secure: bool,
 ) -> Result<Vec<SrvEndpoint>, SrvError> {
-    let answer = match resolver.srv_lookup(name.as_str()).await {
-        Ok(answer) => answer,
+    let response = match resolver.srv_lookup(name.as_str()).await {
+        Ok(response) => response,
         Err(error) if error.is_no_records_found() => return Ok(Vec::new()),
         Err(source) => return Err(SrvError::Lookup { name, source }),
     };
     let mut all = Vec::new();
-    for record in answer.answers() {
+    for record in response.answers() {
         if let RData::SRV(srv) = &record.data {
             // "The service is decidedly not available at this domain" (RFC 2782, "Target").
             if srv.target.is_root() {
@@ -193,9 +193,9 @@ async fn look_up(
             });
         }
     }
-    all.sort_by(|one, other| {
+    all.sort_by(|registration, other| {
         let key = |found: &SrvEndpoint| (found.priority, found.host.clone(), found.port);
-        key(one).cmp(&key(other))
+        key(registration).cmp(&key(other))
     });
     Ok(all)
 }
@@ -271,7 +271,7 @@ mod tests {
     async fn a_target_of_a_dot_is_no_server() {
         let dns = Dns::start(&[("_etcd-client._tcp.example.test", 0, 0, 0, ".")]);
         let nothing = domain(&dns).find(Role::Client).await.unwrap_err();
-        assert!(matches!(nothing, SrvError::Nothing { .. }), "{nothing}");
+        assert!(matches!(nothing, SrvError::NoRecords { .. }), "{nothing}");
     }
 
     #[tokio::test]
