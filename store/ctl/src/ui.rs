@@ -82,7 +82,7 @@ async fn serve(args: Args) -> Result<Infallible, Failure> {
     // Report a wrong endpoint or password now instead of in the browser.
     connect(&globals).await?;
     let gate = Gate::new(address.port());
-    println!("http://{address}{}?key={}", store_ui::PLACE, gate.key());
+    println!("http://{address}{}?key={}", store_ui::PATH_PREFIX, gate.key());
     eprintln!("Open this address in a browser. Press Ctrl-C to stop.");
     let page = Arc::new((gate, Members::new(globals)));
     loop {
@@ -130,12 +130,12 @@ async fn answer(gate: &Gate, members: &Members, request: Request<Incoming>) -> P
         Err(refused) => return text_response(StatusCode::FORBIDDEN, refused.message()),
     };
     let path = request.uri().path();
-    if path == "/" || store_ui::is_for(path) {
+    if path == "/" || store_ui::matches_path(path) {
         let session = match path {
             store_ui::SESSION => members.session().await,
             _ => Bytes::new(),
         };
-        let mut response = store_ui::answer(&request, session);
+        let mut response = store_ui::serve(&request, session);
         if let Some(cookie) = cookie {
             response.headers_mut().insert(SET_COOKIE, cookie);
         }

@@ -10,7 +10,7 @@ use http::header::{
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 
 /// URL prefix of the page's files. The page expects the gateway at `../v3/`.
-pub const PLACE: &str = "/ui/";
+pub const PATH_PREFIX: &str = "/ui/";
 
 /// Content security policy: the page may contact only its own origin. Trusted Types prevent strings from the store from
 /// being parsed as markup.
@@ -76,13 +76,13 @@ const FILES: &[File] = &[
 
 /// Whether `path` belongs to the page.
 #[must_use]
-pub fn is_for(path: &str) -> bool {
-    path.starts_with(PLACE) || path == "/ui"
+pub fn matches_path(path: &str) -> bool {
+    path.starts_with(PATH_PREFIX) || path == "/ui"
 }
 
 /// Serves a file of the page. `session` is a JSON object with the optional fields `members` (every member can be
 /// queried), `user` and `token` (an existing login).
-pub fn answer<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
+pub fn serve<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     let headers = response.headers_mut();
     let fixed: [(HeaderName, HeaderValue); 4] = [
@@ -99,8 +99,8 @@ pub fn answer<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
         return response;
     }
     let path = request.uri().path();
-    let Some(name) = path.strip_prefix(PLACE) else {
-        headers.insert(LOCATION, HeaderValue::from_static(PLACE));
+    let Some(name) = path.strip_prefix(PATH_PREFIX) else {
+        headers.insert(LOCATION, HeaderValue::from_static(PATH_PREFIX));
         *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
         return response;
     };
@@ -122,7 +122,7 @@ pub fn answer<B>(request: &Request<B>, session: Bytes) -> Response<Bytes> {
     let is_known = request
         .headers()
         .get(IF_NONE_MATCH)
-        .is_some_and(|known| known.as_bytes() == tag.as_bytes());
+        .is_some_and(|cached| cached.as_bytes() == tag.as_bytes());
     if let Ok(tag) = HeaderValue::try_from(tag) {
         headers.insert(ETAG, tag);
     }

@@ -5,7 +5,7 @@ const BYTES_MAX: usize = 120 * 1024;
 
 fn get(path: &str) -> Response<Bytes> {
     let request = Request::get(path).body(()).unwrap();
-    answer(&request, Bytes::from_static(b"{}"))
+    serve(&request, Bytes::from_static(b"{}"))
 }
 
 #[test]
@@ -50,15 +50,15 @@ fn it_is_small_and_needs_nobody_else() {
 fn paths_methods_and_what_is_known_already() {
     assert_eq!(get("/ui/").headers()[CONTENT_TYPE], HTML);
     assert_eq!(get("/ui/").headers()[CONTENT_SECURITY_POLICY], POLICY);
-    assert_eq!(get("/ui").headers()[LOCATION], PLACE);
+    assert_eq!(get("/ui").headers()[LOCATION], PATH_PREFIX);
     assert_eq!(get("/ui/../Cargo.toml").status(), 404);
     assert_eq!(get("/ui/session.json").body(), "{}");
     let request = Request::post("/ui/").body(()).unwrap();
-    assert_eq!(answer(&request, Bytes::new()).status(), 405);
+    assert_eq!(serve(&request, Bytes::new()).status(), 405);
     let tag = get("/ui/page.css").headers()[ETAG].clone();
     let known = |tag| {
         let request = Request::get("/ui/page.css").header(IF_NONE_MATCH, tag);
-        answer(&request.body(()).unwrap(), Bytes::new())
+        serve(&request.body(()).unwrap(), Bytes::new())
     };
     assert_eq!(known(tag).status(), 304);
     assert_eq!(

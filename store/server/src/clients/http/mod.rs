@@ -39,7 +39,7 @@ const PATHS: [&str; 4] = ["/health", "/version", "/metrics", "/debug/vars"];
 /// Lists all routes. `<…>` is a placeholder.
 pub(crate) fn routes() -> Vec<String> {
     let gets = PATHS.map(str::to_owned).into_iter().chain(health::paths());
-    let page = [store_ui::PLACE, store_ui::SESSION].map(str::to_owned);
+    let page = [store_ui::PATH_PREFIX, store_ui::SESSION].map(str::to_owned);
     let gets = gets.chain(v2::PATHS.map(str::to_owned)).chain(page);
     let posts = gateway::paths().map(|path| format!("POST /v3/{path}"));
     gets.map(|path| format!("GET {path}"))
@@ -83,7 +83,7 @@ fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
             let of_gateway = path.starts_with("/v3/") || path.starts_with("/v3beta/");
             (api.access.gateway || !of_gateway)
                 && (api.access.v2 || !path.starts_with("/v2/"))
-                && (api.access.ui || !store_ui::is_for(path))
+                && (api.access.ui || !store_ui::matches_path(path))
         }
     }
 }
@@ -102,9 +102,9 @@ async fn answer(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
     if path.starts_with("/v2/") {
         return v2::serve(api, request).await;
     }
-    if store_ui::is_for(path) {
+    if store_ui::matches_path(path) {
         // The session is empty: the page queries this member, as the user who logs in.
-        return store_ui::answer(&request, Bytes::from_static(b"{}")).map(Body::from);
+        return store_ui::serve(&request, Bytes::from_static(b"{}")).map(Body::from);
     }
     let known = PATHS.contains(&path) || health::Probe::of_path(path).is_some();
     if !known {
