@@ -125,7 +125,7 @@ impl Summarizer {
         });
         StatusValue {
             value: agent.to_json(),
-            essence: agent.essence().to_json(),
+            stable_part: agent.essence().to_json(),
         }
     }
 }
@@ -248,7 +248,7 @@ mod tests {
         let (before, after) = (status(Phase::Current, 7), status(Phase::Working, 8));
         let (before, after) = (summarizer().summary(&before), summarizer().summary(&after));
         assert_ne!(before.value, after.value);
-        assert_eq!(before.essence, after.essence);
+        assert_eq!(before.stable_part, after.stable_part);
         let many = Status {
             resources: vec![of("a", Phase::Current); RESOURCES_MAX + 3],
             ..Status::default()

@@ -53,7 +53,7 @@ impl Source {
         let listings = feed.stats.listings;
         let by_cause = Cause::ALL.map(|cause| {
             let count = listings.get(&cause).copied().unwrap_or_default();
-            (cause.word(), count)
+            (cause.as_str(), count)
         });
         Self {
             backend,
@@ -61,7 +61,7 @@ impl Source {
             revision,
             error: feed.error,
             hint: feed.hint,
-            reason: feed.reason.map(Reason::word),
+            reason: feed.reason.map(Reason::as_str),
             listings: listings.values().sum(),
             listings_by_cause: by_cause.into(),
             resumes: feed.stats.resumes,
@@ -179,8 +179,8 @@ impl Status {
             Kind::Gauge,
             "1 for the reason why some or all keys cannot be read",
             Reason::ALL.map(|reason| {
-                let is_so = source.reason == Some(reason.word());
-                ([("reason", reason.word())], flag(is_so))
+                let is_so = source.reason == Some(reason.as_str());
+                ([("reason", reason.as_str())], flag(is_so))
             }),
         );
         text.labelled(

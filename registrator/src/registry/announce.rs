@@ -105,7 +105,7 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
 fn said(registrator: Registrator) -> StatusValue {
     let value = Agent::Registrator(registrator).to_json();
     StatusValue {
-        essence: value.clone(),
+        stable_part: value.clone(),
         value,
     }
 }

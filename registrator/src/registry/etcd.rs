@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use registrator_catalog::overrides::{self, Overrides};
 use store_client::connect::Connector;
 use store_client::failure::{self, Class};
-use store_client::lease::{Ended, Lease, LeaseError, LeaseId, Taken};
+use store_client::lease::{KeepAliveEnd, Lease, LeaseError, LeaseId, Acquired};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{sleep, timeout};
 
@@ -80,13 +80,13 @@ impl Etcd {
 
     async fn begin(&mut self) -> Result<Opened, RegistryError> {
         if std::mem::take(&mut self.used) {
-            self.connector.failed();
+            self.connector.mark_failed();
         }
         let connection = self
             .connector
             .connect()
             .await
-            .map_err(|error| RegistryError::Failed(error.whole()))?;
+            .map_err(|error| RegistryError::Failed(error.full_message()))?;
         self.used = true;
         let client = connection.client;
         let spec = LeaseSpec {
@@ -187,8 +187,8 @@ struct LeaseSpec {
 }
 
 impl LeaseSpec {
-    async fn take(&self, client: &Client) -> Result<Taken, RegistryError> {
-        Ok(Lease::take(client, self.lease, self.ttl_seconds).await?)
+    async fn take(&self, client: &Client) -> Result<Acquired, RegistryError> {
+        Ok(Lease::acquire(client, self.lease, self.ttl_seconds).await?)
     }
 
     /// Takes the lease and reads its keys.
@@ -196,9 +196,9 @@ impl LeaseSpec {
         &self,
         client: &Client,
         presence: &Presence,
-    ) -> Result<(Taken, LeaseKeys), RegistryError> {
+    ) -> Result<(Acquired, LeaseKeys), RegistryError> {
         let taken = self.take(client).await?;
-        let held = match &taken.hidden {
+        let held = match &taken.keys_error {
             Some(why) => Err(RegistryError::Denied(why.clone())),
             None => {
                 let keys = taken.keys.iter().filter(|key| !presence.is_own(key));
@@ -270,7 +270,7 @@ impl Session for EtcdSession {
             if let Some(locks) = self.locks.clone() {
                 beside.spawn(locks.keep(self.client.clone()));
             }
-            let mut hold = std::pin::pin!(self.lease.hold(&self.client, |left| expiry.renewed(left)));
+            let mut hold = std::pin::pin!(self.lease.keep_alive(&self.client, |left| expiry.renewed(left)));
             loop {
                 tokio::select! {
                     // Safe to cancel: `message` loses no item.
@@ -296,8 +296,8 @@ impl Session for EtcdSession {
                     }
                     // Safe to cancel: it is polled to its end, or dropped with the session.
                     ended = &mut hold => return match ended {
-                        Ended::Lost => RegistryError::LeaseExpired,
-                        Ended::Broken(why) => RegistryError::Failed(why),
+                        KeepAliveEnd::Lost => RegistryError::LeaseExpired,
+                        KeepAliveEnd::Broken(why) => RegistryError::Failed(why),
                     },
                 }
             }
@@ -322,7 +322,7 @@ impl Session for EtcdSession {
 /// 60 s between retries of a denied read: permissions are granted by hand.
 const DENIED_RETRY: Duration = Duration::from_secs(60);
 
-fn leased(taken: &Taken, held: Vec<(String, Held)>) -> Input {
+fn leased(taken: &Acquired, held: Vec<(String, Held)>) -> Input {
     Input::Leased {
         lease: taken.lease.id,
         adopted: taken.adopted,

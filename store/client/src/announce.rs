@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::backoff::Backoff;
 use crate::connect::{self, Connector};
 use crate::failure::{self, Class};
-use crate::lease::{Ended, Lease, lease_id};
+use crate::lease::{KeepAliveEnd, Lease, lease_id};
 
 /// 500 ms: a starting agent has read its keys by then, so its first status is not "waiting".
 const FIRST_DELAY: Duration = Duration::from_millis(500);
@@ -38,20 +38,20 @@ const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct StatusValue {
     pub value: String,
     /// The value without its progress fields. A change here is written soon; other changes are delayed.
-    pub essence: String,
+    pub stable_part: String,
 }
 
 /// Decides when to write a value. All times come from one monotonic clock.
 #[derive(Clone, Debug)]
 struct WriteSchedule {
-    began: Duration,
+    started_at: Duration,
     written: Option<(Duration, StatusValue)>,
 }
 
 impl WriteSchedule {
     fn new(now: Duration) -> Self {
         Self {
-            began: now,
+            started_at: now,
             written: None,
         }
     }
@@ -59,20 +59,20 @@ impl WriteSchedule {
     /// When to write `status`; `None` if it is already stored.
     fn due(&self, status: &StatusValue) -> Option<Duration> {
         match &self.written {
-            None => Some(self.began + FIRST_DELAY),
+            None => Some(self.started_at + FIRST_DELAY),
             Some((_, written)) if written.value == status.value => None,
-            Some((at, written)) if written.essence != status.essence => Some(*at + CHANGE_INTERVAL),
+            Some((at, written)) if written.stable_part != status.stable_part => Some(*at + CHANGE_INTERVAL),
             Some((at, _)) => Some(*at + PROGRESS_INTERVAL),
         }
     }
 
     /// Records a write that has completed or is in flight.
-    fn wrote(&mut self, now: Duration, status: StatusValue) {
+    fn record_write(&mut self, now: Duration, status: StatusValue) {
         self.written = Some((now, status));
     }
 
     /// Marks the stored value as unknown, because the lease may have expired.
-    fn forget(&mut self, now: Duration) {
+    fn invalidate(&mut self, now: Duration) {
         *self = Self::new(now);
     }
 }
@@ -81,7 +81,7 @@ impl WriteSchedule {
 #[derive(Debug)]
 pub struct Pacer<S> {
     status: watch::Receiver<S>,
-    began: Instant,
+    started_at: Instant,
     schedule: WriteSchedule,
 }
 
@@ -90,26 +90,26 @@ impl<S> Pacer<S> {
     pub fn new(status: watch::Receiver<S>) -> Self {
         Self {
             status,
-            began: Instant::now(),
+            started_at: Instant::now(),
             schedule: WriteSchedule::new(Duration::ZERO),
         }
     }
 
     /// Starts a new session, in which the stored value is unknown.
     pub fn reset(&mut self) {
-        self.schedule.forget(self.began.elapsed());
+        self.schedule.invalidate(self.started_at.elapsed());
     }
 
     /// Waits until a value is due and counts it as written. `None` once the agent has stopped. Safe to cancel.
     pub async fn due(&mut self, summarize: impl Fn(&S) -> StatusValue) -> Option<String> {
         loop {
-            let wanted = summarize(&self.status.borrow_and_update());
-            let due = self.schedule.due(&wanted);
+            let desired = summarize(&self.status.borrow_and_update());
+            let due = self.schedule.due(&desired);
             tokio::select! {
                 // Both arms only wait.
-                () = sleep_until(self.began + due.unwrap_or_default()), if due.is_some() => {
-                    self.schedule.wrote(self.began.elapsed(), wanted.clone());
-                    return Some(wanted.value);
+                () = sleep_until(self.started_at + due.unwrap_or_default()), if due.is_some() => {
+                    self.schedule.record_write(self.started_at.elapsed(), desired.clone());
+                    return Some(desired.value);
                 }
                 changed = self.status.changed() => changed.ok()?,
             }
@@ -140,7 +140,7 @@ impl Announcer {
         let (stop, stopped) = oneshot::channel();
         Self {
             stop,
-            task: tokio::spawn(keep(options, Pacer::new(status), stopped)),
+            task: tokio::spawn(keep_announced(options, Pacer::new(status), stopped)),
         }
     }
 
@@ -159,7 +159,7 @@ enum SessionEnd {
     Finished,
 }
 
-async fn keep(options: Options, mut pacer: Pacer<StatusValue>, mut stopped: oneshot::Receiver<()>) {
+async fn keep_announced(options: Options, mut pacer: Pacer<StatusValue>, mut stopped: oneshot::Receiver<()>) {
     let lease = lease_id(&options.key, TTL_SECONDS);
     let mut backoff = Backoff::new(RETRY_FLOOR, RETRY_CEILING, options.seed);
     let mut connector = Connector::new(options.connect);
@@ -170,8 +170,8 @@ async fn keep(options: Options, mut pacer: Pacer<StatusValue>, mut stopped: ones
             match connector.connect().await {
                 Ok(connection) => {
                     let client = client.insert(connection.client);
-                    let held = session(client, &options.key, lease, &mut pacer, &mut backoff);
-                    held.await.unwrap_or_else(|end| end)
+                    let outcome = session(client, &options.key, lease, &mut pacer, &mut backoff);
+                    outcome.await.unwrap_or_else(|end| end)
                 }
                 Err(error) => SessionEnd::Broken(error.to_string()),
             }
@@ -190,14 +190,14 @@ async fn keep(options: Options, mut pacer: Pacer<StatusValue>, mut stopped: ones
                 }
                 return;
             }
-            SessionEnd::Broken(why) => {
-                tracing::debug!("status key {}: {why}", options.key);
-                connector.failed();
+            SessionEnd::Broken(reason) => {
+                tracing::debug!("status key {}: {reason}", options.key);
+                connector.mark_failed();
                 backoff.delay()
             }
-            SessionEnd::Forbidden(why) => {
+            SessionEnd::Forbidden(reason) => {
                 if !std::mem::replace(&mut logged, true) {
-                    tracing::info!("status key {} is not written: {why}", options.key);
+                    tracing::info!("status key {} is not written: {reason}", options.key);
                 }
                 FORBIDDEN_RETRY
             }
@@ -218,8 +218,8 @@ async fn session(
     pacer: &mut Pacer<StatusValue>,
     backoff: &mut Backoff,
 ) -> Result<SessionEnd, SessionEnd> {
-    let taken = Lease::take(client, lease, TTL_SECONDS).await;
-    let lease = taken.map_err(|error| session_end(error.class(), error.to_string()))?;
+    let acquired = Lease::acquire(client, lease, TTL_SECONDS).await;
+    let lease = acquired.map_err(|error| session_end(error.class(), error.to_string()))?;
     pacer.reset();
     let write = async {
         while let Some(value) = pacer.due(StatusValue::clone).await {
@@ -232,9 +232,9 @@ async fn session(
         // A cancelled put may have been applied; the next session writes again.
         end = write => end,
         // Safe to cancel: it is dropped with the session.
-        ended = lease.lease.hold(client, |_| {}) => Ok(SessionEnd::Broken(match ended {
-            Ended::Lost => "the lease expired".to_owned(),
-            Ended::Broken(why) => why,
+        ended = lease.lease.keep_alive(client, |_| {}) => Ok(SessionEnd::Broken(match ended {
+            KeepAliveEnd::Lost => "the lease expired".to_owned(),
+            KeepAliveEnd::Broken(reason) => reason,
         })),
     }
 }
@@ -252,10 +252,10 @@ async fn put(client: &Client, key: &str, lease: i64, value: &str) -> Result<(), 
     }
 }
 
-fn session_end(class: Class, why: String) -> SessionEnd {
+fn session_end(class: Class, reason: String) -> SessionEnd {
     match class {
-        Class::Forbidden => SessionEnd::Forbidden(why),
-        _ => SessionEnd::Broken(why),
+        Class::Forbidden => SessionEnd::Forbidden(reason),
+        _ => SessionEnd::Broken(reason),
     }
 }
 
@@ -266,7 +266,7 @@ mod tests {
     fn status(value: &str, essence: &str) -> StatusValue {
         StatusValue {
             value: value.into(),
-            essence: essence.into(),
+            stable_part: essence.into(),
         }
     }
 
@@ -276,16 +276,16 @@ mod tests {
         let mut pace = WriteSchedule::new(at(10));
         let first = status("a1", "a");
         assert_eq!(pace.due(&first), Some(at(10) + FIRST_DELAY));
-        pace.wrote(at(11), first.clone());
+        pace.record_write(at(11), first.clone());
         assert_eq!(pace.due(&first), None);
         assert_eq!(pace.due(&status("b1", "b")), Some(at(11) + CHANGE_INTERVAL));
         assert_eq!(
             pace.due(&status("a2", "a")),
             Some(at(11) + PROGRESS_INTERVAL)
         );
-        pace.wrote(at(20), status("b1", "b"));
+        pace.record_write(at(20), status("b1", "b"));
         assert_eq!(pace.due(&first), Some(at(20) + CHANGE_INTERVAL));
-        pace.forget(at(30));
+        pace.invalidate(at(30));
         assert_eq!(pace.due(&status("b1", "b")), Some(at(30) + FIRST_DELAY));
     }
 }

@@ -37,7 +37,7 @@ impl Backoff {
 
     /// Resumes with a failure count from an earlier run.
     #[must_use]
-    pub fn after(self, failures: u32) -> Self {
+    pub fn with_failures(self, failures: u32) -> Self {
         Self { failures, ..self }
     }
 
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn failures_of_an_earlier_life_count() {
-        let mut backoff = Backoff::new(FLOOR, CEILING, 7).after(3);
+        let mut backoff = Backoff::new(FLOOR, CEILING, 7).with_failures(3);
         assert!(backoff.delay() >= FLOOR * 4);
         assert_eq!(backoff.failures(), 4);
     }

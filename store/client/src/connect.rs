@@ -51,7 +51,7 @@ pub struct Files {
 impl Tls {
     /// Reloads the files. Keeps the old content of an unreadable file.
     #[must_use]
-    pub fn fresh(&self) -> Self {
+    pub fn reload(&self) -> Self {
         let mut fresh = self.clone();
         if let Some(Ok(ca)) = self.files.ca.as_ref().map(std::fs::read) {
             fresh.ca_pem = Some(ca);
@@ -146,7 +146,7 @@ impl Connector {
     /// Tries every member once, beginning with the one last known good, and returns the first that
     /// answers a linearizable read (so it has a leader, not just a socket).
     ///
-    /// Call [`Connector::failed`] when the connection breaks later.
+    /// Call [`Connector::mark_failed`] when the connection breaks later.
     ///
     /// # Errors
     /// The error of the last member tried, if all failed.
@@ -155,7 +155,7 @@ impl Connector {
         let mut last = None;
         for offset in 0..count {
             let index = (self.next + offset) % count;
-            match self.try_one(&self.options.endpoints[index]).await {
+            match self.try_endpoint(&self.options.endpoints[index]).await {
                 Ok(connection) => {
                     self.next = index;
                     return Ok(connection);
@@ -167,12 +167,12 @@ impl Connector {
     }
 
     /// Reports a broken connection. The next [`Connector::connect`] starts with another member.
-    pub fn failed(&mut self) {
+    pub fn mark_failed(&mut self) {
         self.next = (self.next + 1) % self.options.endpoints.len().max(1);
     }
 
-    async fn try_one(&self, endpoint: &Endpoint) -> Result<Connection, ConnectError> {
-        let reach = async {
+    async fn try_endpoint(&self, endpoint: &Endpoint) -> Result<Connection, ConnectError> {
+        let connect = async {
             let options = Some(self.client_options(endpoint));
             let mut client = if endpoint.is_file() {
                 let channel = Channel::from_shared(endpoint.to_string())?
@@ -200,7 +200,7 @@ impl Connector {
             }
         };
         // Boxed: it holds the set-up of several kinds of connection.
-        match tokio::time::timeout(self.options.connect_timeout, Box::pin(reach)).await {
+        match tokio::time::timeout(self.options.connect_timeout, Box::pin(connect)).await {
             Ok(Ok(client)) => Ok(Connection {
                 client,
                 endpoint: endpoint.clone(),
@@ -235,7 +235,7 @@ impl Connector {
                 .options
                 .tls
                 .as_ref()
-                .map(Tls::fresh)
+                .map(Tls::reload)
                 .unwrap_or_default();
             let mut config = TlsOptions::new();
             config = match &tls.ca_pem {
@@ -288,7 +288,7 @@ pub fn clock_hint(reason: &str) -> Option<&'static str> {
 impl ConnectError {
     /// The error in one line, with the clock hint if it applies.
     #[must_use]
-    pub fn whole(&self) -> String {
+    pub fn full_message(&self) -> String {
         match self {
             Self::Failed { reason, .. } => match clock_hint(reason) {
                 Some(hint) => format!("{self}: {hint}"),

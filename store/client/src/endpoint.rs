@@ -26,10 +26,10 @@ impl Endpoint {
     /// # Errors
     /// When the text has another scheme, a path, no host, or a port that is not a number.
     pub fn parse(text: &str) -> Result<Self, EndpointError> {
-        let refuse = |why| {
+        let refuse = |reason| {
             Err(EndpointError {
                 text: text.to_owned(),
-                why,
+                reason,
             })
         };
         let file = text.trim().strip_prefix("unix:");
@@ -96,7 +96,7 @@ impl Endpoint {
         if list.is_empty() {
             return Err(EndpointError {
                 text: text.to_owned(),
-                why: "the list is empty",
+                reason: "the list is empty",
             });
         }
         Ok(list)
@@ -140,10 +140,10 @@ impl std::str::FromStr for Endpoint {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("read endpoint {text:?}: {why}")]
+#[error("read endpoint {text:?}: {reason}")]
 pub struct EndpointError {
     text: String,
-    why: &'static str,
+    reason: &'static str,
 }
 
 impl EndpointError {
@@ -194,7 +194,7 @@ mod tests {
             ("::1", "an IPv6 address needs brackets"),
             ("[::1", "the bracket of the IPv6 address is not closed"),
         ] {
-            assert_eq!(Endpoint::parse(text).unwrap_err().why, why, "{text}");
+            assert_eq!(Endpoint::parse(text).unwrap_err().reason, why, "{text}");
         }
     }
 
@@ -202,7 +202,7 @@ mod tests {
     fn a_list_ignores_empty_parts_and_needs_one() {
         assert_eq!(Endpoint::parse_list("a,,b:1,").unwrap().len(), 2);
         assert_eq!(
-            Endpoint::parse_list(" , ").unwrap_err().why,
+            Endpoint::parse_list(" , ").unwrap_err().reason,
             "the list is empty"
         );
     }

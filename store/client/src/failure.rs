@@ -26,7 +26,7 @@ pub enum Class {
 #[must_use]
 pub fn classify(error: &Error) -> Class {
     match error {
-        Error::GRpcStatus(status) => FailureKind::of_status(status).into(),
+        Error::GRpcStatus(status) => FailureKind::from_status(status).into(),
         Error::InvalidArgs(_) | Error::InvalidUri(_) | Error::Utf8Error(_) => Class::Refused,
         Error::LeaseKeepAliveError(text) if EtcdError::LeaseNotFound.matches(text) => {
             Class::LeaseGone
@@ -39,13 +39,13 @@ impl From<FailureKind> for Class {
     fn from(meaning: FailureKind) -> Self {
         match meaning {
             FailureKind::NotExecuted
-            | FailureKind::Elsewhere
+            | FailureKind::Learner
             | FailureKind::Unknown
             | FailureKind::Broken
             | FailureKind::Damaged => Self::Unreachable,
-            FailureKind::Busy | FailureKind::OldLogin | FailureKind::Full => Self::Busy,
+            FailureKind::Busy | FailureKind::AuthOutdated | FailureKind::Full => Self::Busy,
             FailureKind::LeaseGone => Self::LeaseGone,
-            FailureKind::NoLogin | FailureKind::Forbidden => Self::Forbidden,
+            FailureKind::Unauthenticated | FailureKind::Forbidden => Self::Forbidden,
             FailureKind::Refused => Self::Refused,
         }
     }
@@ -83,7 +83,7 @@ impl TlsProblem {
 /// The store's error message as one line, without the client's wrappers.
 #[must_use]
 pub fn describe(error: &Error) -> String {
-    let mut line = line(error);
+    let mut line = error_line(error);
     for reason in VALIDITY_ERRORS {
         if let Some(at) = line.find(reason) {
             line.truncate(at + reason.len());
@@ -92,7 +92,7 @@ pub fn describe(error: &Error) -> String {
     line
 }
 
-fn line(error: &Error) -> String {
+fn error_line(error: &Error) -> String {
     match error {
         Error::GRpcStatus(status) if !status.message().is_empty() => {
             // The transport's cause ("connection refused") is in the sources.

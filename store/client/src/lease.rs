@@ -1,5 +1,5 @@
 //! An agent's lease. Its id is deterministic, so a restarted agent finds its keys and need not rewrite them.
-//! [`Lease::take`] grants or adopts the lease; [`Lease::hold`] keeps it alive.
+//! [`Lease::acquire`] grants or adopts the lease; [`Lease::keep_alive`] keeps it alive.
 
 use std::time::Duration;
 
@@ -37,21 +37,21 @@ pub struct Lease {
     pub ttl: Duration,
 }
 
-/// The result of [`Lease::take`].
+/// The result of [`Lease::acquire`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct Acquired {
     pub lease: Lease,
     /// Whether it was alive already; otherwise it was granted now and holds no keys.
     pub adopted: bool,
     /// Keys attached to it, in the order the store gave them.
     pub keys: Vec<Vec<u8>>,
     /// The permission error, if the user may not list the keys. The lease is still held.
-    pub hidden: Option<String>,
+    pub keys_error: Option<String>,
 }
 
 /// Why a lease is no longer held.
 #[derive(Debug)]
-pub enum Ended {
+pub enum KeepAliveEnd {
     /// It expired or was revoked: its keys are gone.
     Lost,
     /// The connection or the member failed; the lease may live on.
@@ -63,11 +63,11 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Lease {
     /// Adopts lease `id` with its keys, or grants it. Each request times out after 5 s.
-    pub async fn take(client: &Client, id: LeaseId, ttl_seconds: i64) -> Result<Taken, LeaseError> {
+    pub async fn acquire(client: &Client, id: LeaseId, ttl_seconds: i64) -> Result<Acquired, LeaseError> {
         const LOOKUP: &str = "look up lease";
         let mut leases = client.lease_client();
         let options = LeaseTimeToLiveOptions::new().with_keys();
-        let (found, hidden) =
+        let (found, keys_error) =
             match with_timeout(LOOKUP, leases.time_to_live(id, Some(options))).await {
                 Err(error) if error.class() == Class::Forbidden => {
                     let found = with_timeout(LOOKUP, leases.time_to_live(id, None)).await?;
@@ -78,23 +78,23 @@ impl Lease {
         // etcd returns a TTL of -1 for an unknown lease, and 0 for one about to be revoked.
         if found.ttl() > 0 {
             let ttl = Duration::from_secs(u64::try_from(found.granted_ttl()).unwrap_or(1));
-            return Ok(Taken {
+            return Ok(Acquired {
                 lease: Self { id, ttl },
                 adopted: true,
                 keys: found.keys().to_vec(),
-                hidden,
+                keys_error,
             });
         }
         let options = LeaseGrantOptions::new().with_id(id);
         let granted = with_timeout("grant lease", leases.grant(ttl_seconds, Some(options))).await?;
-        Ok(Taken {
+        Ok(Acquired {
             lease: Self {
                 id,
                 ttl: Duration::from_secs(u64::try_from(granted.ttl()).unwrap_or(1)),
             },
             adopted: false,
             keys: Vec::new(),
-            hidden: None,
+            keys_error: None,
         })
     }
 
@@ -114,45 +114,45 @@ impl Lease {
     /// `on_renewal` with the remaining TTL after each response.
     ///
     /// Safe to cancel at any time: the lease then lives on for at most its TTL.
-    pub async fn hold(self, client: &Client, mut on_renewal: impl FnMut(Duration)) -> Ended {
+    pub async fn keep_alive(self, client: &Client, mut on_renewal: impl FnMut(Duration)) -> KeepAliveEnd {
         let period = self.ttl / 3;
         let mut leases = client.lease_client();
         let opened = tokio::time::timeout(CALL_TIMEOUT.min(self.ttl), leases.keep_alive(self.id));
-        let (mut keeper, mut answers) = match opened.await {
+        let (mut keeper, mut responses) = match opened.await {
             Ok(Ok(pair)) => pair,
             Ok(Err(error)) => {
                 return if failure::classify(&error) == Class::LeaseGone {
-                    Ended::Lost
+                    KeepAliveEnd::Lost
                 } else {
-                    Ended::Broken(failure::describe(&error))
+                    KeepAliveEnd::Broken(failure::describe(&error))
                 };
             }
-            Err(_) => return Ended::Broken("lease keep-alive timed out".to_owned()),
+            Err(_) => return KeepAliveEnd::Broken("lease keep-alive timed out".to_owned()),
         };
         on_renewal(self.ttl);
         loop {
             tokio::select! {
                 () = tokio::time::sleep(period) => {}
                 // No response is expected here. Reading detects a broken connection long before the next keep-alive.
-                early = answers.message() => match early {
+                early = responses.message() => match early {
                     Ok(Some(_)) => {}
-                    Ok(None) => return Ended::Broken("the store closed the keep-alive".to_owned()),
-                    Err(error) => return Ended::Broken(failure::describe(&error)),
+                    Ok(None) => return KeepAliveEnd::Broken("the store closed the keep-alive".to_owned()),
+                    Err(error) => return KeepAliveEnd::Broken(failure::describe(&error)),
                 },
             }
             if let Err(error) = keeper.keep_alive().await {
-                return Ended::Broken(failure::describe(&error));
+                return KeepAliveEnd::Broken(failure::describe(&error));
             }
-            match tokio::time::timeout(period, answers.message()).await {
-                Ok(Ok(Some(answer))) if answer.ttl() <= 0 => return Ended::Lost,
-                Ok(Ok(Some(answer))) => {
+            match tokio::time::timeout(period, responses.message()).await {
+                Ok(Ok(Some(response))) if response.ttl() <= 0 => return KeepAliveEnd::Lost,
+                Ok(Ok(Some(response))) => {
                     on_renewal(Duration::from_secs(
-                        u64::try_from(answer.ttl()).unwrap_or(0),
+                        u64::try_from(response.ttl()).unwrap_or(0),
                     ));
                 }
-                Ok(Ok(None)) => return Ended::Broken("the store closed the keep-alive".to_owned()),
-                Ok(Err(error)) => return Ended::Broken(failure::describe(&error)),
-                Err(_) => return Ended::Broken("lease keep-alive timed out".to_owned()),
+                Ok(Ok(None)) => return KeepAliveEnd::Broken("the store closed the keep-alive".to_owned()),
+                Ok(Err(error)) => return KeepAliveEnd::Broken(failure::describe(&error)),
+                Err(_) => return KeepAliveEnd::Broken("lease keep-alive timed out".to_owned()),
             }
         }
     }
@@ -172,7 +172,7 @@ async fn with_timeout<T>(
     call: impl Future<Output = Result<T, etcd_client::Error>>,
 ) -> Result<T, LeaseError> {
     match tokio::time::timeout(CALL_TIMEOUT, call).await {
-        Ok(Ok(answer)) => Ok(answer),
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(source)) => Err(LeaseError::Failed {
             operation,
             reason: failure::describe(&source),

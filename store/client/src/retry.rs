@@ -15,11 +15,11 @@ pub enum FailureKind {
     /// Not executed: the member is overloaded. Retry shortly on the same member.
     Busy,
     /// Not executed: a learner does not serve this request. Retry on another member.
-    Elsewhere,
+    Learner,
     /// Not executed: users or roles have changed. Log in again if there is a user, then retry.
-    OldLogin,
+    AuthOutdated,
     /// Not executed: the token is missing or invalid. Log in first.
-    NoLogin,
+    Unauthenticated,
     /// The connection broke or the request timed out. It may have been executed.
     Unknown,
     /// An internal error or an unexpected response. Another member may work.
@@ -73,7 +73,7 @@ const REPEATABLE: [&str; 22] = [
 impl Effect {
     /// Looks up a gRPC method by its path (`/etcdserverpb.KV/Put`).
     #[must_use]
-    pub fn of_method(path: &str) -> Self {
+    pub fn from_method(path: &str) -> Self {
         let method = path.rsplit_once('.').map_or(path, |(_, method)| method);
         if REPEATABLE.contains(&method) {
             Self::Repeatable
@@ -86,13 +86,13 @@ impl Effect {
 impl FailureKind {
     /// Classifies a member's error response.
     #[must_use]
-    pub fn of_answer(code: Code, text: &str) -> Self {
+    pub fn from_response(code: Code, text: &str) -> Self {
         match EtcdError::of(text) {
             Some(EtcdError::NoLeader | EtcdError::ProposalDropped) => Self::NotExecuted,
             Some(EtcdError::TooManyRequests) => Self::Busy,
-            Some(EtcdError::NotSupportedForLearner) => Self::Elsewhere,
-            Some(EtcdError::AuthOldRevision) => Self::OldLogin,
-            Some(EtcdError::InvalidAuthToken | EtcdError::UserEmpty) => Self::NoLogin,
+            Some(EtcdError::NotSupportedForLearner) => Self::Learner,
+            Some(EtcdError::AuthOldRevision) => Self::AuthOutdated,
+            Some(EtcdError::InvalidAuthToken | EtcdError::UserEmpty) => Self::Unauthenticated,
             Some(EtcdError::AuthFailed) => Self::Forbidden,
             Some(EtcdError::LeaseNotFound) => Self::LeaseGone,
             Some(EtcdError::NoSpace) => Self::Full,
@@ -119,7 +119,7 @@ impl FailureKind {
 
     /// Classifies a connection error; `None` for other errors.
     #[must_use]
-    pub fn of_connection(error: &(dyn Error + 'static)) -> Option<Self> {
+    pub fn from_connection_error(error: &(dyn Error + 'static)) -> Option<Self> {
         let mut broken = false;
         let mut next = Some(error);
         while let Some(error) = next {
@@ -149,16 +149,16 @@ impl FailureKind {
 
     /// Classifies a failed call, checking for a connection error first.
     #[must_use]
-    pub fn of_status(status: &Status) -> Self {
-        let broken = status.source().and_then(Self::of_connection);
-        broken.unwrap_or_else(|| Self::of_answer(status.code(), status.message()))
+    pub fn from_status(status: &Status) -> Self {
+        let broken = status.source().and_then(Self::from_connection_error);
+        broken.unwrap_or_else(|| Self::from_response(status.code(), status.message()))
     }
 
     /// Whether the same request may be sent again.
     #[must_use]
     pub fn may_repeat(self, effect: Effect) -> bool {
         match self {
-            Self::NotExecuted | Self::Busy | Self::Elsewhere | Self::OldLogin | Self::NoLogin => {
+            Self::NotExecuted | Self::Busy | Self::Learner | Self::AuthOutdated | Self::Unauthenticated => {
                 true
             }
             Self::Unknown => effect == Effect::Repeatable,
@@ -179,10 +179,10 @@ impl FailureKind {
 
     /// Whether the caller should switch to another member.
     #[must_use]
-    pub fn wants_another_member(self) -> bool {
+    pub fn needs_failover(self) -> bool {
         matches!(
             self,
-            Self::NotExecuted | Self::Elsewhere | Self::Unknown | Self::Broken
+            Self::NotExecuted | Self::Learner | Self::Unknown | Self::Broken
         )
     }
 }

@@ -103,7 +103,7 @@ fn a_read_is_repeated_and_a_write_only_when_nothing_was_done() {
         let [name, text, wanted] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
             panic!("{line}");
         };
-        let meaning = FailureKind::of_answer(code(name), text);
+        let meaning = FailureKind::from_response(code(name), text);
         let again = match [Effect::Repeatable, Effect::Write].map(|one| meaning.may_repeat(one)) {
             [true, true] => Again::Both,
             [true, false] => Again::Reads,
@@ -111,7 +111,7 @@ fn a_read_is_repeated_and_a_write_only_when_nothing_was_done() {
         };
         assert_eq!(format!("{again:?}"), wanted, "{line}: {meaning:?}");
         assert_eq!(
-            FailureKind::of_status(&Status::new(code(name), text)),
+            FailureKind::from_status(&Status::new(code(name), text)),
             meaning
         );
         count += 1;
@@ -143,7 +143,7 @@ fn streams_are_opened_again_unless_the_store_refuses() {
         ),
     ] {
         assert_eq!(
-            FailureKind::of_answer(code, text).may_resume(),
+            FailureKind::from_response(code, text).may_resume(),
             again,
             "{text}"
         );
@@ -166,7 +166,7 @@ fn methods_are_writes_unless_they_are_known_to_be_harmless() {
         ("/v3electionpb.Election/Leader", Effect::Repeatable),
         ("/of.another/Kind", Effect::Write),
     ] {
-        assert_eq!(Effect::of_method(path), effect, "{path}");
+        assert_eq!(Effect::from_method(path), effect, "{path}");
     }
 }
 
@@ -176,23 +176,23 @@ fn what_was_never_sent_was_not_carried_out() {
     let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
     let unsent = tonic::ConnectError(Box::new(refused()));
     assert_eq!(
-        FailureKind::of_connection(&unsent),
+        FailureKind::from_connection_error(&unsent),
         Some(FailureKind::NotExecuted)
     );
     // Out of a connection that is there, the same may come late.
     assert_eq!(
-        FailureKind::of_connection(&refused()),
+        FailureKind::from_connection_error(&refused()),
         Some(FailureKind::Unknown)
     );
     let reset = h2::Error::from(h2::Reason::CANCEL);
     assert_eq!(
-        FailureKind::of_connection(&reset),
+        FailureKind::from_connection_error(&reset),
         Some(FailureKind::Unknown)
     );
     let other = std::fmt::Error;
-    assert_eq!(FailureKind::of_connection(&other), None);
+    assert_eq!(FailureKind::from_connection_error(&other), None);
     assert_eq!(
-        FailureKind::of_status(&Status::from_error(Box::new(unsent))),
+        FailureKind::from_status(&Status::from_error(Box::new(unsent))),
         FailureKind::NotExecuted
     );
 }

@@ -10,7 +10,7 @@ use end_to_end::store::{Maker, Store};
 use store_client::connect::{ConnectError, Connector, Files, Options, Tls};
 use store_client::endpoint::Endpoint;
 use store_client::failure::{Class, classify};
-use store_client::lease::{Ended, Lease, lease_id};
+use store_client::lease::{KeepAliveEnd, Lease, lease_id};
 
 /// Nothing listens on the discard port.
 const DEAD: &str = "http://127.0.0.1:9";
@@ -31,7 +31,7 @@ async fn dead_members_are_passed_over_and_the_live_one_is_kept() {
         let connection = connector.connect().await.unwrap();
         assert_eq!(connection.endpoint.to_string(), store.endpoint());
     }
-    connector.failed();
+    connector.mark_failed();
     let connection = connector.connect().await.unwrap();
     assert_eq!(connection.endpoint.to_string(), store.endpoint());
 }
@@ -67,7 +67,7 @@ async fn a_lease_is_granted_once_and_adopted_after() {
         .unwrap()
         .client;
     let id = lease_id("test", 60);
-    let granted = Lease::take(&client, id, 60).await.unwrap();
+    let granted = Lease::acquire(&client, id, 60).await.unwrap();
     assert!(!granted.adopted && granted.keys.is_empty());
     assert_eq!(
         (granted.lease.id, granted.lease.ttl),
@@ -79,7 +79,7 @@ async fn a_lease_is_granted_once_and_adopted_after() {
         .put("a", "b", Some(options))
         .await
         .unwrap();
-    let adopted = Lease::take(&client, id, 60).await.unwrap();
+    let adopted = Lease::acquire(&client, id, 60).await.unwrap();
     assert!(adopted.adopted);
     assert_eq!(
         (adopted.lease, adopted.keys),
@@ -102,7 +102,7 @@ async fn a_lease_is_granted_once_and_adopted_after() {
             .is_empty()
     );
     assert_eq!(granted.lease.keys(&client).await.unwrap(), None);
-    assert!(!Lease::take(&client, id, 60).await.unwrap().adopted);
+    assert!(!Lease::acquire(&client, id, 60).await.unwrap().adopted);
 }
 
 #[tokio::test]
@@ -113,14 +113,14 @@ async fn a_holder_beats_and_learns_of_the_loss() {
         .await
         .unwrap()
         .client;
-    let lease = Lease::take(&client, 77, 1).await.unwrap().lease;
+    let lease = Lease::acquire(&client, 77, 1).await.unwrap().lease;
     // etcd's shortest lease is longer than what was asked for; it says so.
     assert_eq!(lease.ttl, Duration::from_secs(2));
     let (beats, mut heard) = tokio::sync::mpsc::unbounded_channel();
     let holder = client.clone();
     let held = tokio::spawn(async move {
         lease
-            .hold(&holder, |left| {
+            .keep_alive(&holder, |left| {
                 let _ = beats.send(left);
             })
             .await
@@ -130,8 +130,8 @@ async fn a_holder_beats_and_learns_of_the_loss() {
         heard.recv().await.unwrap();
     }
     lease.revoke(&client).await.unwrap();
-    assert!(matches!(held.await.unwrap(), Ended::Lost));
-    assert!(matches!(lease.hold(&client, |_| {}).await, Ended::Lost));
+    assert!(matches!(held.await.unwrap(), KeepAliveEnd::Lost));
+    assert!(matches!(lease.keep_alive(&client, |_| {}).await, KeepAliveEnd::Lost));
     let options = etcd_client::PutOptions::new().with_lease(77);
     let error = client
         .kv_client()
@@ -149,19 +149,19 @@ async fn a_holder_learns_that_the_store_is_gone() {
         .await
         .unwrap()
         .client;
-    let lease = Lease::take(&client, 78, 3).await.unwrap().lease;
+    let lease = Lease::acquire(&client, 78, 3).await.unwrap().lease;
     let (beats, mut heard) = tokio::sync::mpsc::unbounded_channel();
     let holder = client.clone();
     let held = tokio::spawn(async move {
         lease
-            .hold(&holder, |left| {
+            .keep_alive(&holder, |left| {
                 let _ = beats.send(left);
             })
             .await
     });
     heard.recv().await.unwrap();
     store.kill();
-    assert!(matches!(held.await.unwrap(), Ended::Broken(_)));
+    assert!(matches!(held.await.unwrap(), KeepAliveEnd::Broken(_)));
 }
 
 #[tokio::test]

@@ -189,7 +189,7 @@ impl Connection {
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let path = parts.uri.path().to_owned();
-        let effect = Effect::of_method(&path);
+        let effect = Effect::from_method(&path);
         let login = self.0.login.as_ref().filter(|_| path != AUTHENTICATE);
         let limit = match path.ends_with(SNAPSHOT) {
             true => UNLIMITED,
@@ -213,25 +213,25 @@ impl Connection {
                     Some(status) if status.code() == Code::Ok => return Ok(answer),
                     Some(status) => {
                         failure = LastFailure::new(status.message().to_owned());
-                        (FailureKind::of_status(&status), Ok(answer))
+                        (FailureKind::from_status(&status), Ok(answer))
                     }
                 },
                 Ok(Err(error)) => {
                     failure = LastFailure::new(root_cause(&error));
                     let meaning =
-                        FailureKind::of_connection(&error).unwrap_or(FailureKind::Unknown);
+                        FailureKind::from_connection_error(&error).unwrap_or(FailureKind::Unknown);
                     (meaning, Err(error))
                 }
             };
             let should_retry = match meaning {
-                FailureKind::Elsewhere => self.0.members.len() > 1,
-                FailureKind::NoLogin => login.is_some_and(Login::may_renew),
+                FailureKind::Learner => self.0.members.len() > 1,
+                FailureKind::Unauthenticated => login.is_some_and(Login::may_renew),
                 meaning => meaning.may_repeat(effect),
             };
             if !should_retry {
                 return give_up(meaning, effect, failure.reason, answer);
             }
-            if matches!(meaning, FailureKind::NoLogin | FailureKind::OldLogin)
+            if matches!(meaning, FailureKind::Unauthenticated | FailureKind::AuthOutdated)
                 && let Some(login) = login.filter(|login| login.may_renew() && login.is(&shown))
                 && let Err(failure) = login.renew(&self).await
             {
@@ -243,7 +243,7 @@ impl Connection {
                 return Err(timeout_error(Effect::Repeatable, failure.reason));
             }
             sleep(pause).await;
-            if meaning.wants_another_member() {
+            if meaning.needs_failover() {
                 self.fail_over(current.number, last_try, &mut failure).await;
             }
         }

@@ -171,7 +171,7 @@ impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         let mut failure = Self::error(status.message());
         failure.cause = EtcdError::of(status.message());
-        failure.is_transient = FailureKind::of_status(&status).may_resume();
+        failure.is_transient = FailureKind::from_status(&status).may_resume();
         match Outcome::of(&status) {
             Some(Outcome::NotApplied(reason)) => return failure.hint(reason),
             Some(Outcome::Unknown(reason)) => {

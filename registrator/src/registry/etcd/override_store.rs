@@ -16,7 +16,7 @@ use crate::registry::override_store::OverrideStore;
 /// Whether the store denied permission. An expired login does not count: the next session logs in again.
 pub(super) fn lacks_right(error: &Error) -> bool {
     match error {
-        Error::GRpcStatus(status) => FailureKind::of_status(status) == FailureKind::Forbidden,
+        Error::GRpcStatus(status) => FailureKind::from_status(status) == FailureKind::Forbidden,
         _ => false,
     }
 }

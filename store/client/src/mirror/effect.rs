@@ -26,11 +26,11 @@ pub enum Effect {
         from: i64,
     },
     /// Send a progress request on the stream.
-    AskProgress,
+    RequestProgress,
     /// Drop the stream and its watches. Later messages from it must not reach the mirror.
     CloseStream,
     /// Deliver an event to the consumer.
-    Tell(Event),
+    Emit(Event),
 }
 
 /// The reason for a full listing.
@@ -55,7 +55,7 @@ impl Cause {
     ];
 
     /// The metric label.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::First => "first",
             Self::Compacted => "compacted",

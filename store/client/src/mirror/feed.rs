@@ -125,7 +125,7 @@ impl Drop for Feed {
 
 /// The reason for dropping a connection. The feed reconnects as long as it has a consumer.
 #[derive(Debug)]
-enum Lost {
+enum Disconnect {
     Call(Box<etcd_client::Error>),
     /// The store ended a watch for a reason other than compaction.
     Refused(String),
@@ -137,7 +137,7 @@ enum Lost {
     ConsumerGone,
 }
 
-impl std::fmt::Display for Lost {
+impl std::fmt::Display for Disconnect {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Call(error) => f.write_str(&failure::describe(error)),
@@ -149,7 +149,7 @@ impl std::fmt::Display for Lost {
     }
 }
 
-impl Lost {
+impl Disconnect {
     /// The category for [`FeedStatus::reason`].
     fn reason(&self) -> Reason {
         match self {
@@ -163,7 +163,7 @@ impl Lost {
     }
 }
 
-impl From<etcd_client::Error> for Lost {
+impl From<etcd_client::Error> for Disconnect {
     fn from(error: etcd_client::Error) -> Self {
         Self::Call(Box::new(error))
     }
@@ -198,13 +198,13 @@ impl Runner {
                     let Err(lost) = self.drive(connection.client).await;
                     self.mirror
                         .step(self.started.elapsed(), Input::Lost, &mut Vec::new());
-                    self.connector.failed();
+                    self.connector.mark_failed();
                     tracing::warn!(reason = %lost, "store connection lost; keeping the last known state");
-                    self.disconnected(lost.to_string(), None, lost.reason());
+                    self.report_disconnect(lost.to_string(), None, lost.reason());
                 }
                 Err(error) => {
                     let reason = Reason::from(error.class());
-                    self.disconnected(error.to_string(), error.hint(), reason);
+                    self.report_disconnect(error.to_string(), error.hint(), reason);
                 }
             }
             let delay = self.backoff.delay();
@@ -216,7 +216,7 @@ impl Runner {
         }
     }
 
-    fn disconnected(&self, error: String, hint: Option<String>, reason: Reason) {
+    fn report_disconnect(&self, error: String, hint: Option<String>, reason: Reason) {
         let repeated = self.report.borrow().error.as_ref() == Some(&error);
         if !repeated {
             tracing::warn!(%error, hint = hint.as_deref(), "store not reachable");
@@ -230,15 +230,15 @@ impl Runner {
     }
 
     /// Serves one connection until it is lost.
-    async fn drive(&mut self, client: Client) -> Result<std::convert::Infallible, Lost> {
+    async fn drive(&mut self, client: Client) -> Result<std::convert::Infallible, Disconnect> {
         let mut stream = None;
         let mut effects = Vec::new();
         self.step(Input::Connected, &mut effects);
         loop {
             while !effects.is_empty() {
                 for effect in std::mem::take(&mut effects) {
-                    if let Some(answer) = self.perform(&client, &mut stream, effect).await? {
-                        self.step(answer, &mut effects);
+                    if let Some(response) = self.perform(&client, &mut stream, effect).await? {
+                        self.step(response, &mut effects);
                     }
                 }
             }
@@ -249,16 +249,16 @@ impl Runner {
             let inputs = match &mut stream {
                 None if self.empty => {
                     self.updates.closed().await;
-                    return Err(Lost::ConsumerGone);
+                    return Err(Disconnect::ConsumerGone);
                 }
-                None => return Err(Lost::Ended),
+                None => return Err(Disconnect::Ended),
                 Some(stream) => tokio::select! {
                     // `message` keeps a half-read message inside the stream, so dropping the future loses nothing.
                     message = stream.message() => read_batch(message, stream).await?,
                     // Holds no state.
                     () = sleep_until(deadline) => vec![Input::Tick],
                     // Holds no state.
-                    () = self.updates.closed() => return Err(Lost::ConsumerGone),
+                    () = self.updates.closed() => return Err(Disconnect::ConsumerGone),
                 },
             };
             for input in inputs {
@@ -280,7 +280,7 @@ impl Runner {
         client: &Client,
         stream: &mut Option<WatchStream>,
         effect: Effect,
-    ) -> Result<Option<Input>, Lost> {
+    ) -> Result<Option<Input>, Disconnect> {
         match effect {
             Effect::Read { range, at, limit } => {
                 self.read(client, &range, at, limit).await.map(Some)
@@ -302,13 +302,13 @@ impl Runner {
                             .watch_client()
                             .max_decoding_message_size(MESSAGE_BYTES_MAX);
                         *stream = Some(
-                            within("open watch stream", watches.watch(key, Some(options))).await?,
+                            with_timeout("open watch stream", watches.watch(key, Some(options))).await?,
                         );
                     }
                 }
                 Ok(None)
             }
-            Effect::AskProgress => {
+            Effect::RequestProgress => {
                 if let Some(stream) = stream {
                     stream.request_progress().await?;
                 }
@@ -318,7 +318,7 @@ impl Runner {
                 *stream = None;
                 Ok(None)
             }
-            Effect::Tell(event) => {
+            Effect::Emit(event) => {
                 self.backoff.reset();
                 let (Event::Listed { snapshot, .. } | Event::Advanced { snapshot, .. }) = &event;
                 let revision = snapshot.revision();
@@ -328,7 +328,7 @@ impl Runner {
                 self.updates
                     .send(event)
                     .await
-                    .map_err(|_| Lost::ConsumerGone)?;
+                    .map_err(|_| Disconnect::ConsumerGone)?;
                 self.report.send_if_modified(|status| {
                     status.revision = revision;
                     let counted = status.stats != *self.mirror.stats();
@@ -348,7 +348,7 @@ impl Runner {
         range: &KeyRange,
         at: Option<i64>,
         limit: i64,
-    ) -> Result<Input, Lost> {
+    ) -> Result<Input, Disconnect> {
         let (key, range_end) = range.to_wire();
         let mut reads = client
             .kv_client()
@@ -361,23 +361,23 @@ impl Runner {
             if !range_end.is_empty() {
                 options = options.with_range(range_end.clone());
             }
-            match within("read keys", reads.get(key.clone(), Some(options))).await {
-                Ok(mut answer) => {
-                    let header = answer.header().map(header_of).ok_or(Lost::Ended)?;
-                    let more = answer.more();
-                    let entries = answer.take_kvs().into_iter().map(entry_of).collect();
+            match with_timeout("read keys", reads.get(key.clone(), Some(options))).await {
+                Ok(mut response) => {
+                    let header = response.header().map(header_of).ok_or(Disconnect::Ended)?;
+                    let more = response.more();
+                    let entries = response.take_kvs().into_iter().map(entry_of).collect();
                     return Ok(Input::Page {
                         header,
                         entries,
                         more,
                     });
                 }
-                Err(Lost::Call(error))
+                Err(Disconnect::Call(error))
                     if EtcdError::Compacted.matches(&failure::describe(&error)) =>
                 {
                     return Ok(Input::PageCompacted);
                 }
-                Err(Lost::Call(error))
+                Err(Disconnect::Call(error))
                     if limit > 1
                         && EtcdError::ResponseTooLarge.matches(&failure::describe(&error)) =>
                 {
@@ -394,13 +394,13 @@ fn watch_id(watch: usize) -> i64 {
     i64::try_from(watch).map_or(i64::MAX, |watch| watch + 1)
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     call: &'static str,
     future: impl Future<Output = Result<T, etcd_client::Error>>,
-) -> Result<T, Lost> {
+) -> Result<T, Disconnect> {
     match tokio::time::timeout(REQUEST_TIMEOUT, future).await {
         Ok(result) => Ok(result?),
-        Err(_) => Err(Lost::TimedOut(call)),
+        Err(_) => Err(Disconnect::TimedOut(call)),
     }
 }
 
@@ -435,16 +435,16 @@ type Message = Result<Option<WatchResponse>, etcd_client::Error>;
 
 /// Converts `first` and the messages already buffered after it to inputs. Consecutive events of one watch are merged,
 /// so the consumer wakes once and the snapshot is copied once.
-async fn read_batch(first: Message, stream: &mut WatchStream) -> Result<Vec<Input>, Lost> {
+async fn read_batch(first: Message, stream: &mut WatchStream) -> Result<Vec<Input>, Disconnect> {
     let (mut inputs, mut message) = (Vec::new(), first);
     for _ in 1..MESSAGES_AT_ONCE_MAX {
-        add(&mut inputs, &message?.ok_or(Lost::Ended)?)?;
+        add(&mut inputs, &message?.ok_or(Disconnect::Ended)?)?;
         message = match try_next(stream).await {
             Some(next) => next,
             None => return Ok(inputs),
         };
     }
-    add(&mut inputs, &message?.ok_or(Lost::Ended)?)?;
+    add(&mut inputs, &message?.ok_or(Disconnect::Ended)?)?;
     Ok(inputs)
 }
 
@@ -461,7 +461,7 @@ async fn try_next(stream: &mut WatchStream) -> Option<Message> {
     .await
 }
 
-fn add(inputs: &mut Vec<Input>, message: &WatchResponse) -> Result<(), Lost> {
+fn add(inputs: &mut Vec<Input>, message: &WatchResponse) -> Result<(), Disconnect> {
     match (inputs.last_mut(), translate(message)?) {
         (
             Some(Input::Events {
@@ -471,11 +471,11 @@ fn add(inputs: &mut Vec<Input>, message: &WatchResponse) -> Result<(), Lost> {
             }),
             Some(Input::Events {
                 watch: same,
-                may_continue: still,
+                may_continue: next_may_continue,
                 events: more,
             }),
         ) if *watch == same => {
-            *may_continue = still;
+            *may_continue = next_may_continue;
             events.extend(more);
         }
         (_, input) => inputs.extend(input),
@@ -484,12 +484,12 @@ fn add(inputs: &mut Vec<Input>, message: &WatchResponse) -> Result<(), Lost> {
 }
 
 /// Converts a watch response to an input; `None` if it needs no reaction.
-fn translate(message: &WatchResponse) -> Result<Option<Input>, Lost> {
-    let header = message.header().map(header_of).ok_or(Lost::Ended)?;
+fn translate(message: &WatchResponse) -> Result<Option<Input>, Disconnect> {
+    let header = message.header().map(header_of).ok_or(Disconnect::Ended)?;
     let watch = usize::try_from(message.watch_id() - 1).ok();
     if message.canceled() {
         return match message.compact_revision() {
-            0 => Err(Lost::Refused(message.cancel_reason().to_owned())),
+            0 => Err(Disconnect::Refused(message.cancel_reason().to_owned())),
             _ => Ok(Some(Input::WatchCompacted)),
         };
     }

@@ -53,8 +53,8 @@ pub struct Mirror {
     ranges: Vec<KeyRange>,
     state: Phase,
     /// The last snapshot delivered; `None` before the first listing.
-    shown: Option<Snapshot>,
-    /// Cluster that `shown` came from.
+    delivered: Option<Snapshot>,
+    /// Cluster that `delivered` came from.
     cluster: Option<u64>,
     stats: Stats,
 }
@@ -92,7 +92,7 @@ struct Watching {
     /// Undelivered events, by revision.
     pending: BTreeMap<i64, Vec<KeyEvent>>,
     /// Times of the first and the latest pending progress request.
-    asked: Option<(Duration, Duration)>,
+    requested_at: Option<(Duration, Duration)>,
     /// Whether the listing was read on this connection. If so, an older revision in a watch header means a lagging
     /// member, not a restored store.
     listed_here: bool,
@@ -111,7 +111,7 @@ impl Mirror {
         Self {
             ranges: KeyRange::normalise(ranges),
             state: Phase::Offline(Next::List(Cause::First)),
-            shown: None,
+            delivered: None,
             cluster: None,
             stats: Stats::default(),
         }
@@ -124,7 +124,7 @@ impl Mirror {
 
     /// The last snapshot delivered.
     pub fn snapshot(&self) -> Option<&Snapshot> {
-        self.shown.as_ref()
+        self.delivered.as_ref()
     }
 
     /// Counters since the start.
@@ -135,7 +135,7 @@ impl Mirror {
     /// When [`Input::Tick`] is due, if at all.
     pub fn next_deadline(&self) -> Option<Duration> {
         match &self.state {
-            Phase::Watching(watching) => watching.asked.map(|(_, last)| last + FENCE_RETRY),
+            Phase::Watching(watching) => watching.requested_at.map(|(_, last)| last + FENCE_RETRY),
             _ => None,
         }
     }
@@ -143,27 +143,27 @@ impl Mirror {
     /// Takes one input; `now` is the time since any fixed instant.
     pub fn step(&mut self, now: Duration, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Connected => self.connected(effects),
+            Input::Connected => self.on_connected(effects),
             Input::Lost => self.state = Phase::Offline(self.next()),
             Input::Page {
                 header,
                 entries,
                 more,
-            } => self.page(header, entries, more, effects),
-            Input::PageCompacted => self.page_compacted(effects),
-            Input::Created { watch, header } => self.created(watch, header, effects),
+            } => self.on_page(header, entries, more, effects),
+            Input::PageCompacted => self.on_page_compacted(effects),
+            Input::Created { watch, header } => self.on_created(watch, header, effects),
             Input::Events {
                 watch,
                 may_continue,
                 events,
-            } => self.events(now, watch, may_continue, events, effects),
-            Input::Progress { watch, revision } => self.progress(now, watch, revision, effects),
+            } => self.on_events(now, watch, may_continue, events, effects),
+            Input::Progress { watch, revision } => self.on_progress(now, watch, revision, effects),
             Input::WatchCompacted => self.read_again(Cause::Compacted, effects),
             Input::Tick => self.tick(now, effects),
         }
     }
 
-    fn connected(&mut self, effects: &mut Vec<Effect>) {
+    fn on_connected(&mut self, effects: &mut Vec<Effect>) {
         match self.next() {
             Next::List(cause) => self.list(cause, effects),
             Next::Resume(complete) => {
@@ -175,7 +175,7 @@ impl Mirror {
 
     /// The action for the next connection.
     fn next(&self) -> Next {
-        let shown = self.shown.as_ref().map_or(0, Snapshot::revision);
+        let delivered = self.delivered.as_ref().map_or(0, Snapshot::revision);
         match &self.state {
             Phase::Offline(Next::List(cause)) => Next::List(*cause),
             Phase::Offline(Next::Resume(complete)) => Next::Resume(complete.clone()),
@@ -185,7 +185,7 @@ impl Mirror {
                 watching
                     .watchers
                     .iter()
-                    .map(|watcher| watcher.complete.min(shown))
+                    .map(|watcher| watcher.complete.min(delivered))
                     .collect(),
             ),
         }
@@ -205,7 +205,7 @@ impl Mirror {
                 limit: PAGE_KEYS,
             }),
             // With no ranges, the listing is already complete.
-            None => self.listed(
+            None => self.on_listed(
                 Header {
                     cluster: 0,
                     revision: 0,
@@ -223,7 +223,7 @@ impl Mirror {
         }
     }
 
-    fn page(
+    fn on_page(
         &mut self,
         header: Header,
         entries: Vec<(Bytes, KeyState)>,
@@ -262,28 +262,28 @@ impl Mirror {
                 at: Some(pinned.revision),
                 limit: PAGE_KEYS,
             }),
-            None => self.listed(pinned, effects),
+            None => self.on_listed(pinned, effects),
         }
     }
 
-    fn page_compacted(&mut self, effects: &mut Vec<Effect>) {
+    fn on_page_compacted(&mut self, effects: &mut Vec<Effect>) {
         if let Phase::Listing(listing) = &self.state {
             let cause = listing.cause;
             self.list(cause, effects);
         }
     }
 
-    fn listed(&mut self, header: Header, effects: &mut Vec<Effect>) {
+    fn on_listed(&mut self, header: Header, effects: &mut Vec<Effect>) {
         let Phase::Listing(listing) = &mut self.state else {
             return;
         };
         let cause = listing.cause;
         let snapshot = Snapshot::from_entries(header.revision, std::mem::take(&mut listing.staged));
-        let changes = difference(self.shown.as_ref(), &snapshot);
+        let changes = difference(self.delivered.as_ref(), &snapshot);
         self.cluster = Some(header.cluster);
         *self.stats.listings.entry(cause).or_default() += 1;
-        self.shown = Some(snapshot.clone());
-        effects.push(Effect::Tell(Event::Listed {
+        self.delivered = Some(snapshot.clone());
+        effects.push(Effect::Emit(Event::Listed {
             snapshot,
             changes,
             cause,
@@ -310,12 +310,12 @@ impl Mirror {
             watchers,
             fence: 0,
             pending: BTreeMap::new(),
-            asked: None,
+            requested_at: None,
             listed_here,
         });
     }
 
-    fn created(&mut self, watch: usize, header: Header, effects: &mut Vec<Effect>) {
+    fn on_created(&mut self, watch: usize, header: Header, effects: &mut Vec<Effect>) {
         if self
             .cluster
             .is_some_and(|cluster| cluster != header.cluster)
@@ -337,7 +337,7 @@ impl Mirror {
         }
     }
 
-    fn events(
+    fn on_events(
         &mut self,
         now: Duration,
         watch: usize,
@@ -374,7 +374,7 @@ impl Mirror {
         self.advance(now, effects);
     }
 
-    fn progress(
+    fn on_progress(
         &mut self,
         now: Duration,
         watch: Option<usize>,
@@ -387,7 +387,7 @@ impl Mirror {
         match watch {
             None => {
                 watching.fence = watching.fence.max(revision);
-                watching.asked = None;
+                watching.requested_at = None;
             }
             Some(watch) => {
                 let Some(watcher) = watching.watchers.get_mut(watch) else {
@@ -403,7 +403,7 @@ impl Mirror {
         let Phase::Watching(watching) = &mut self.state else {
             return;
         };
-        let Some((first, last)) = watching.asked else {
+        let Some((first, last)) = watching.requested_at else {
             return;
         };
         if now >= first + FENCE_WAIT_MAX {
@@ -414,12 +414,12 @@ impl Mirror {
                 .copied()
                 .unwrap_or_default();
             watching.fence = watching.fence.max(newest);
-            watching.asked = None;
+            watching.requested_at = None;
             self.stats.fences_missed += 1;
             self.advance(now, effects);
         } else if now >= last + FENCE_RETRY {
-            watching.asked = Some((first, now));
-            effects.push(Effect::AskProgress);
+            watching.requested_at = Some((first, now));
+            effects.push(Effect::RequestProgress);
         }
     }
 
@@ -428,7 +428,7 @@ impl Mirror {
         let Phase::Watching(watching) = &mut self.state else {
             return;
         };
-        let Some(shown) = &mut self.shown else { return };
+        let Some(delivered) = &mut self.delivered else { return };
         let complete = watching
             .watchers
             .iter()
@@ -436,23 +436,23 @@ impl Mirror {
             .min()
             .unwrap_or_default();
         // Late events are at or below the delivered revision; they are delivered with the next complete ones.
-        let revision = complete.max(shown.revision());
+        let revision = complete.max(delivered.revision());
         let held_back = watching.pending.split_off(&(revision + 1));
         let ready = std::mem::replace(&mut watching.pending, held_back);
         if !watching.pending.is_empty()
-            && watching.asked.is_none()
+            && watching.requested_at.is_none()
             && watching.watchers.iter().all(|watcher| watcher.created)
         {
-            watching.asked = Some((now, now));
-            effects.push(Effect::AskProgress);
+            watching.requested_at = Some((now, now));
+            effects.push(Effect::RequestProgress);
         }
-        if ready.is_empty() && revision == shown.revision() {
+        if ready.is_empty() && revision == delivered.revision() {
             return;
         }
-        let changes = apply(shown, ready.into_values().flatten());
-        shown.set_revision(revision);
-        effects.push(Effect::Tell(Event::Advanced {
-            snapshot: shown.clone(),
+        let changes = apply(delivered, ready.into_values().flatten());
+        delivered.set_revision(revision);
+        effects.push(Effect::Emit(Event::Advanced {
+            snapshot: delivered.clone(),
             changes,
         }));
     }

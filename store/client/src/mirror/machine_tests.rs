@@ -146,9 +146,9 @@ impl World {
                         usize::try_from(from).unwrap(),
                     ));
                 }
-                Effect::AskProgress => self.stream.asked += 1,
+                Effect::RequestProgress => self.stream.asked += 1,
                 Effect::CloseStream => self.stream = Stream::default(),
-                Effect::Tell(event) => self.told(&event),
+                Effect::Emit(event) => self.told(&event),
             }
         }
     }

@@ -31,7 +31,7 @@ impl Reason {
     ];
 
     /// The label in `/status` and the metrics.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Unreachable => "unreachable",
             Self::Refused => "refused",

@@ -75,7 +75,7 @@ impl Snapshot {
     pub fn get(&self, key: &[u8]) -> Option<&KeyState> {
         let page = self.pages.get(self.page_of(key))?;
         let at = page
-            .binary_search_by(|(have, _)| have.as_ref().cmp(key))
+            .binary_search_by(|(stored, _)| stored.as_ref().cmp(key))
             .ok()?;
         Some(&page[at].1)
     }
@@ -133,7 +133,7 @@ impl Snapshot {
             return None;
         };
         let page = Arc::make_mut(page);
-        match page.binary_search_by(|(have, _)| have.cmp(&key)) {
+        match page.binary_search_by(|(stored, _)| stored.cmp(&key)) {
             Ok(found) => Some(std::mem::replace(&mut page[found].1, entry)),
             Err(free) => {
                 page.insert(free, (key, entry));
@@ -154,7 +154,7 @@ impl Snapshot {
         let found = self
             .pages
             .get(at)?
-            .binary_search_by(|(have, _)| have.as_ref().cmp(key))
+            .binary_search_by(|(stored, _)| stored.as_ref().cmp(key))
             .ok()?;
         let pages = Arc::make_mut(&mut self.pages);
         let page = Arc::make_mut(&mut pages[at]);

@@ -205,7 +205,7 @@ async fn listen(name: &[u8], connection: Connection, printer: &Printer) -> Resul
             };
             match ended.await {
                 Err(Stopped::Failed(failure)) => return Err(failure),
-                Err(Stopped::Broken(status)) if !FailureKind::of_status(&status).may_resume() => {
+                Err(Stopped::Broken(status)) if !FailureKind::from_status(&status).may_resume() => {
                     return Err(status.into());
                 }
                 Ok(()) | Err(Stopped::Broken(_)) => {}

@@ -118,7 +118,7 @@ async fn keep_alive(
             Ok(answer) => answer,
             Err(status) => {
                 let pause = backoff.delay();
-                let is_transient = FailureKind::of_status(&status).may_resume();
+                let is_transient = FailureKind::from_status(&status).may_resume();
                 if !is_transient || Instant::now() + pause >= end {
                     return Err(Failure::from(status).with_exit(Exit::BadConnection));
                 }

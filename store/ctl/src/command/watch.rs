@@ -167,8 +167,8 @@ impl Watch {
             let revision = answer.header.unwrap_or_default().revision;
             if answer.canceled {
                 let reason = reason(&answer);
-                let meaning = FailureKind::of_answer(Code::Ok, reason);
-                if matches!(meaning, FailureKind::OldLogin | FailureKind::NotExecuted) {
+                let meaning = FailureKind::from_response(Code::Ok, reason);
+                if matches!(meaning, FailureKind::AuthOutdated | FailureKind::NotExecuted) {
                     return Ended::Broken(meaning, Failure::error(reason));
                 }
                 eprintln!("watch was canceled ({reason})");
@@ -255,7 +255,7 @@ enum Ended {
 
 impl From<Status> for Ended {
     fn from(status: Status) -> Self {
-        Self::Broken(FailureKind::of_status(&status), status.into())
+        Self::Broken(FailureKind::from_status(&status), status.into())
     }
 }
 

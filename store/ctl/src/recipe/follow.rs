@@ -105,7 +105,7 @@ enum StreamEnd {
 
 impl From<Status> for StreamEnd {
     fn from(status: Status) -> Self {
-        if FailureKind::of_status(&status).may_resume() {
+        if FailureKind::from_status(&status).may_resume() {
             Self::Transient
         } else {
             Self::Refused(status.into())
@@ -243,7 +243,7 @@ impl Runner {
                 }
                 Ok(None)
             }
-            Effect::AskProgress => {
+            Effect::RequestProgress => {
                 if let Some(stream) = stream {
                     send(
                         stream,
@@ -256,7 +256,7 @@ impl Runner {
                 *stream = None;
                 Ok(None)
             }
-            Effect::Tell(event) => {
+            Effect::Emit(event) => {
                 let sent = self.sender.send(Ok(event)).await;
                 sent.map(|()| None).map_err(|_| StreamEnd::ReceiverDropped)
             }

@@ -74,7 +74,7 @@ impl Link {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
-            let is_transient = FailureKind::of_status(&status).may_resume();
+            let is_transient = FailureKind::from_status(&status).may_resume();
             match retry {
                 Retry::Once => return Err(status.into()),
                 _ if !is_transient => return Err(status.into()),

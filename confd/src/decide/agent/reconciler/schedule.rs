@@ -43,7 +43,7 @@ impl Schedule {
             first_change: None,
             splay: Splay::new(seed, resource.splay),
             seed,
-            backoff: Backoff::new(RETRY_MIN, RETRY_MAX, seed).after(failures.failed),
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX, seed).with_failures(failures.failed),
             attempted: failures.content,
             retry_at: None,
             resync_at: None,

@@ -222,14 +222,14 @@ impl Renderer {
                 };
                 feed.say(desk, StreamEvent::Create(spec));
             }
-            Effect::AskProgress => feed.say(desk, StreamEvent::Progress),
+            Effect::RequestProgress => feed.say(desk, StreamEvent::Progress),
             Effect::CloseStream => {
                 feed.say(desk, StreamEvent::Closed);
                 if let Some(link) = &mut feed.link {
                     link.stream = None;
                 }
             }
-            Effect::Tell(event) => {
+            Effect::Emit(event) => {
                 feed.wait.reset();
                 let (Told::Listed { snapshot, .. } | Told::Advanced { snapshot, .. }) = &event;
                 feed.doubtful &= !matches!(event, Told::Listed { .. });
