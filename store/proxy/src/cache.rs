@@ -25,7 +25,7 @@ pub(crate) struct CacheKey {
 
 #[derive(Debug)]
 struct CacheEntry {
-    answer: Bytes,
+    response: Bytes,
     key: Bytes,
     end: Bytes,
     /// ID of the entry, also used as its watch ID.
@@ -50,30 +50,30 @@ pub(crate) struct Cache {
 }
 
 /// Whether two ranges in etcd's `(key, range_end)` form share a key.
-fn overlap(one: (&[u8], &[u8]), other: (&[u8], &[u8])) -> bool {
+fn overlap(candidate: (&[u8], &[u8]), other: (&[u8], &[u8])) -> bool {
     // Whether the range extends to `other` or beyond.
     let reaches = |(key, end): (&[u8], &[u8]), other: &[u8]| match end {
         b"" => key >= other,
         b"\0" => true,
         end => end > other,
     };
-    reaches(one, other.0) && reaches(other, one.0)
+    reaches(candidate, other.0) && reaches(other, candidate.0)
 }
 
 impl Cache {
     /// Returns the cached response if it is watched and not expired.
     pub(crate) fn get(&mut self, now: Duration, cache_key: &CacheKey) -> Option<Bytes> {
-        let good = self.entries.get(cache_key);
-        let good = good.filter(|entry| entry.watched && now < entry.expires_at);
-        let answer = good.map(|entry| entry.answer.clone());
-        match answer {
+        let cached = self.entries.get(cache_key);
+        let cached = cached.filter(|entry| entry.watched && now < entry.expires_at);
+        let response = cached.map(|entry| entry.response.clone());
+        match response {
             Some(_) => self.hits += 1,
             None => self.misses += 1,
         }
-        answer
+        response
     }
 
-    /// The write counter. Read it before sending a request upstream, and pass it to [`Cache::keep`].
+    /// The write counter. Read it before sending a request upstream, and pass it to [`Cache::insert`].
     pub(crate) fn write_count(&self) -> u64 {
         self.writes
     }
@@ -81,33 +81,33 @@ impl Cache {
     /// Stores a response. Returns the new entry's ID and the IDs of evicted entries. Stores nothing if the response is
     /// too large or already cached, or if there was a write since the request was sent: the response may predate that
     /// write, and clients must read their own writes.
-    pub(crate) fn keep(
+    pub(crate) fn insert(
         &mut self,
-        (now, asked): (Duration, u64),
+        (now, writes_before): (Duration, u64),
         cache_key: CacheKey,
         (key, end): (Bytes, Bytes),
-        answer: Bytes,
+        response: Bytes,
     ) -> (Option<u64>, Vec<u64>) {
-        if answer.len() > RESPONSE_BYTES_MAX || asked != self.writes {
+        if response.len() > RESPONSE_BYTES_MAX || writes_before != self.writes {
             return (None, Vec::new());
         }
-        let mut gone = Vec::new();
+        let mut evicted = Vec::new();
         if let Some(old) = self.entries.get(&cache_key) {
             if now < old.expires_at {
-                return (None, gone);
+                return (None, evicted);
             }
-            gone.push(old.number);
+            evicted.push(old.number);
             self.invalidate(old.number);
         }
         self.next += 1;
         let number = self.next;
-        self.bytes += answer.len() + cache_key.request.len();
+        self.bytes += response.len() + cache_key.request.len();
         self.order.push_back(number);
         self.by_number.insert(number, cache_key.clone());
         self.entries.insert(
             cache_key,
             CacheEntry {
-                answer,
+                response,
                 key,
                 end,
                 number,
@@ -120,10 +120,10 @@ impl Cache {
                 break;
             };
             if self.invalidate(oldest) {
-                gone.push(oldest);
+                evicted.push(oldest);
             }
         }
-        (Some(number), gone)
+        (Some(number), evicted)
     }
 
     /// Marks an entry as covered by a watcher, which allows serving it.
@@ -140,14 +140,14 @@ impl Cache {
             return false;
         };
         if let Some(entry) = self.entries.remove(&cache_key) {
-            self.bytes -= entry.answer.len() + cache_key.request.len();
+            self.bytes -= entry.response.len() + cache_key.request.len();
         }
         true
     }
 
     /// Invalidates the entries that overlap a range written through the proxy. Returns their IDs.
-    pub(crate) fn written(&mut self, key: &[u8], end: &[u8]) -> Vec<u64> {
-        self.wrote();
+    pub(crate) fn invalidate_range(&mut self, key: &[u8], end: &[u8]) -> Vec<u64> {
+        self.count_write();
         let touched = self
             .entries
             .values()
@@ -161,7 +161,7 @@ impl Cache {
     }
 
     /// Counts a write, so that responses in flight are not cached.
-    fn wrote(&mut self) {
+    fn count_write(&mut self) {
         self.writes += 1;
     }
 
@@ -202,7 +202,7 @@ mod tests {
 
     fn keep(cache: &mut Cache, identity: &str, key: &str) -> Option<u64> {
         let range = (key.to_owned().into(), Bytes::new());
-        let (number, _) = cache.keep(
+        let (number, _) = cache.insert(
             (T0, cache.write_count()),
             cache_key(identity, key),
             range,
@@ -236,17 +236,17 @@ mod tests {
         cache.mark_watched(number);
         assert_eq!(cache.get(T0, &cache_key("me", "k")), None);
         let again = keep(&mut cache, "me", "k").unwrap();
-        assert_eq!(cache.written(b"a", b"j"), [0_u64; 0]);
-        assert_eq!(cache.written(b"a", b"z"), [again]);
+        assert_eq!(cache.invalidate_range(b"a", b"j"), [0_u64; 0]);
+        assert_eq!(cache.invalidate_range(b"a", b"z"), [again]);
     }
 
     #[test]
     fn an_answer_that_may_be_from_before_a_write_is_not_kept() {
         let mut cache = Cache::default();
         let asked = cache.write_count();
-        cache.wrote();
+        cache.count_write();
         let range = (Bytes::from_static(b"k"), Bytes::new());
-        let kept = cache.keep((T0, asked), cache_key("me", "k"), range, "old".into());
+        let kept = cache.insert((T0, asked), cache_key("me", "k"), range, "old".into());
         assert_eq!(kept, (None, vec![]));
         assert!(keep(&mut cache, "me", "k").is_some());
     }
@@ -262,7 +262,7 @@ mod tests {
         assert!(cache.invalidate(all[3]));
         let large = Bytes::from(vec![0; RESPONSE_BYTES_MAX + 1]);
         let range = (Bytes::from_static(b"k"), Bytes::new());
-        let kept = cache.keep((T0, 0), cache_key("me", "k"), range, large);
+        let kept = cache.insert((T0, 0), cache_key("me", "k"), range, large);
         assert_eq!(kept, (None, vec![]));
     }
 

@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 
 use self::choice::{Candidate, Endpoints};
 use crate::clients::ClientListener;
-use crate::outcome::{StartError, go_duration, stopped};
+use crate::outcome::{StartError, go_duration, shutdown_signal};
 use crate::upstream::{self, UpstreamArgs, UpstreamTls};
 
 /// 512: each connection needs two file descriptors, and the limit is often 1,024.
@@ -79,9 +79,9 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
         // Safe to cancel: clients see the same disconnect as when a member stops.
         () = gateway.accept(&listener) => {}
         // Safe to cancel: it only reads.
-        () = gateway.follow() => {}
+        () = gateway.sync_endpoints() => {}
         // Safe to cancel: the program ends.
-        () = stopped() => {}
+        () = shutdown_signal() => {}
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -90,7 +90,7 @@ struct Gateway {
     start: Start,
     trust: UpstreamTls,
     endpoints: Mutex<Endpoints>,
-    began: Instant,
+    started_at: Instant,
 }
 
 impl Gateway {
@@ -104,15 +104,15 @@ impl Gateway {
             endpoints: Mutex::new(Endpoints::new(Vec::new(), start.retry_delay)),
             trust,
             start,
-            began: Instant::now(),
+            started_at: Instant::now(),
         };
-        let candidates = gateway.verified(candidates).await?;
-        gateway.with(|endpoints| endpoints.replace(candidates));
+        let candidates = gateway.filter_verified(candidates).await?;
+        gateway.with_endpoints(|endpoints| endpoints.replace(candidates));
         Ok(gateway)
     }
 
-    fn with<T>(&self, look: impl FnOnce(&mut Endpoints) -> T) -> T {
-        look(
+    fn with_endpoints<T>(&self, f: impl FnOnce(&mut Endpoints) -> T) -> T {
+        f(
             &mut self
                 .endpoints
                 .lock()
@@ -121,16 +121,16 @@ impl Gateway {
     }
 
     fn now(&self) -> Duration {
-        self.began.elapsed()
+        self.started_at.elapsed()
     }
 
     fn urls(&self) -> Vec<String> {
-        let all = self.with(|endpoints| endpoints.candidates());
-        all.into_iter().map(|one| one.url).collect()
+        let all = self.with_endpoints(|endpoints| endpoints.candidates());
+        all.into_iter().map(|candidate| candidate.url).collect()
     }
 
     /// With SRV discovery and `--trusted-ca-file`, drops the TLS endpoints that fail verification.
-    async fn verified(&self, candidates: Vec<Candidate>) -> Result<Vec<Candidate>, StartError> {
+    async fn filter_verified(&self, candidates: Vec<Candidate>) -> Result<Vec<Candidate>, StartError> {
         if self.start.upstream.discovery_srv.is_none() || self.trust.authorities.is_none() {
             return Ok(candidates);
         }
@@ -157,18 +157,18 @@ impl Gateway {
     }
 
     async fn accept(self: &Arc<Self>, listener: &ClientListener) {
-        let places = Arc::new(Semaphore::new(self.start.max_connections.max(1)));
+        let permits = Arc::new(Semaphore::new(self.start.max_connections.max(1)));
         let mut connections = JoinSet::new();
         loop {
             // Above the limit, clients wait in the listen backlog.
-            let Ok(place) = Arc::clone(&places).acquire_owned().await else {
+            let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
                 return;
             };
             let (client, _) = listener.next().await;
             let gateway = Arc::clone(self);
             connections.spawn(async move {
                 gateway.forward(client).await;
-                drop(place);
+                drop(permit);
             });
             while connections.try_join_next().is_some() {}
         }
@@ -184,16 +184,16 @@ impl Gateway {
     /// Connects to the first reachable endpoint.
     async fn connect(&self) -> Option<Socket> {
         let mut tried = BTreeSet::new();
-        while let Some(url) = self.with(|endpoints| endpoints.pick(self.now(), &tried)) {
-            match upstream::plain(&url).await {
+        while let Some(url) = self.with_endpoints(|endpoints| endpoints.pick(self.now(), &tried)) {
+            match upstream::open_raw(&url).await {
                 Ok(socket) => {
-                    if self.with(|endpoints| endpoints.worked(&url)) {
+                    if self.with_endpoints(|endpoints| endpoints.record_success(&url)) {
                         tracing::info!(endpoint = url, "endpoint is reachable again");
                     }
                     return Some(socket);
                 }
                 Err(error) => {
-                    let rest = self.with(|endpoints| endpoints.failed(&url, self.now()));
+                    let rest = self.with_endpoints(|endpoints| endpoints.record_failure(&url, self.now()));
                     tracing::warn!(endpoint = url, %error, ?rest, "endpoint is unreachable; backing off");
                     tried.insert(url);
                 }
@@ -204,19 +204,19 @@ impl Gateway {
     }
 
     /// Periodically refreshes the endpoints from the SRV records and the member list.
-    async fn follow(&self) {
+    async fn sync_endpoints(&self) {
         let interval = self.start.endpoints_auto_sync_interval;
         if interval.is_zero() {
             return std::future::pending().await;
         }
-        let mut said = false;
+        let mut warned = false;
         // Refresh soon after the start, because the flags may name only one of the members.
         let mut pause = interval.min(Duration::from_secs(1));
         loop {
             tokio::time::sleep(pause).await;
             pause = interval;
             let mut candidates = match self.start.upstream.candidates().await {
-                Ok(given) => self.verified(given).await.unwrap_or_default(),
+                Ok(found) => self.filter_verified(found).await.unwrap_or_default(),
                 Err(error) => {
                     tracing::warn!(error = %chain(&error), "failed to read the SRV records; keeping the current endpoints");
                     continue;
@@ -224,13 +224,13 @@ impl Gateway {
             };
             match self.members().await {
                 Ok(members) => candidates.extend(members),
-                Err(why) if !said => {
-                    said = true;
-                    tracing::warn!(%why, "failed to read the member list; using the configured endpoints");
+                Err(reason) if !warned => {
+                    warned = true;
+                    tracing::warn!(why = %reason, "failed to read the member list; using the configured endpoints");
                 }
                 Err(_) => continue,
             }
-            if self.with(|endpoints| endpoints.replace(candidates)) {
+            if self.with_endpoints(|endpoints| endpoints.replace(candidates)) {
                 tracing::info!(endpoints = ?self.urls(), "the endpoints have changed");
             }
         }
@@ -238,9 +238,9 @@ impl Gateway {
 
     /// Returns the members' client URLs. The caller lists them after the configured endpoints, which take precedence.
     async fn members(&self) -> Result<Vec<Candidate>, String> {
-        let mut why = String::from("no endpoint is available");
+        let mut last_error = String::from("no endpoint is available");
         for url in self.urls() {
-            let asked = async {
+            let call = async {
                 let channel = self.trust.channel(&url).await;
                 let channel = channel.map_err(|error| chain(&error))?;
                 let request = MemberListRequest {
@@ -250,7 +250,7 @@ impl Gateway {
                 list.map_err(|status| format!("{url}: {}", status.message()))
             };
             // Safe to cancel: it only reads.
-            match tokio::time::timeout(LIST_TIMEOUT, asked).await {
+            match tokio::time::timeout(LIST_TIMEOUT, call).await {
                 Ok(Ok(list)) => {
                     let members = list.into_inner().members.into_iter();
                     let urls = members.flat_map(|member| member.client_ur_ls);
@@ -263,11 +263,11 @@ impl Gateway {
                         })
                         .collect());
                 }
-                Ok(Err(reason)) => why = reason,
-                Err(_) => why = format!("{url} does not answer"),
+                Ok(Err(reason)) => last_error = reason,
+                Err(_) => last_error = format!("{url} does not answer"),
             }
         }
-        Err(why)
+        Err(last_error)
     }
 }
 

@@ -34,10 +34,10 @@ use self::start::Start;
 use crate::cache::Cache;
 use crate::clients::ClientListener;
 use crate::namespace::Namespace;
-use crate::outcome::{StartError, stopped};
+use crate::outcome::{StartError, shutdown_signal};
 
 /// Time a client has to finish a TLS handshake.
-const OPENING_TIMEOUT: Duration = Duration::from_secs(30);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same as in the store: large enough for a request of the default maximum size.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
@@ -68,7 +68,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
     let Command::Start(start) = cli.command;
     let reloader = start.reloader()?;
     let candidates = start.upstream.candidates().await?;
-    let endpoints: Vec<String> = candidates.iter().map(|one| one.url.clone()).collect();
+    let endpoints: Vec<String> = candidates.iter().map(|candidate| candidate.url.clone()).collect();
     let registered = start.register()?;
     let keep_alive = (start.dial_keepalive_time, start.dial_keepalive_timeout);
     let pool = Arc::new(Pool::new(start.trust()?, candidates, keep_alive)?);
@@ -89,7 +89,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
     let clients = Acceptor {
         listener: ClientListener::open(&start.listen_addr).await?,
         reloader: reloader.clone(),
-        limits: Limits::of(&start),
+        limits: Limits::from_args(&start),
     };
     let watchers = match &start.metrics_addr {
         Some(url) => {
@@ -101,7 +101,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
             Some(Acceptor {
                 listener: ClientListener::open(address).await?,
                 reloader,
-                limits: Limits::of(&start),
+                limits: Limits::from_args(&start),
             })
         }
         None => None,
@@ -120,7 +120,7 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
     };
     let watched = async {
         match &watchers {
-            Some(door) => door.accept(&proxy).await,
+            Some(acceptor) => acceptor.accept(&proxy).await,
             None => std::future::pending().await,
         }
     };
@@ -129,17 +129,17 @@ pub(crate) async fn run(cli: Cli) -> Result<ExitCode, StartError> {
         () = clients.accept(&proxy) => {}
         () = watched => {}
         () = files => {}
-        () = follow(&start, &proxy) => {}
+        () = sync_endpoints(&start, &proxy) => {}
         () = expire(&proxy) => {}
         () = proxy.advertised.keep_registered() => {}
-        () = stopped() => {}
+        () = shutdown_signal() => {}
     }
     proxy.advertised.deregister().await;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Periodically refreshes the endpoints from SRV records if configured, or else from the member list.
-async fn follow(start: &Start, proxy: &Proxy) {
+async fn sync_endpoints(start: &Start, proxy: &Proxy) {
     let interval = start.endpoints_auto_sync_interval;
     if interval.is_zero() {
         return std::future::pending().await;
@@ -157,8 +157,8 @@ async fn follow(start: &Start, proxy: &Proxy) {
             // Keep the current endpoints if the new list is empty.
             Ok(candidates) if candidates.is_empty() => {}
             Ok(candidates) => {
-                let urls: Vec<String> = candidates.iter().map(|one| one.url.clone()).collect();
-                if proxy.pool.with(|all| all.replace(candidates)) {
+                let urls: Vec<String> = candidates.iter().map(|candidate| candidate.url.clone()).collect();
+                if proxy.pool.with_endpoints(|all| all.replace(candidates)) {
                     tracing::info!(endpoints = ?urls, "the endpoints have changed");
                 }
             }
@@ -195,7 +195,7 @@ struct Limits {
 }
 
 impl Limits {
-    fn of(start: &Start) -> Self {
+    fn from_args(start: &Start) -> Self {
         Self {
             streams_max: start.max_concurrent_streams,
             keep_alive: (start.grpc_keepalive_interval, start.grpc_keepalive_timeout),
@@ -211,7 +211,7 @@ impl Acceptor {
             let limits = self.limits;
             tokio::spawn(async move {
                 let opened = open(socket, from, reloader);
-                match tokio::time::timeout(OPENING_TIMEOUT, opened).await {
+                match tokio::time::timeout(HANDSHAKE_TIMEOUT, opened).await {
                     Ok(Ok(stream)) => serve(stream, proxy, limits).await,
                     Ok(Err(error)) => {
                         tracing::info!(%from, error = %chain(&error), "rejected a client connection");
@@ -248,21 +248,21 @@ async fn serve(stream: Stream, proxy: Arc<Proxy>, limits: Limits) {
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(OPENING_TIMEOUT);
+        .header_read_timeout(HANDSHAKE_TIMEOUT);
     let service = service_fn(move |request: Request<Incoming>| {
         let proxy = Arc::clone(&proxy);
         async move {
             let kind = request.headers().get(http::header::CONTENT_TYPE);
             let grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
             Ok::<_, Infallible>(match grpc {
-                true => proxy.answer(request.map(Body::new)).await,
-                false => plain(&proxy, &request).await,
+                true => proxy.handle(request.map(Body::new)).await,
+                false => serve_http(&proxy, &request).await,
             })
         }
     });
     if let Err(error) = builder
         .serve_connection(
-            TokioIo::new(AuthorityFilter::new(stream, OPENING_TIMEOUT)),
+            TokioIo::new(AuthorityFilter::new(stream, HANDSHAKE_TIMEOUT)),
             service,
         )
         .await
@@ -286,7 +286,7 @@ pub(crate) fn entries() -> Vec<(&'static str, String)> {
 }
 
 /// Serves the metrics and health routes.
-async fn plain(proxy: &Proxy, request: &Request<Incoming>) -> Response<Body> {
+async fn serve_http(proxy: &Proxy, request: &Request<Incoming>) -> Response<Body> {
     let (status, kind, text) = match request.uri().path() {
         "/metrics" | "/proxy/metrics" => {
             let page = proxy.with_cache(|cache| proxy.counters.page(cache));
@@ -302,9 +302,9 @@ async fn plain(proxy: &Proxy, request: &Request<Incoming>) -> Response<Body> {
                 "application/json",
                 r#"{"health":"true","reason":""}"#.to_owned(),
             ),
-            Err(why) => {
-                let why = why.replace(['"', '\\'], "'");
-                let text = format!(r#"{{"health":"false","reason":"{why}"}}"#);
+            Err(reason) => {
+                let reason = reason.replace(['"', '\\'], "'");
+                let text = format!(r#"{{"health":"false","reason":"{reason}"}}"#);
                 (StatusCode::SERVICE_UNAVAILABLE, "application/json", text)
             }
         },

@@ -28,7 +28,7 @@ pub(crate) struct KeepAlives {
 
 impl KeepAlives {
     /// Takes the pending effects.
-    pub(crate) fn take(&mut self) -> Vec<Effect> {
+    pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
@@ -48,7 +48,7 @@ impl KeepAlives {
     }
 
     /// A client's stream has ended.
-    pub(crate) fn client_left(&mut self, client: Client) {
+    pub(crate) fn on_client_closed(&mut self, client: Client) {
         self.waiting.retain(|_, waiting| {
             waiting.retain(|other| *other != client);
             !waiting.is_empty()
@@ -63,8 +63,8 @@ impl KeepAlives {
 
     /// Resends all unanswered renewals on a new upstream stream.
     pub(crate) fn on_upstream_connected(&mut self) {
-        let again = self.waiting.keys().map(|lease| Effect::Upstream(*lease));
-        self.effects.extend(again);
+        let resends = self.waiting.keys().map(|lease| Effect::Upstream(*lease));
+        self.effects.extend(resends);
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -93,16 +93,16 @@ mod tests {
             leases.on_client_request(client, 7);
         }
         leases.on_client_request(3, 8);
-        assert_eq!(leases.take(), [Effect::Upstream(7), Effect::Upstream(8)]);
+        assert_eq!(leases.take_effects(), [Effect::Upstream(7), Effect::Upstream(8)]);
         leases.on_upstream_response(&answer(7));
         let told = [1, 2, 2].map(|client| Effect::Client(client, answer(7)));
-        assert_eq!(leases.take(), told);
+        assert_eq!(leases.take_effects(), told);
         assert_eq!(leases.coalesced(), 2);
         leases.on_upstream_response(&answer(7));
-        assert!(leases.take().is_empty());
+        assert!(leases.take_effects().is_empty());
         leases.on_upstream_connected();
-        assert_eq!(leases.take(), [Effect::Upstream(8)]);
-        leases.client_left(3);
+        assert_eq!(leases.take_effects(), [Effect::Upstream(8)]);
+        leases.on_client_closed(3);
         assert!(leases.is_idle());
     }
 
@@ -117,7 +117,7 @@ mod tests {
             let mut told: BTreeMap<(Client, i64), usize> = BTreeMap::new();
             let mut under_way: Vec<i64> = Vec::new();
             let mut settle = |leases: &mut KeepAlives, under_way: &mut Vec<i64>| {
-                for effect in leases.take() {
+                for effect in leases.take_effects() {
                     match effect {
                         Effect::Upstream(lease) => under_way.push(lease),
                         Effect::Client(client, answer) => *told.entry((client, answer.id)).or_default() += 1,

@@ -29,7 +29,7 @@ impl Namespace {
         self.0.is_empty()
     }
 
-    fn inside(&self, key: &Bytes) -> Bytes {
+    fn add_prefix(&self, key: &Bytes) -> Bytes {
         [self.0.as_ref(), key].concat().into()
     }
 
@@ -38,22 +38,22 @@ impl Namespace {
         if self.is_none() {
             return;
         }
-        *key = self.inside(key);
+        *key = self.add_prefix(key);
         *end = match end.as_ref() {
             b"" => Bytes::new(),
             b"\0" => prefix_end(&self.0),
-            _ => self.inside(end),
+            _ => self.add_prefix(end),
         };
     }
 
-    pub(crate) fn outside(&self, key: &mut Bytes) {
+    pub(crate) fn strip_prefix(&self, key: &mut Bytes) {
         if key.starts_with(&self.0) {
             *key = key.slice(self.0.len()..);
         }
     }
 
     pub(crate) fn pair(&self, pair: &mut KeyValue) {
-        self.outside(&mut pair.key);
+        self.strip_prefix(&mut pair.key);
     }
 
     fn pairs<'p>(&self, pairs: impl IntoIterator<Item = &'p mut KeyValue>) {
@@ -62,14 +62,14 @@ impl Namespace {
         }
     }
 
-    fn mapped<M: Message + Default + Keys>(&self, message: &Bytes) -> Result<Bytes, Damaged> {
+    fn rewrite<M: Message + Default + Keys>(&self, message: &Bytes) -> Result<Bytes, Damaged> {
         let mut message = M::decode(message.clone())?;
         message.keys(self);
         Ok(message.encode_to_vec().into())
     }
 
     /// Whether the messages of this method must be rewritten.
-    pub(crate) fn concerns(&self, path: &str) -> bool {
+    pub(crate) fn applies_to(&self, path: &str) -> bool {
         const METHODS: [&str; 13] = [
             "/etcdserverpb.KV/Range",
             "/etcdserverpb.KV/RangeStream",
@@ -92,19 +92,19 @@ impl Namespace {
     pub(crate) fn request(&self, path: &str, message: &Bytes) -> Result<Bytes, Damaged> {
         match path {
             "/etcdserverpb.KV/Range" | "/etcdserverpb.KV/RangeStream" => {
-                self.mapped::<pb::RangeRequest>(message)
+                self.rewrite::<pb::RangeRequest>(message)
             }
-            "/etcdserverpb.KV/Put" => self.mapped::<pb::PutRequest>(message),
-            "/etcdserverpb.KV/DeleteRange" => self.mapped::<pb::DeleteRangeRequest>(message),
-            "/etcdserverpb.KV/Txn" => self.mapped::<pb::TxnRequest>(message),
-            "/v3lockpb.Lock/Lock" => self.mapped::<lock::LockRequest>(message),
-            "/v3lockpb.Lock/Unlock" => self.mapped::<lock::UnlockRequest>(message),
-            "/v3electionpb.Election/Campaign" => self.mapped::<election::CampaignRequest>(message),
-            "/v3electionpb.Election/Proclaim" => self.mapped::<election::ProclaimRequest>(message),
+            "/etcdserverpb.KV/Put" => self.rewrite::<pb::PutRequest>(message),
+            "/etcdserverpb.KV/DeleteRange" => self.rewrite::<pb::DeleteRangeRequest>(message),
+            "/etcdserverpb.KV/Txn" => self.rewrite::<pb::TxnRequest>(message),
+            "/v3lockpb.Lock/Lock" => self.rewrite::<lock::LockRequest>(message),
+            "/v3lockpb.Lock/Unlock" => self.rewrite::<lock::UnlockRequest>(message),
+            "/v3electionpb.Election/Campaign" => self.rewrite::<election::CampaignRequest>(message),
+            "/v3electionpb.Election/Proclaim" => self.rewrite::<election::ProclaimRequest>(message),
             "/v3electionpb.Election/Leader" | "/v3electionpb.Election/Observe" => {
-                self.mapped::<election::LeaderRequest>(message)
+                self.rewrite::<election::LeaderRequest>(message)
             }
-            "/v3electionpb.Election/Resign" => self.mapped::<election::ResignRequest>(message),
+            "/v3electionpb.Election/Resign" => self.rewrite::<election::ResignRequest>(message),
             _ => Ok(message.clone()),
         }
     }
@@ -112,18 +112,18 @@ impl Namespace {
     /// Strips the prefix from the keys in a response.
     pub(crate) fn response(&self, path: &str, message: &Bytes) -> Result<Bytes, Damaged> {
         match path {
-            "/etcdserverpb.KV/Range" => self.mapped::<pb::RangeResponse>(message),
-            "/etcdserverpb.KV/RangeStream" => self.mapped::<pb::RangeStreamResponse>(message),
-            "/etcdserverpb.KV/Put" => self.mapped::<pb::PutResponse>(message),
-            "/etcdserverpb.KV/DeleteRange" => self.mapped::<pb::DeleteRangeResponse>(message),
-            "/etcdserverpb.KV/Txn" => self.mapped::<pb::TxnResponse>(message),
+            "/etcdserverpb.KV/Range" => self.rewrite::<pb::RangeResponse>(message),
+            "/etcdserverpb.KV/RangeStream" => self.rewrite::<pb::RangeStreamResponse>(message),
+            "/etcdserverpb.KV/Put" => self.rewrite::<pb::PutResponse>(message),
+            "/etcdserverpb.KV/DeleteRange" => self.rewrite::<pb::DeleteRangeResponse>(message),
+            "/etcdserverpb.KV/Txn" => self.rewrite::<pb::TxnResponse>(message),
             "/etcdserverpb.Lease/LeaseTimeToLive" => {
-                self.mapped::<pb::LeaseTimeToLiveResponse>(message)
+                self.rewrite::<pb::LeaseTimeToLiveResponse>(message)
             }
-            "/v3lockpb.Lock/Lock" => self.mapped::<lock::LockResponse>(message),
-            "/v3electionpb.Election/Campaign" => self.mapped::<election::CampaignResponse>(message),
+            "/v3lockpb.Lock/Lock" => self.rewrite::<lock::LockResponse>(message),
+            "/v3electionpb.Election/Campaign" => self.rewrite::<election::CampaignResponse>(message),
             "/v3electionpb.Election/Leader" | "/v3electionpb.Election/Observe" => {
-                self.mapped::<election::LeaderResponse>(message)
+                self.rewrite::<election::LeaderResponse>(message)
             }
             _ => Ok(message.clone()),
         }
@@ -142,7 +142,7 @@ impl Keys for pb::RangeRequest {
 impl Keys for pb::PutRequest {
     fn keys(&mut self, namespace: &Namespace) {
         if !self.key.is_empty() {
-            self.key = namespace.inside(&self.key);
+            self.key = namespace.add_prefix(&self.key);
         }
     }
 }
@@ -222,65 +222,65 @@ impl Keys for pb::LeaseTimeToLiveResponse {
     fn keys(&mut self, namespace: &Namespace) {
         self.keys.retain(|key| key.starts_with(&namespace.0));
         for key in &mut self.keys {
-            namespace.outside(key);
+            namespace.strip_prefix(key);
         }
     }
 }
 
 impl Keys for lock::LockRequest {
     fn keys(&mut self, namespace: &Namespace) {
-        self.name = namespace.inside(&self.name);
+        self.name = namespace.add_prefix(&self.name);
     }
 }
 
 impl Keys for lock::UnlockRequest {
     fn keys(&mut self, namespace: &Namespace) {
-        self.key = namespace.inside(&self.key);
+        self.key = namespace.add_prefix(&self.key);
     }
 }
 
 impl Keys for lock::LockResponse {
     fn keys(&mut self, namespace: &Namespace) {
-        namespace.outside(&mut self.key);
+        namespace.strip_prefix(&mut self.key);
     }
 }
 
 impl Keys for election::CampaignRequest {
     fn keys(&mut self, namespace: &Namespace) {
-        self.name = namespace.inside(&self.name);
+        self.name = namespace.add_prefix(&self.name);
     }
 }
 
 impl Keys for election::LeaderRequest {
     fn keys(&mut self, namespace: &Namespace) {
-        self.name = namespace.inside(&self.name);
+        self.name = namespace.add_prefix(&self.name);
     }
 }
 
-fn lead(namespace: &Namespace, leader: &mut Option<election::LeaderKey>) {
+fn prefix_leader_key(namespace: &Namespace, leader: &mut Option<election::LeaderKey>) {
     if let Some(leader) = leader {
-        leader.name = namespace.inside(&leader.name);
-        leader.key = namespace.inside(&leader.key);
+        leader.name = namespace.add_prefix(&leader.name);
+        leader.key = namespace.add_prefix(&leader.key);
     }
 }
 
 impl Keys for election::ProclaimRequest {
     fn keys(&mut self, namespace: &Namespace) {
-        lead(namespace, &mut self.leader);
+        prefix_leader_key(namespace, &mut self.leader);
     }
 }
 
 impl Keys for election::ResignRequest {
     fn keys(&mut self, namespace: &Namespace) {
-        lead(namespace, &mut self.leader);
+        prefix_leader_key(namespace, &mut self.leader);
     }
 }
 
 impl Keys for election::CampaignResponse {
     fn keys(&mut self, namespace: &Namespace) {
         if let Some(leader) = &mut self.leader {
-            namespace.outside(&mut leader.name);
-            namespace.outside(&mut leader.key);
+            namespace.strip_prefix(&mut leader.name);
+            namespace.strip_prefix(&mut leader.key);
         }
     }
 }
@@ -365,7 +365,7 @@ mod tests {
                 .response("/etcdserverpb.KV/Put", &damaged)
                 .is_err()
         );
-        assert!(!namespace.concerns("/etcdserverpb.Lease/LeaseGrant"));
-        assert!(!Namespace::default().concerns("/etcdserverpb.KV/Put"));
+        assert!(!namespace.applies_to("/etcdserverpb.Lease/LeaseGrant"));
+        assert!(!Namespace::default().applies_to("/etcdserverpb.KV/Put"));
     }
 }

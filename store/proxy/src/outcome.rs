@@ -12,14 +12,14 @@ use crate::upstream::UpstreamError;
 /// Why a proxy did not start.
 #[derive(Debug)]
 pub(crate) struct StartError {
-    line: String,
+    message: String,
     hint: Option<String>,
 }
 
 impl StartError {
     pub(crate) fn failed(line: impl Into<String>) -> Self {
         Self {
-            line: line.into(),
+            message: line.into(),
             hint: None,
         }
     }
@@ -36,7 +36,7 @@ impl StartError {
 
     /// Prints the error and returns the exit status.
     pub(crate) fn report(&self) -> ExitCode {
-        eprintln!("error: {}", self.line);
+        eprintln!("error: {}", self.message);
         if let Some(hint) = &self.hint {
             eprintln!("hint: {hint}");
         }
@@ -52,9 +52,9 @@ impl From<UpstreamError> for StartError {
 
 /// Waits for SIGINT or SIGTERM. If the handlers cannot be installed, never completes, and the signals keep their
 /// default action.
-pub(crate) async fn stopped() {
-    let heard = [SignalKind::interrupt(), SignalKind::terminate()].map(signal);
-    let [Ok(mut interrupt), Ok(mut terminate)] = heard else {
+pub(crate) async fn shutdown_signal() {
+    let signals = [SignalKind::interrupt(), SignalKind::terminate()].map(signal);
+    let [Ok(mut interrupt), Ok(mut terminate)] = signals else {
         return std::future::pending().await;
     };
     tokio::select! {

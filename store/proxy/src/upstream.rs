@@ -102,9 +102,9 @@ impl UpstreamArgs {
                 priority: 0,
                 weight: 1,
             });
-            let all: Vec<Candidate> = all.filter(|one| !one.url.is_empty()).collect();
-            for one in &all {
-                target(&one.url)?;
+            let all: Vec<Candidate> = all.filter(|candidate| !candidate.url.is_empty()).collect();
+            for candidate in &all {
+                target(&candidate.url)?;
             }
             return Ok(all);
         };
@@ -115,16 +115,16 @@ impl UpstreamArgs {
         };
         let mut found = found.find(Role::Client).await?;
         if !self.insecure_discovery {
-            found.retain(|one| one.secure);
+            found.retain(|candidate| candidate.secure);
         }
         if found.is_empty() {
             let domain = domain.clone();
             return Err(UpstreamError::Insecure { domain });
         }
-        let all = found.into_iter().map(|one| Candidate {
-            url: one.url(),
-            priority: one.priority,
-            weight: one.weight,
+        let all = found.into_iter().map(|candidate| Candidate {
+            url: candidate.url(),
+            priority: candidate.priority,
+            weight: candidate.weight,
         });
         Ok(all.collect())
     }
@@ -151,13 +151,13 @@ impl UpstreamTls {
     }
 
     /// Whether endpoints without a scheme use TLS.
-    fn is_given(&self) -> bool {
+    fn is_configured(&self) -> bool {
         self.authorities.is_some() || self.certificate.is_some()
     }
 
     /// Whether connections to `target` use TLS.
-    pub(crate) fn secures(&self, target: &Target) -> bool {
-        target.secure.unwrap_or_else(|| self.is_given())
+    pub(crate) fn uses_tls(&self, target: &Target) -> bool {
+        target.secure.unwrap_or_else(|| self.is_configured())
     }
 
     /// Opens the transport stream for an HTTP/2 connection.
@@ -166,14 +166,14 @@ impl UpstreamTls {
         target: &Target,
         config: Option<Arc<ClientConfig>>,
     ) -> std::io::Result<Stream> {
-        let config = config.filter(|_| self.secures(target));
+        let config = config.filter(|_| self.uses_tls(target));
         dial::open_timeout(&target.destination, config, DIAL_TIMEOUT).await
     }
 
     /// Opens a gRPC channel for the proxy's own requests.
     pub(crate) async fn channel(&self, url: &str) -> Result<Channel, UpstreamError> {
         let target = target(url)?;
-        let config = match self.secures(&target) {
+        let config = match self.uses_tls(&target) {
             true => self.client()?.map(|config| for_http2(&config)),
             false => None,
         };
@@ -190,7 +190,7 @@ impl UpstreamTls {
 }
 
 /// Opens a raw socket for the gateway, which passes any TLS through untouched.
-pub(crate) async fn plain(url: &str) -> std::io::Result<Socket> {
+pub(crate) async fn open_raw(url: &str) -> std::io::Result<Socket> {
     let target = Target::parse(url)
         .map_err(|error| std::io::Error::new(std::io::ErrorKind::InvalidInput, error))?;
     let opened = dial::plain(&target.destination, None);

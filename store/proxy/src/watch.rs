@@ -53,7 +53,7 @@ struct Feed {
 struct Stream {
     watchers: BTreeMap<i64, Watcher>,
     /// Whether a progress request is pending.
-    asks: bool,
+    progress_pending: bool,
     /// Whether the client's buffer is full.
     slow: bool,
     next_id: i64,
@@ -64,9 +64,9 @@ struct Stream {
 pub(crate) struct Coalescer {
     feeds: BTreeMap<i64, Feed>,
     /// The main feed of each range.
-    mains: BTreeMap<Range, i64>,
+    main_feeds: BTreeMap<Range, i64>,
     /// Feeds that await their create response, in request order.
-    asked: VecDeque<i64>,
+    pending_creates: VecDeque<i64>,
     streams: BTreeMap<Client, Stream>,
     /// The latest upstream header, used in locally generated responses.
     header: ResponseHeader,
@@ -78,13 +78,13 @@ pub(crate) struct Coalescer {
 
 impl Coalescer {
     /// Takes the pending effects.
-    pub(crate) fn take(&mut self) -> Vec<Effect> {
+    pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
     /// Whether the upstream stream can be closed.
     pub(crate) fn is_idle(&self) -> bool {
-        self.feeds.is_empty() && !self.streams.values().any(|stream| stream.asks)
+        self.feeds.is_empty() && !self.streams.values().any(|stream| stream.progress_pending)
     }
 
     /// Number of upstream watchers.
@@ -109,7 +109,7 @@ impl Coalescer {
             Some(RequestUnion::CreateRequest(create)) => self.create(client, &create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(client, cancel.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => {
-                self.streams.entry(client).or_default().asks = true;
+                self.streams.entry(client).or_default().progress_pending = true;
                 self.upstream(RequestUnion::ProgressRequest(WatchProgressRequest {}));
             }
             None => {}
@@ -117,7 +117,7 @@ impl Coalescer {
     }
 
     /// A client's stream has ended.
-    pub(crate) fn client_left(&mut self, client: Client) {
+    pub(crate) fn on_client_closed(&mut self, client: Client) {
         let Some(stream) = self.streams.remove(&client) else {
             return;
         };
@@ -127,7 +127,7 @@ impl Coalescer {
     }
 
     /// Detaches a slow client's watchers from their feeds. They keep their positions and resume later.
-    pub(crate) fn client_is_slow(&mut self, client: Client) {
+    pub(crate) fn on_client_slow(&mut self, client: Client) {
         let Some(stream) = self.streams.get_mut(&client) else {
             return;
         };
@@ -146,7 +146,7 @@ impl Coalescer {
     }
 
     /// Reattaches the watchers of a client that has caught up.
-    pub(crate) fn client_is_fast(&mut self, client: Client) {
+    pub(crate) fn on_client_caught_up(&mut self, client: Client) {
         let Some(stream) = self.streams.get_mut(&client) else {
             return;
         };
@@ -162,7 +162,7 @@ impl Coalescer {
     }
 
     pub(crate) fn on_upstream_lost(&mut self) {
-        self.asked.clear();
+        self.pending_creates.clear();
         for feed in self.feeds.values_mut() {
             feed.confirmed = false;
         }
@@ -171,12 +171,12 @@ impl Coalescer {
     /// Recreates all feeds at their current positions on a new upstream stream.
     pub(crate) fn on_upstream_connected(&mut self) {
         // Requests made while disconnected were dropped.
-        self.asked.clear();
+        self.pending_creates.clear();
         let all: Vec<i64> = self.feeds.keys().copied().collect();
         for feed in all {
-            self.ask(feed);
+            self.send_create(feed);
         }
-        if self.streams.values().any(|stream| stream.asks) {
+        if self.streams.values().any(|stream| stream.progress_pending) {
             self.upstream(RequestUnion::ProgressRequest(WatchProgressRequest {}));
         }
     }
@@ -188,13 +188,13 @@ impl Coalescer {
             self.header = *header;
         }
         if response.created {
-            self.created(response);
+            self.on_created(response);
         } else if response.canceled {
-            self.canceled(response.watch_id, response);
+            self.on_canceled(response.watch_id, response);
         } else if !response.events.is_empty() {
             self.on_events(response);
         } else {
-            self.progressed(response);
+            self.on_progress(response);
         }
     }
 
@@ -207,7 +207,7 @@ impl Coalescer {
                 }
                 stream.next_id
             }
-            taken if stream.watchers.contains_key(&taken) => {
+            duplicate if stream.watchers.contains_key(&duplicate) => {
                 let refused = WatchResponse {
                     header: Some(self.header),
                     watch_id: NO_WATCH_ID,
@@ -218,7 +218,7 @@ impl Coalescer {
                 };
                 return self.effects.push(Effect::Client(client, refused));
             }
-            given => given,
+            requested => requested,
         };
         stream.watchers.insert(id, Watcher::new(create));
         self.attach(client, id);
@@ -230,7 +230,7 @@ impl Coalescer {
             return;
         };
         let (range, from) = (watcher.range.clone(), watcher.from);
-        let main = self.mains.get(&range).copied();
+        let main = self.main_feeds.get(&range).copied();
         let fits = main.filter(|main| {
             let feed = self.feeds.get(main);
             feed.is_some_and(|feed| feed.next > 0 && from >= feed.next)
@@ -254,7 +254,7 @@ impl Coalescer {
             },
         );
         self.join_feed(client, id, feed);
-        self.ask(feed);
+        self.send_create(feed);
     }
 
     fn join_feed(&mut self, client: Client, id: i64, feed: i64) {
@@ -322,8 +322,8 @@ impl Coalescer {
     /// Removes a feed. If it was the main feed, promotes a remaining catch-up feed of its range.
     fn end(&mut self, feed: i64) -> Option<Feed> {
         let ended = self.feeds.remove(&feed)?;
-        if self.mains.get(&ended.range) == Some(&feed) {
-            self.mains.remove(&ended.range);
+        if self.main_feeds.get(&ended.range) == Some(&feed) {
+            self.main_feeds.remove(&ended.range);
             let successor = self
                 .feeds
                 .iter()
@@ -331,20 +331,20 @@ impl Coalescer {
                 .min_by_key(|(_, other)| other.next)
                 .map(|(successor, _)| *successor);
             if let Some(successor) = successor {
-                self.mains.insert(ended.range.clone(), successor);
+                self.main_feeds.insert(ended.range.clone(), successor);
                 self.merge(&ended.range);
             }
         }
         Some(ended)
     }
 
-    fn ask(&mut self, id: i64) {
+    fn send_create(&mut self, id: i64) {
         let Some(feed) = self.feeds.get(&id) else {
             return;
         };
         let start_revision = if feed.next > 0 { feed.next } else { feed.start };
         let create = feed.range.create(id, start_revision);
-        self.asked.push_back(id);
+        self.pending_creates.push_back(id);
         self.upstream(RequestUnion::CreateRequest(create));
     }
 
@@ -355,12 +355,12 @@ impl Coalescer {
     }
 
     /// Handles the response to the oldest create request. `canceled` means that it was rejected.
-    fn created(&mut self, response: &WatchResponse) {
-        let Some(id) = self.asked.pop_front() else {
+    fn on_created(&mut self, response: &WatchResponse) {
+        let Some(id) = self.pending_creates.pop_front() else {
             return;
         };
         if response.canceled {
-            return self.canceled(id, response);
+            return self.on_canceled(id, response);
         }
         let header = response.header.unwrap_or(self.header);
         let Some(feed) = self.feeds.get_mut(&id) else {
@@ -381,13 +381,13 @@ impl Coalescer {
             }
             self.send_created(client, watcher, header);
         }
-        self.mains.entry(range.clone()).or_insert(id);
+        self.main_feeds.entry(range.clone()).or_insert(id);
         self.merge(&range);
     }
 
     /// Moves the watchers of catch-up feeds that have reached the main feed onto it.
     fn merge(&mut self, range: &Range) {
-        let Some(main) = self.mains.get(range).copied() else {
+        let Some(main) = self.main_feeds.get(range).copied() else {
             return;
         };
         let Some(main_next) = self.feeds.get(&main).map(|feed| feed.next) else {
@@ -411,7 +411,7 @@ impl Coalescer {
     }
 
     /// Cancels the watchers of a feed that the member has cancelled.
-    fn canceled(&mut self, feed: i64, response: &WatchResponse) {
+    fn on_canceled(&mut self, feed: i64, response: &WatchResponse) {
         let Some(ended) = self.end(feed) else {
             return;
         };
@@ -445,35 +445,35 @@ impl Coalescer {
             let Some(watcher) = self.watcher(client, id) else {
                 continue;
             };
-            let shown = watcher.show(response);
+            let filtered = watcher.filter_events(response);
             watcher.from = watcher.from.max(next);
-            if let Some(events) = shown {
-                let shown = WatchResponse {
+            if let Some(events) = filtered {
+                let filtered = WatchResponse {
                     header: response.header,
                     watch_id: id,
                     events,
                     ..WatchResponse::default()
                 };
-                self.effects.push(Effect::Client(client, shown));
+                self.effects.push(Effect::Client(client, filtered));
             }
         }
         self.merge(&range);
     }
 
     /// Handles a progress notification for one feed, or for all feeds after a client's progress request.
-    fn progressed(&mut self, response: &WatchResponse) {
+    fn on_progress(&mut self, response: &WatchResponse) {
         let revision = response.header.map_or(0, |header| header.revision);
         if response.watch_id == NO_WATCH_ID {
             let all: Vec<i64> = self.feeds.keys().copied().collect();
             for id in all {
                 self.advance(id, revision);
             }
-            let asking = self
+            let requesters = self
                 .streams
                 .iter_mut()
-                .filter(|(_, stream)| stream.asks && !stream.slow);
-            for (client, stream) in asking {
-                stream.asks = false;
+                .filter(|(_, stream)| stream.progress_pending && !stream.slow);
+            for (client, stream) in requesters {
+                stream.progress_pending = false;
                 self.effects.push(Effect::Client(*client, response.clone()));
             }
             return;
@@ -483,8 +483,8 @@ impl Coalescer {
             .get(&response.watch_id)
             .map(|feed| feed.watchers.clone());
         for (client, id) in watchers.unwrap_or_default() {
-            let told = self.watcher(client, id);
-            if told.is_some_and(|watcher| watcher.progress && watcher.from <= revision + 1) {
+            let found = self.watcher(client, id);
+            if found.is_some_and(|watcher| watcher.progress && watcher.from <= revision + 1) {
                 let progress = WatchResponse {
                     watch_id: id,
                     ..response.clone()

@@ -96,11 +96,11 @@ impl Endpoints {
             let soonest = all.min_by_key(|entry| entry.retry_at)?;
             return Some(soonest.candidate.url.clone());
         };
-        let mut owed = 0;
+        let mut total_weight = 0;
         for entry in self.entries.iter_mut().filter(untried) {
             if entry.candidate.priority == priority && entry.is_available(now) {
-                entry.credit += entry.share();
-                owed += entry.share();
+                entry.credit += entry.effective_weight();
+                total_weight += entry.effective_weight();
             }
         }
         let group = self.entries.iter_mut().filter(untried);
@@ -108,12 +108,12 @@ impl Endpoints {
             group.filter(|entry| entry.candidate.priority == priority && entry.is_available(now));
         // The highest credit wins; on a tie, the first endpoint.
         let chosen = group.rev().max_by_key(|entry| entry.credit)?;
-        chosen.credit -= owed;
+        chosen.credit -= total_weight;
         Some(chosen.candidate.url.clone())
     }
 
     /// Records a failed connection and returns the backoff.
-    pub(crate) fn failed(&mut self, url: &str, now: Duration) -> Duration {
+    pub(crate) fn record_failure(&mut self, url: &str, now: Duration) -> Duration {
         let Some(entry) = self.find(url) else {
             return Duration::ZERO;
         };
@@ -130,7 +130,7 @@ impl Endpoints {
     }
 
     /// Records a successful connection. Returns whether the endpoint had failed before.
-    pub(crate) fn worked(&mut self, url: &str) -> bool {
+    pub(crate) fn record_success(&mut self, url: &str) -> bool {
         self.find(url).is_some_and(|entry| {
             entry.failures = 0;
             entry.retry_at.take().is_some()
@@ -148,7 +148,7 @@ impl EndpointState {
         self.retry_at.is_none_or(|until| until <= now)
     }
 
-    fn share(&self) -> i64 {
+    fn effective_weight(&self) -> i64 {
         i64::from(self.candidate.weight.max(1))
     }
 }
@@ -194,7 +194,7 @@ mod tests {
         let mut now = Duration::ZERO;
         let mut rests = Vec::new();
         for _ in 0..9 {
-            let rest = all.failed("a", now);
+            let rest = all.record_failure("a", now);
             assert_eq!(all.pick(now, &NONE), Some("b".to_owned()));
             now += rest;
             assert_eq!(all.pick(now, &NONE), Some("a".to_owned()));
@@ -202,16 +202,16 @@ mod tests {
         }
         assert_eq!(rests[..4], [500, 1000, 2000, 4000]);
         assert_eq!(rests[7..], [60_000, 60_000]);
-        assert!(all.worked("a"));
-        assert!(!all.worked("a"));
-        assert_eq!(all.failed("a", now).as_millis(), 500);
+        assert!(all.record_success("a"));
+        assert!(!all.record_success("a"));
+        assert_eq!(all.record_failure("a", now).as_millis(), 500);
     }
 
     #[test]
     fn when_all_rest_the_next_to_wake_is_tried_and_none_twice() {
         let mut all = endpoints(&[("a", 0, 1), ("b", 0, 1)]);
-        all.failed("a", Duration::ZERO);
-        all.failed("b", Duration::from_millis(1));
+        all.record_failure("a", Duration::ZERO);
+        all.record_failure("b", Duration::from_millis(1));
         let now = Duration::from_millis(2);
         assert!(!all.entries.iter().any(|entry| entry.is_available(now)));
         assert_eq!(all.pick(now, &NONE), Some("a".to_owned()));
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_new_list_keeps_what_is_known_of_those_that_stay() {
         let mut all = endpoints(&[("a", 0, 1), ("b", 0, 1)]);
-        all.failed("b", Duration::ZERO);
+        all.record_failure("b", Duration::ZERO);
         let list = ["b", "c", "c"].map(|url| candidate(url, 0, 1));
         assert!(all.replace(list.to_vec()));
         assert!(!all.replace(list[..2].to_vec()));

@@ -26,7 +26,7 @@ impl Counters {
     }
 
     /// Applies the change in one identity's values. Gauges decrease through wrapping addition.
-    pub(crate) fn moved(&self, before: Levels, now: Levels) {
+    pub(crate) fn apply_delta(&self, before: Levels, now: Levels) {
         self.watchers_coalesced.fetch_add(now.0 - before.0, Relaxed);
         self.renewals_coalesced.fetch_add(now.1 - before.1, Relaxed);
         self.watchers_upstream
@@ -109,8 +109,8 @@ mod tests {
     #[test]
     fn levels_rise_and_fall() {
         let counters = Counters::default();
-        counters.moved((0, 0, 0, 0), (3, 1, 2, 100));
-        counters.moved((3, 1, 2, 100), (3, 1, 1, 99));
+        counters.apply_delta((0, 0, 0, 0), (3, 1, 2, 100));
+        counters.apply_delta((3, 1, 2, 100), (3, 1, 1, 99));
         counters.events(7);
         let page = counters.page(&Cache::default());
         for line in [

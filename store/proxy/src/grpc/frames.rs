@@ -64,12 +64,12 @@ pub(super) async fn collect(
 }
 
 /// Builds a unary request body.
-pub(super) fn one(message: &[u8]) -> Body {
+pub(super) fn unary_body(message: &[u8]) -> Body {
     Body::new(http_body_util::Full::new(framed(message)))
 }
 
 /// Builds a successful unary response.
-pub(super) fn answer(frame: Bytes) -> Response<Body> {
+pub(super) fn unary_response(frame: Bytes) -> Response<Body> {
     let mut trailers = HeaderMap::new();
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
     let body = http_body_util::Full::new(frame)

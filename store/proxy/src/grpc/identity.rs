@@ -42,16 +42,16 @@ pub(crate) const IDENTITY_HEADERS: [&str; 3] = ["token", "authorization", "hasle
 pub(crate) type Identity = Bytes;
 
 pub(crate) fn identity(headers: &http::HeaderMap) -> Identity {
-    let mut shown = Vec::new();
+    let mut credentials = Vec::new();
     for name in IDENTITY_HEADERS {
         for value in headers.get_all(name) {
-            shown.extend_from_slice(name.as_bytes());
-            shown.push(0);
-            shown.extend_from_slice(value.as_bytes());
-            shown.push(0);
+            credentials.extend_from_slice(name.as_bytes());
+            credentials.push(0);
+            credentials.extend_from_slice(value.as_bytes());
+            credentials.push(0);
         }
     }
-    shown.into()
+    credentials.into()
 }
 
 /// An event for an identity's task.
@@ -105,7 +105,7 @@ impl Outbox {
     }
 
     /// Records that a response was read. Returns true if a slow client has now caught up.
-    pub(crate) fn taken(&self, response: &WatchResponse) -> bool {
+    pub(crate) fn on_read(&self, response: &WatchResponse) -> bool {
         let bytes = response.encoded_len();
         let before = self.waiting.fetch_sub(bytes, SeqCst);
         before == bytes && self.slow.swap(false, SeqCst)
@@ -160,7 +160,7 @@ impl<Q> Retry<Q> {
         }
     }
 
-    fn lost(&mut self) {
+    fn on_lost(&mut self) {
         self.requests = None;
         self.at = Some(Instant::now() + self.pause);
         self.pause = (self.pause * 2).min(RETRY_DELAY_MAX);
@@ -182,12 +182,12 @@ pub(crate) struct Streams {
     coalescer: Coalescer,
     outboxes: BTreeMap<u64, Outbox>,
     followed: std::collections::BTreeSet<u64>,
-    watching: UpstreamStream<WatchResponse>,
-    watch_again: Retry<WatchRequest>,
+    watch_stream: UpstreamStream<WatchResponse>,
+    watch_retry: Retry<WatchRequest>,
     leases: KeepAlives,
     renewers: BTreeMap<u64, UnboundedSender<Result<LeaseKeepAliveResponse, Status>>>,
-    renewing: UpstreamStream<LeaseKeepAliveResponse>,
-    renew_again: Retry<LeaseKeepAliveRequest>,
+    renew_stream: UpstreamStream<LeaseKeepAliveResponse>,
+    renew_retry: Retry<LeaseKeepAliveRequest>,
     /// The values last reported to the metrics.
     reported: (u64, u64, usize, usize),
 }
@@ -201,12 +201,12 @@ impl Streams {
             coalescer: Coalescer::default(),
             outboxes: BTreeMap::new(),
             followed: std::collections::BTreeSet::new(),
-            watching: UpstreamStream::Closed,
-            watch_again: Retry::new(),
+            watch_stream: UpstreamStream::Closed,
+            watch_retry: Retry::new(),
             leases: KeepAlives::default(),
             renewers: BTreeMap::new(),
-            renewing: UpstreamStream::Closed,
-            renew_again: Retry::new(),
+            renew_stream: UpstreamStream::Closed,
+            renew_retry: Retry::new(),
             reported: (0, 0, 0, 0),
         }
     }
@@ -221,28 +221,28 @@ impl Streams {
                     None => return,
                 },
                 // Both are safe to cancel: see `UpstreamStream::next`.
-                message = self.watching.next() => match message {
+                message = self.watch_stream.next() => match message {
                     Ok(response) => {
-                        self.watch_again.pause = RETRY_DELAY_MIN;
+                        self.watch_retry.pause = RETRY_DELAY_MIN;
                         self.coalescer.on_upstream_response(&response);
                     }
                     Err(status) => self.watch_lost(&status),
                 },
-                message = self.renewing.next() => match message {
+                message = self.renew_stream.next() => match message {
                     Ok(response) => {
-                        self.renew_again.pause = RETRY_DELAY_MIN;
+                        self.renew_retry.pause = RETRY_DELAY_MIN;
                         self.leases.on_upstream_response(&response);
                     }
                     Err(status) => self.renew_lost(&status),
                 },
                 // Both are safe to cancel: they only wait.
-                () = self.watch_again.due() => {
-                    self.watch_again.at = None;
+                () = self.watch_retry.due() => {
+                    self.watch_retry.at = None;
                     self.open_watch();
                     self.coalescer.on_upstream_connected();
                 }
-                () = self.renew_again.due() => {
-                    self.renew_again.at = None;
+                () = self.renew_retry.due() => {
+                    self.renew_retry.at = None;
                     self.open_renewal();
                     self.leases.on_upstream_connected();
                 }
@@ -264,10 +264,10 @@ impl Streams {
             Input::WatchRequested(client, request) => {
                 self.coalescer.on_client_request(client, request);
             }
-            Input::Drained(client) => self.coalescer.client_is_fast(client),
+            Input::Drained(client) => self.coalescer.on_client_caught_up(client),
             Input::WatchClosed(client) => {
                 self.outboxes.remove(&client);
-                self.coalescer.client_left(client);
+                self.coalescer.on_client_closed(client);
             }
             Input::Follow(number, key, range_end, start_revision) => {
                 self.followed.insert(number);
@@ -289,7 +289,7 @@ impl Streams {
             Input::Renew(client, lease) => self.leases.on_client_request(client, lease),
             Input::KeepAliveClosed(client) => {
                 self.renewers.remove(&client);
-                self.leases.client_left(client);
+                self.leases.on_client_closed(client);
             }
         }
     }
@@ -307,27 +307,27 @@ impl Streams {
     /// Executes the effects of both state machines until there are no more.
     fn perform(&mut self) {
         loop {
-            let effects = self.coalescer.take();
+            let effects = self.coalescer.take_effects();
             if effects.is_empty() {
                 break;
             }
             for effect in effects {
                 match effect {
-                    watch::Effect::Upstream(request) => self.ask_watch(request),
+                    watch::Effect::Upstream(request) => self.send_watch(request),
                     watch::Effect::Client(CACHE, response) => self.on_cache_response(&response),
                     watch::Effect::Client(client, response) => {
                         self.proxy.counters.events(response.events.len());
                         let outbox = self.outboxes.get(&client);
                         if outbox.is_some_and(|outbox| outbox.push(response)) {
-                            self.coalescer.client_is_slow(client);
+                            self.coalescer.on_client_slow(client);
                         }
                     }
                 }
             }
         }
-        for effect in self.leases.take() {
+        for effect in self.leases.take_effects() {
             match effect {
-                keep_alive::Effect::Upstream(lease) => self.ask_renewal(lease),
+                keep_alive::Effect::Upstream(lease) => self.send_renewal(lease),
                 keep_alive::Effect::Client(client, response) => {
                     if let Some(outbox) = self.renewers.get(&client) {
                         // A disconnect arrives as a separate input.
@@ -337,30 +337,30 @@ impl Streams {
             }
         }
         if self.coalescer.is_idle() {
-            self.watching = UpstreamStream::Closed;
-            self.watch_again = Retry::new();
+            self.watch_stream = UpstreamStream::Closed;
+            self.watch_retry = Retry::new();
         }
         if self.leases.is_idle() && self.renewers.is_empty() {
-            self.renewing = UpstreamStream::Closed;
-            self.renew_again = Retry::new();
+            self.renew_stream = UpstreamStream::Closed;
+            self.renew_retry = Retry::new();
         }
     }
 
     /// Drops the request while reconnecting. The coalescer sends it again on the new stream.
-    fn ask_watch(&mut self, request: WatchRequest) {
-        if self.watch_again.requests.is_none() && self.watch_again.at.is_none() {
+    fn send_watch(&mut self, request: WatchRequest) {
+        if self.watch_retry.requests.is_none() && self.watch_retry.at.is_none() {
             self.open_watch();
         }
-        if let Some(requests) = &self.watch_again.requests {
+        if let Some(requests) = &self.watch_retry.requests {
             let _ = requests.send(request);
         }
     }
 
-    fn ask_renewal(&mut self, id: i64) {
-        if self.renew_again.requests.is_none() && self.renew_again.at.is_none() {
+    fn send_renewal(&mut self, id: i64) {
+        if self.renew_retry.requests.is_none() && self.renew_retry.at.is_none() {
             self.open_renewal();
         }
-        if let Some(requests) = &self.renew_again.requests {
+        if let Some(requests) = &self.renew_retry.requests {
             let _ = requests.send(LeaseKeepAliveRequest { id });
         }
     }
@@ -376,8 +376,8 @@ impl Streams {
         let request = self.request(receiver);
         let mut client = WatchClient::new(PoolService(Arc::clone(&self.proxy.pool)))
             .max_decoding_message_size(usize::MAX);
-        self.watch_again.requests = Some(sender);
-        self.watching =
+        self.watch_retry.requests = Some(sender);
+        self.watch_stream =
             UpstreamStream::Opening(Box::pin(async move { client.watch(request).await }));
     }
 
@@ -385,8 +385,8 @@ impl Streams {
         let (sender, receiver) = unbounded_channel();
         let request = self.request(receiver);
         let mut client = LeaseClient::new(PoolService(Arc::clone(&self.proxy.pool)));
-        self.renew_again.requests = Some(sender);
-        self.renewing =
+        self.renew_retry.requests = Some(sender);
+        self.renew_stream =
             UpstreamStream::Opening(Box::pin(
                 async move { client.lease_keep_alive(request).await },
             ));
@@ -397,31 +397,31 @@ impl Streams {
         for number in std::mem::take(&mut self.followed) {
             self.proxy.with_cache(|cache| cache.invalidate(number));
         }
-        self.coalescer.client_left(CACHE);
+        self.coalescer.on_client_closed(CACHE);
         self.coalescer.on_upstream_lost();
         if self.is_permanent(status) {
             for (client, outbox) in std::mem::take(&mut self.outboxes) {
                 let _ = outbox.sender.send(Err(status.clone()));
-                self.coalescer.client_left(client);
+                self.coalescer.on_client_closed(client);
             }
-            self.watch_again = Retry::new();
+            self.watch_retry = Retry::new();
             return;
         }
         tracing::info!(%status, "upstream watch stream ended; reconnecting");
-        self.watch_again.lost();
+        self.watch_retry.on_lost();
     }
 
     fn renew_lost(&mut self, status: &Status) {
         if self.is_permanent(status) {
             for (client, outbox) in std::mem::take(&mut self.renewers) {
                 let _ = outbox.send(Err(status.clone()));
-                self.leases.client_left(client);
+                self.leases.on_client_closed(client);
             }
-            self.renew_again = Retry::new();
+            self.renew_retry = Retry::new();
             return;
         }
         tracing::info!(%status, "upstream keep-alive stream ended; reconnecting");
-        self.renew_again.lost();
+        self.renew_retry.on_lost();
     }
 
     /// Whether the error must go to the clients: a retry would fail too, or they required a leader.
@@ -464,7 +464,7 @@ impl Streams {
             self.coalescer.watchers() - self.followed.len().min(self.coalescer.watchers()),
         );
         if now != self.reported {
-            self.proxy.counters.moved(self.reported, now);
+            self.proxy.counters.apply_delta(self.reported, now);
             self.reported = now;
         }
     }
@@ -475,6 +475,6 @@ impl Drop for Streams {
         let (coalesced, renewals, ..) = self.reported;
         self.proxy
             .counters
-            .moved(self.reported, (coalesced, renewals, 0, 0));
+            .apply_delta(self.reported, (coalesced, renewals, 0, 0));
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct Pool {
     current: tokio::sync::Mutex<Option<Connection>>,
     /// Keepalive ping interval and timeout.
     keep_alive: (Duration, Duration),
-    began: Instant,
+    started_at: Instant,
 }
 
 impl Pool {
@@ -58,7 +58,7 @@ impl Pool {
     ) -> Result<Self, UpstreamError> {
         let mut secure = false;
         for candidate in &candidates {
-            secure |= trust.secures(&upstream::target(&candidate.url)?);
+            secure |= trust.uses_tls(&upstream::target(&candidate.url)?);
         }
         let config = match secure {
             true => trust.client()?,
@@ -71,12 +71,12 @@ impl Pool {
             endpoints: Mutex::new(Endpoints::new(candidates, BACKOFF_MAX)),
             current: tokio::sync::Mutex::new(None),
             keep_alive,
-            began: Instant::now(),
+            started_at: Instant::now(),
         })
     }
 
-    pub(crate) fn with<T>(&self, look: impl FnOnce(&mut Endpoints) -> T) -> T {
-        look(
+    pub(crate) fn with_endpoints<T>(&self, f: impl FnOnce(&mut Endpoints) -> T) -> T {
+        f(
             &mut self
                 .endpoints
                 .lock()
@@ -101,7 +101,7 @@ impl Pool {
             .flat_map(|member| member.client_ur_ls);
         let usable = |url: &String| {
             upstream::target(url)
-                .is_ok_and(|target| self.config.is_some() || !self.trust.secures(&target))
+                .is_ok_and(|target| self.config.is_some() || !self.trust.uses_tls(&target))
         };
         let candidates = urls.filter(usable).map(|url| Candidate {
             url,
@@ -119,24 +119,24 @@ impl Pool {
             return Ok(connection.clone());
         }
         let mut tried = BTreeSet::new();
-        let mut why = String::from("there is no endpoint");
-        while let Some(url) = self.with(|all| all.pick(self.began.elapsed(), &tried)) {
+        let mut last_error = String::from("there is no endpoint");
+        while let Some(url) = self.with_endpoints(|all| all.pick(self.started_at.elapsed(), &tried)) {
             match self.connect(&url).await {
                 Ok(connection) => {
-                    self.with(|all| all.worked(&url));
+                    self.with_endpoints(|all| all.record_success(&url));
                     tracing::info!(endpoint = url, "connected to a member");
                     return Ok(current.insert(connection).clone());
                 }
                 Err(error) => {
-                    let rest = self.with(|all| all.failed(&url, self.began.elapsed()));
+                    let rest = self.with_endpoints(|all| all.record_failure(&url, self.started_at.elapsed()));
                     tracing::warn!(endpoint = url, %error, ?rest, "member is unreachable; backing off");
-                    why = format!("{url}: {error}");
+                    last_error = format!("{url}: {error}");
                     tried.insert(url);
                 }
             }
         }
         Err(Status::unavailable(format!(
-            "no member can be reached: {why}"
+            "no member can be reached: {last_error}"
         )))
     }
 
@@ -154,9 +154,9 @@ impl Pool {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .keep_alive_interval(Some(self.keep_alive.0).filter(|time| !time.is_zero()))
             .keep_alive_timeout(self.keep_alive.1);
-        let shaking = builder.handshake(TokioIo::new(stream));
+        let handshake = builder.handshake(TokioIo::new(stream));
         // Safe to cancel: the pending connection is dropped.
-        let (sender, connection) = tokio::time::timeout(upstream::DIAL_TIMEOUT, shaking).await??;
+        let (sender, connection) = tokio::time::timeout(upstream::DIAL_TIMEOUT, handshake).await??;
         let name = url.to_owned();
         // The task ends once the pool and all calls have dropped the connection.
         tokio::spawn(async move {
@@ -202,7 +202,7 @@ impl Pool {
 
     /// Marks a member as failed, so that new calls go elsewhere. Calls in flight continue.
     async fn mark_failed(&self, url: &str) {
-        self.with(|all| all.failed(url, self.began.elapsed()));
+        self.with_endpoints(|all| all.record_failure(url, self.started_at.elapsed()));
         let mut current = self.current.lock().await;
         if current
             .as_ref()

@@ -79,7 +79,7 @@ pub(crate) struct Proxy {
     cache: Mutex<Cache>,
     identities: Mutex<BTreeMap<Identity, UnboundedSender<Input>>>,
     next_client: AtomicU64,
-    began: Instant,
+    started_at: Instant,
 }
 
 impl Proxy {
@@ -99,12 +99,12 @@ impl Proxy {
             identities: Mutex::default(),
             // ID 0 is reserved for the cache.
             next_client: AtomicU64::new(1),
-            began: Instant::now(),
+            started_at: Instant::now(),
         }
     }
 
-    pub(crate) fn with_cache<T>(&self, look: impl FnOnce(&mut Cache) -> T) -> T {
-        look(&mut self.cache.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn with_cache<T>(&self, f: impl FnOnce(&mut Cache) -> T) -> T {
+        f(&mut self.cache.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Sends an input to an identity's task, starting the task if necessary.
@@ -119,14 +119,14 @@ impl Proxy {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let sender = identities.entry(identity.clone()).or_insert_with(|| {
-            let mut shown = HeaderMap::new();
+            let mut credentials = HeaderMap::new();
             for name in IDENTITY_HEADERS {
                 for value in headers.get_all(name) {
-                    shown.append(name, value.clone());
+                    credentials.append(name, value.clone());
                 }
             }
             let (sender, inbox) = unbounded_channel();
-            let metadata = MetadataMap::from_headers(shown);
+            let metadata = MetadataMap::from_headers(credentials);
             let streams = Streams::new(Arc::clone(self), identity.clone(), metadata);
             tokio::spawn(streams.run(inbox));
             sender
@@ -142,14 +142,14 @@ impl Proxy {
             .identities
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let goes = inbox.is_empty();
-        if goes {
+        let is_idle = inbox.is_empty();
+        if is_idle {
             identities.remove(identity);
         }
-        goes
+        is_idle
     }
 
-    pub(crate) async fn answer(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
+    pub(crate) async fn handle(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
         let path = request.uri().path().to_owned();
         let answered = match path.as_str() {
             WATCH => return self.watch(request).await,
@@ -164,30 +164,30 @@ impl Proxy {
 
     /// Forwards a call, applying only the namespace.
     async fn forward(&self, path: &str, request: Request<Body>) -> Result<Response<Body>, Status> {
-        if !self.namespace.concerns(path) {
+        if !self.namespace.applies_to(path) {
             return self.pool.send(request).await;
         }
-        let (namespace, way) = (self.namespace.clone(), path.to_owned());
+        let (namespace, method_path) = (self.namespace.clone(), path.to_owned());
         let inside = move |message: &Bytes| {
             namespace
-                .request(&way, message)
+                .request(&method_path, message)
                 .map_err(|error| damaged(&error))
         };
         let request = request.map(|body| Mapped::body(body, inside));
-        Ok(self.outside(path, self.pool.send(request).await?))
+        Ok(self.strip_namespace(path, self.pool.send(request).await?))
     }
 
-    fn outside(&self, path: &str, response: Response<Body>) -> Response<Body> {
-        if !self.namespace.concerns(path) {
+    fn strip_namespace(&self, path: &str, response: Response<Body>) -> Response<Body> {
+        if !self.namespace.applies_to(path) {
             return response;
         }
-        let (namespace, way) = (self.namespace.clone(), path.to_owned());
-        let outside = move |message: &Bytes| {
+        let (namespace, method_path) = (self.namespace.clone(), path.to_owned());
+        let strip = move |message: &Bytes| {
             namespace
-                .response(&way, message)
+                .response(&method_path, message)
                 .map_err(|error| damaged(&error))
         };
-        response.map(|body| Mapped::body(body, outside))
+        response.map(|body| Mapped::body(body, strip))
     }
 
     /// Serializable reads of the latest revision may be served from the cache.
@@ -195,30 +195,30 @@ impl Proxy {
         let (parts, body) = request.into_parts();
         let (message, _) = frames::collect(body, self.message_bytes_max).await?;
         let message = message.unwrap_or_default();
-        let message = match self.namespace.concerns(RANGE) {
+        let message = match self.namespace.applies_to(RANGE) {
             true => self
                 .namespace
                 .request(RANGE, &message)
                 .map_err(|error| damaged(&error))?,
             false => message,
         };
-        let asked = RangeRequest::decode(message.clone()).map_err(|error| damaged(&error))?;
-        let request = Request::from_parts(parts, frames::one(&message));
-        if !asked.serializable || asked.revision > 0 || asked.key.is_empty() {
-            return Ok(self.outside(RANGE, self.pool.send(request).await?));
+        let range_request = RangeRequest::decode(message.clone()).map_err(|error| damaged(&error))?;
+        let request = Request::from_parts(parts, frames::unary_body(&message));
+        if !range_request.serializable || range_request.revision > 0 || range_request.key.is_empty() {
+            return Ok(self.strip_namespace(RANGE, self.pool.send(request).await?));
         }
         let cache_key = CacheKey {
             identity: identity::identity(request.headers()),
             request: message,
         };
-        let now = self.began.elapsed();
-        if let Some(answer) = self.with_cache(|cache| cache.get(now, &cache_key)) {
-            return Ok(frames::answer(answer));
+        let now = self.started_at.elapsed();
+        if let Some(reply) = self.with_cache(|cache| cache.get(now, &cache_key)) {
+            return Ok(frames::unary_response(reply));
         }
-        let when = (now, self.with_cache(|cache| cache.write_count()));
+        let sent_at = (now, self.with_cache(|cache| cache.write_count()));
         let headers = request.headers().clone();
         let response = self.pool.send(request).await?;
-        let (parts, body) = self.outside(RANGE, response).into_parts();
+        let (parts, body) = self.strip_namespace(RANGE, response).into_parts();
         if parts.headers.contains_key(Status::GRPC_STATUS) {
             return Ok(Response::from_parts(parts, body));
         }
@@ -234,39 +234,39 @@ impl Proxy {
             }
         };
         let frame = frames::framed(&message);
-        if let Ok(answer) = RangeResponse::decode(message)
-            && let Some(header) = answer.header
+        if let Ok(reply) = RangeResponse::decode(message)
+            && let Some(header) = reply.header
         {
-            let about = (when, &asked);
-            self.keep(&headers, cache_key, about, frame.clone(), header.revision);
+            let context = (sent_at, &range_request);
+            self.cache_response(&headers, cache_key, context, frame.clone(), header.revision);
         }
-        Ok(frames::answer(frame))
+        Ok(frames::unary_response(frame))
     }
 
     /// Caches a response and starts watching its range.
-    fn keep(
+    fn cache_response(
         self: &Arc<Self>,
         headers: &HeaderMap,
         cache_key: CacheKey,
-        (when, asked): ((Duration, u64), &RangeRequest),
+        (sent_at, range_request): ((Duration, u64), &RangeRequest),
         frame: Bytes,
         revision: i64,
     ) {
-        let who = cache_key.identity.clone();
-        let range = (asked.key.clone(), asked.range_end.clone());
-        let (kept, gone) = self.with_cache(|cache| cache.keep(when, cache_key, range, frame));
+        let identity_key = cache_key.identity.clone();
+        let range = (range_request.key.clone(), range_request.range_end.clone());
+        let (kept, evicted) = self.with_cache(|cache| cache.insert(sent_at, cache_key, range, frame));
         if let Some(number) = kept {
-            let (key, end) = (asked.key.clone(), asked.range_end.clone());
-            self.send_input(&who, headers, Input::Follow(number, key, end, revision + 1));
+            let (key, end) = (range_request.key.clone(), range_request.range_end.clone());
+            self.send_input(&identity_key, headers, Input::Follow(number, key, end, revision + 1));
         }
-        self.unfollow(&gone);
+        self.unfollow(&evicted);
     }
 
     /// Removes expired cache entries.
     pub(crate) fn expire(&self) {
-        let now = self.began.elapsed();
-        let gone = self.with_cache(|cache| cache.expire(now));
-        self.unfollow(&gone);
+        let now = self.started_at.elapsed();
+        let evicted = self.with_cache(|cache| cache.expire(now));
+        self.unfollow(&evicted);
     }
 
     /// Cancels the watchers of removed cache entries. Broadcasts, because their identity is not known here.
@@ -289,30 +289,30 @@ impl Proxy {
     /// writes.
     async fn write(&self, path: &str, request: Request<Body>) -> Result<Response<Body>, Status> {
         if self.with_cache(|cache| cache.len()) == 0 {
-            let answer = self.forward(path, request).await;
+            let reply = self.forward(path, request).await;
             // Reads may have been cached meanwhile. The request was not decoded, so any key may have changed.
-            self.unfollow(&self.with_cache(|cache| cache.written(b"", b"\0")));
-            return answer;
+            self.unfollow(&self.with_cache(|cache| cache.invalidate_range(b"", b"\0")));
+            return reply;
         }
         let (parts, body) = request.into_parts();
         let (message, _) = frames::collect(body, self.message_bytes_max).await?;
         let message = message.unwrap_or_default();
-        let message = match self.namespace.concerns(path) {
+        let message = match self.namespace.applies_to(path) {
             true => self
                 .namespace
                 .request(path, &message)
                 .map_err(|error| damaged(&error))?,
             false => message,
         };
-        let written = written(path, &message).map_err(|error| damaged(&error))?;
-        let request = Request::from_parts(parts, frames::one(&message));
+        let written = written_ranges(path, &message).map_err(|error| damaged(&error))?;
+        let request = Request::from_parts(parts, frames::unary_body(&message));
         let response = self.pool.send(request).await;
-        let gone: Vec<u64> = self.with_cache(|cache| {
-            let gone = written.iter().map(|(key, end)| cache.written(key, end));
-            gone.flatten().collect()
+        let evicted: Vec<u64> = self.with_cache(|cache| {
+            let evicted = written.iter().map(|(key, end)| cache.invalidate_range(key, end));
+            evicted.flatten().collect()
         });
-        self.unfollow(&gone);
-        Ok(self.outside(path, response?))
+        self.unfollow(&evicted);
+        Ok(self.strip_namespace(path, response?))
     }
 
     /// Responds to `MemberList` with the advertised proxies.
@@ -325,7 +325,7 @@ impl Proxy {
             },
             ..MemberListResponse::default()
         };
-        frames::answer(frames::framed(&list.encode_to_vec()))
+        frames::unary_response(frames::framed(&list.encode_to_vec()))
     }
 
     async fn watch(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
@@ -345,10 +345,10 @@ impl Proxy {
         mut requests: Streaming<WatchRequest>,
     ) -> impl stream::Stream<Item = Result<WatchResponse, Status>> + Send + use<> {
         let client = self.next_client.fetch_add(1, Relaxed);
-        let who = identity::identity(headers);
+        let identity_key = identity::identity(headers);
         let (outbox, responses) = Outbox::new();
-        let sender = self.send_input(&who, headers, Input::WatchOpened(client, outbox.clone()));
-        let stay = DisconnectGuard(sender.clone(), Some(Input::WatchClosed(client)));
+        let sender = self.send_input(&identity_key, headers, Input::WatchOpened(client, outbox.clone()));
+        let guard = DisconnectGuard(sender.clone(), Some(Input::WatchClosed(client)));
         let (namespace, inputs) = (self.namespace.clone(), sender.clone());
         tokio::spawn(async move {
             // The end of the requests does not end the watch. The client leaves when its response stream is dropped.
@@ -367,13 +367,13 @@ impl Proxy {
             }
         });
         let namespace = self.namespace.clone();
-        let state = (responses, outbox, sender, stay);
+        let state = (responses, outbox, sender, guard);
         stream::unfold(state, move |mut state| {
             let namespace = namespace.clone();
             async move {
                 let mut response = state.0.recv().await?;
                 if let Ok(response) = &mut response {
-                    if state.1.taken(response) {
+                    if state.1.on_read(response) {
                         let _ = state.2.send(Input::Drained(client));
                     }
                     if !namespace.is_none() {
@@ -407,10 +407,10 @@ impl Proxy {
         mut requests: Streaming<LeaseKeepAliveRequest>,
     ) -> impl stream::Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + use<> {
         let client = self.next_client.fetch_add(1, Relaxed);
-        let who = identity::identity(headers);
+        let identity_key = identity::identity(headers);
         let (sender, responses) = unbounded_channel();
-        let inputs = self.send_input(&who, headers, Input::KeepAliveOpened(client, sender));
-        let stay = DisconnectGuard(inputs.clone(), Some(Input::KeepAliveClosed(client)));
+        let inputs = self.send_input(&identity_key, headers, Input::KeepAliveOpened(client, sender));
+        let guard = DisconnectGuard(inputs.clone(), Some(Input::KeepAliveClosed(client)));
         tokio::spawn(async move {
             while let Ok(Some(request)) = requests.message().await {
                 if inputs.send(Input::Renew(client, request.id)).is_err() {
@@ -418,7 +418,7 @@ impl Proxy {
                 }
             }
         });
-        stream::unfold((responses, stay), |mut state| async move {
+        stream::unfold((responses, guard), |mut state| async move {
             let response = state.0.recv().await?;
             Some((response, state))
         })
@@ -461,7 +461,7 @@ fn damaged(error: &Damaged) -> Status {
 }
 
 /// The ranges a request writes to.
-fn written(path: &str, message: &Bytes) -> Result<Vec<(Bytes, Bytes)>, Damaged> {
+fn written_ranges(path: &str, message: &Bytes) -> Result<Vec<(Bytes, Bytes)>, Damaged> {
     Ok(match path {
         PUT => vec![(PutRequest::decode(message.clone())?.key, Bytes::new())],
         DELETE => {
@@ -470,21 +470,21 @@ fn written(path: &str, message: &Bytes) -> Result<Vec<(Bytes, Bytes)>, Damaged> 
         }
         _ => {
             let mut all = Vec::new();
-            of_txn(TxnRequest::decode(message.clone())?, &mut all);
+            collect_txn_writes(TxnRequest::decode(message.clone())?, &mut all);
             all
         }
     })
 }
 
 /// Collects the writes of both branches, because the proxy does not know which one will run.
-fn of_txn(txn: TxnRequest, all: &mut Vec<(Bytes, Bytes)>) {
+fn collect_txn_writes(txn: TxnRequest, all: &mut Vec<(Bytes, Bytes)>) {
     for operation in txn.success.into_iter().chain(txn.failure) {
         match operation.request {
             Some(request_op::Request::RequestPut(put)) => all.push((put.key, Bytes::new())),
             Some(request_op::Request::RequestDeleteRange(delete)) => {
                 all.push((delete.key, delete.range_end));
             }
-            Some(request_op::Request::RequestTxn(txn)) => of_txn(txn, all),
+            Some(request_op::Request::RequestTxn(txn)) => collect_txn_writes(txn, all),
             _ => {}
         }
     }
@@ -516,7 +516,7 @@ mod tests {
             key: "k".into(),
             ..PutRequest::default()
         };
-        let request = Request::post(PUT).body(frames::one(&put.encode_to_vec()));
+        let request = Request::post(PUT).body(frames::unary_body(&put.encode_to_vec()));
         let read = async {
             // The write is in flight until this connection closes.
             let _connection = member.accept().await.unwrap();
@@ -528,7 +528,7 @@ mod tests {
             let range = (put.key.clone(), Bytes::new());
             proxy.with_cache(|cache| {
                 let when = (Duration::ZERO, cache.write_count());
-                cache.keep(when, cache_key, range, "old".into());
+                cache.insert(when, cache_key, range, "old".into());
                 assert_eq!(cache.len(), 1);
             });
         };

@@ -100,7 +100,7 @@ impl ProxyRegistry {
         let (url, host) = &self.own;
         let put = PutRequest {
             key: format!("{}{url}", self.prefix).into(),
-            value: written(url, host),
+            value: encode_entry(url, host),
             lease: granted.id,
             ..PutRequest::default()
         };
@@ -113,9 +113,9 @@ impl ProxyRegistry {
         let id = granted.id;
         let renewals = IntervalStream::new(tokio::time::interval(period));
         let renewals = renewals.map(move |_| LeaseKeepAliveRequest { id });
-        let mut answers = leases.lease_keep_alive(renewals).await?.into_inner();
-        while let Some(answer) = answers.message().await? {
-            if answer.ttl <= 0 {
+        let mut responses = leases.lease_keep_alive(renewals).await?.into_inner();
+        while let Some(response) = responses.message().await? {
+            if response.ttl <= 0 {
                 return Err(Status::not_found("the lease has expired"));
             }
         }
@@ -152,7 +152,7 @@ pub(crate) fn member(url: &str, name: &str) -> Member {
 }
 
 /// Encodes a registration in the format of etcd's name resolver.
-fn written(url: &str, host: &str) -> Bytes {
+fn encode_entry(url: &str, host: &str) -> Bytes {
     let metadata = json!({ "name": host }).to_string();
     let entry = json!({ "Op": 0, "Addr": url, "Metadata": metadata });
     entry.to_string().into()
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn what_is_written_is_what_etcd_writes_and_is_read_back() {
-        let value = written("10.0.0.5:23790", "h");
+        let value = encode_entry("10.0.0.5:23790", "h");
         assert_eq!(
             value,
             r#"{"Op":0,"Addr":"10.0.0.5:23790","Metadata":"{\"name\":\"h\"}"}"#

@@ -18,7 +18,7 @@ use crate::upstream::{UpstreamArgs, UpstreamTls};
 /// 2 MiB: the store's default request limit plus gRPC overhead.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// Validity of the self-signed certificate for `--auto-tls`.
-const OWN_YEARS: u32 = 1;
+const SELF_SIGNED_YEARS: u32 = 1;
 
 /// Flags of `grpc-proxy start`.
 #[derive(Clone, Debug, clap::Args)]
@@ -160,10 +160,10 @@ impl Start {
         let certificate = pair(self.cert.as_ref(), self.key.as_ref());
         if let Some(files) = &certificate {
             let path = &files.certificate;
-            let shown = Certificate::from_file(path).map_err(|error| {
+            let chain = Certificate::from_file(path).map_err(|error| {
                 StartError::failed(format!("failed to {error}")).hint(error.hint())
             })?;
-            let name = shown.first().map_or("", |first| &first.common_name);
+            let name = chain.first().map_or("", |first| &first.common_name);
             if !name.is_empty() {
                 let line = format!(
                     "--cert: cert has non empty Common Name ({name}): {}",
@@ -184,14 +184,14 @@ impl Start {
 
     /// Loads the server certificates, if client connections use TLS.
     pub(super) fn reloader(&self) -> Result<Option<Arc<TlsReloader>>, StartError> {
-        let given = pair(self.cert_file.as_ref(), self.key_file.as_ref());
-        let own = (self.auto_tls && given.is_none()).then(|| SelfSigned {
+        let configured = pair(self.cert_file.as_ref(), self.key_file.as_ref());
+        let own = (self.auto_tls && configured.is_none()).then(|| SelfSigned {
             folder: self.data_dir.join("fixtures").join("proxy"),
             hosts: vec![self.host(), "localhost".to_owned()],
-            years: OWN_YEARS,
+            years: SELF_SIGNED_YEARS,
             as_client: false,
         });
-        let Some(files) = given.or_else(|| own.as_ref().map(SelfSigned::files)) else {
+        let Some(files) = configured.or_else(|| own.as_ref().map(SelfSigned::files)) else {
             return Ok(None);
         };
         let lowest = &self.tls_min_version;

@@ -12,7 +12,7 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    pub(super) fn of(create: &WatchCreateRequest) -> Self {
+    pub(super) fn from_request(create: &WatchCreateRequest) -> Self {
         Self {
             key: create.key.clone(),
             end: create.range_end.clone(),

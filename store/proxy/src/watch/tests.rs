@@ -66,7 +66,7 @@ impl World {
     }
 
     fn settle(&mut self) {
-        for effect in self.coalescer.take() {
+        for effect in self.coalescer.take_effects() {
             match effect {
                 Effect::Upstream(request) => self.requests.push_back(request),
                 Effect::Client(client, response) => {
@@ -258,7 +258,7 @@ fn a_hundred_watchers_are_one_upstream() {
         assert_eq!(world.revisions(client, 0), [1]);
     }
     for client in 0..100 {
-        world.coalescer.client_left(client);
+        world.coalescer.on_client_closed(client);
     }
     world.settle();
     world.rest();
@@ -491,16 +491,16 @@ proptest! {
                         for ((of, _), twin) in &mut twins {
                             twin.ended |= *of == client;
                         }
-                        world.coalescer.client_left(client);
+                        world.coalescer.on_client_closed(client);
                         world.settle();
                     }
                 }
                 Step::Slow(client, slow) => {
                     if let Some(client) = names.get(&client) {
                         if slow {
-                            world.coalescer.client_is_slow(*client);
+                            world.coalescer.on_client_slow(*client);
                         } else {
-                            world.coalescer.client_is_fast(*client);
+                            world.coalescer.on_client_caught_up(*client);
                         }
                         world.settle();
                     }
@@ -513,7 +513,7 @@ proptest! {
             }
         }
         for client in names.values() {
-            world.coalescer.client_is_fast(*client);
+            world.coalescer.on_client_caught_up(*client);
             world.settle();
         }
         world.rest();

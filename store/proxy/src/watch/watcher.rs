@@ -19,35 +19,35 @@ pub(super) struct Watcher {
     pub(super) progress: bool,
     /// Its feed; `None` while its client is slow.
     pub(super) feed: Option<i64>,
-    without_puts: bool,
-    without_deletes: bool,
+    no_put: bool,
+    no_delete: bool,
 }
 
 impl Watcher {
     pub(super) fn new(create: &WatchCreateRequest) -> Self {
         let filters: Vec<FilterType> = create.filters().collect();
         Self {
-            range: Range::of(create),
+            range: Range::from_request(create),
             from: create.start_revision,
             created: false,
             progress: create.progress_notify,
             feed: None,
-            without_puts: filters.contains(&FilterType::Noput),
-            without_deletes: filters.contains(&FilterType::Nodelete),
+            no_put: filters.contains(&FilterType::Noput),
+            no_delete: filters.contains(&FilterType::Nodelete),
         }
     }
 
     /// Returns the events to deliver to this watcher, or `None` if all are filtered out.
-    pub(super) fn show(&self, response: &WatchResponse) -> Option<Vec<Event>> {
-        let wanted = |event: &&Event| {
+    pub(super) fn filter_events(&self, response: &WatchResponse) -> Option<Vec<Event>> {
+        let matches = |event: &&Event| {
             let revision = event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
             let filtered = match event.r#type() {
-                EventType::Put => self.without_puts,
-                EventType::Delete => self.without_deletes,
+                EventType::Put => self.no_put,
+                EventType::Delete => self.no_delete,
             };
             revision >= self.from && !filtered
         };
-        let shown: Vec<Event> = response.events.iter().filter(wanted).cloned().collect();
-        (!shown.is_empty()).then_some(shown)
+        let events: Vec<Event> = response.events.iter().filter(matches).cloned().collect();
+        (!events.is_empty()).then_some(events)
     }
 }
