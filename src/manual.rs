@@ -167,7 +167,7 @@ pub(crate) fn called(name: &str) -> Option<clap::Command> {
 /// The clap declaration of a command that has its own parser.
 fn declared(part: &str) -> Option<clap::Command> {
     let all = [
-        ("store", store_server::config::args::declared()),
+        ("store", store_server::config::args::clap_command()),
         ("ctl", store_ctl::Cli::command()),
         ("utl", store_utl::Cli::command()),
         ("gateway", store_proxy::gateway_declared()),

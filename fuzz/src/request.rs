@@ -12,7 +12,7 @@ use store_machine::command::Command;
 use store_machine::reply::{KeyValue, Reply, TxnOpReply, TxnReply};
 use store_machine::request::{KeyRange, RangeEnd};
 use store_machine::revision::Index;
-use store_server::clients::decoding::{Decoded, KvOperation, of_json, of_protobuf};
+use store_server::clients::decoding::{Decoded, KvOperation, from_json, from_protobuf};
 
 use crate::seeds;
 
@@ -45,7 +45,7 @@ pub fn run(data: &[u8]) {
         return;
     };
     let path = PATHS[usize::from(*method) % PATHS.len()];
-    if let Ok(decoded) = of_protobuf(path, message, OPS_MAX) {
+    if let Ok(decoded) = from_protobuf(path, message, OPS_MAX) {
         check(path, decoded);
     }
 }
@@ -60,23 +60,23 @@ pub fn run_json(data: &[u8]) {
     let Ok(path) = std::str::from_utf8(path) else {
         return;
     };
-    if let Ok(decoded) = of_json(path, body, OPS_MAX) {
+    if let Ok(decoded) = from_json(path, body, OPS_MAX) {
         check(path, decoded);
     }
 }
 
 fn check(path: &str, decoded: Decoded) {
-    let again = of_protobuf(path, &decoded.protobuf, OPS_MAX).expect("what was understood");
+    let again = from_protobuf(path, &decoded.protobuf, OPS_MAX).expect("what was understood");
     assert_eq!(
         (&again.protobuf, &again.json),
         (&decoded.protobuf, &decoded.json)
     );
-    let again = of_json(path, decoded.json.as_bytes(), OPS_MAX).expect("what was understood");
+    let again = from_json(path, decoded.json.as_bytes(), OPS_MAX).expect("what was understood");
     assert_eq!(
         (&again.protobuf, &again.json),
         (&decoded.protobuf, &decoded.json)
     );
-    match decoded.asked {
+    match decoded.operation {
         Some(KvOperation::Range(range)) => {
             let machine = guarded();
             let shown = machine.range(&range).map(|reply| reply.kvs);

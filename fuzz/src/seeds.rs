@@ -116,7 +116,7 @@ fn requests() -> Vec<Vec<u8>> {
         let number = crate::request::PATHS
             .iter()
             .position(|known| *known == path)?;
-        let decoded = store_server::clients::decoding::of_json(path, json.as_bytes(), 128).ok()?;
+        let decoded = store_server::clients::decoding::from_json(path, json.as_bytes(), 128).ok()?;
         Some([vec![u8::try_from(number).ok()?], decoded.protobuf].concat())
     });
     decoded.collect()

@@ -228,7 +228,7 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
         .clone_from(&args.listen_client_urls);
     // No peer port: a cluster of several members needs `muster store`.
     flags.listen_peer_urls = Some(String::new());
-    StoreConfig::checked(flags)
+    StoreConfig::validate(flags)
         .map_err(|error| Failure::misuse(&error).maybe_hint(error.hint().or_else(help)))
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct InitialCluster {
 impl InitialCluster {
     /// Plans this member's data folder, by default `NAME.etcd`.
     pub(crate) fn plan(&self, doing: &'static str, dir: Option<&Path>) -> Result<Plan, Failure> {
-        let members = cluster::listed(
+        let members = cluster::initial_members(
             &self.name,
             &self.initial_advertise_peer_urls,
             Some(&self.initial_cluster),
@@ -112,7 +112,7 @@ impl Plan {
             doing,
             dir,
             log_dir: None,
-            identity: identity::of_member(&ids, own),
+            identity: identity::for_member(&ids, own),
             token,
             members,
         }

@@ -24,7 +24,7 @@ use crate::replica::handle::Handle;
 /// Shared by all connections of a server.
 pub(crate) struct Api {
     pub(crate) handle: Handle,
-    pub(crate) guard: Authenticator,
+    pub(crate) authenticator: Authenticator,
     pub(crate) limits: Limits,
     pub(crate) call_stats: Arc<CallStats>,
     /// Cancelled when shutdown begins. Streams then end, while unary requests may finish.

@@ -16,7 +16,7 @@ use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderValue};
 use store_machine::auth::{Actor, Auth};
 
-pub(crate) use admission::{Admission, of_message};
+pub(crate) use admission::{Admission, check_message};
 pub use jwt::JwtError;
 use jwt::JwtTokens;
 pub(crate) use password::{HashError, Passwords};
@@ -46,13 +46,13 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    pub(crate) fn of(headers: &HeaderMap, extensions: &Extensions) -> Self {
+    pub(crate) fn from_request(headers: &HeaderMap, extensions: &Extensions) -> Self {
         Self {
             token: headers
                 .get(TOKEN)
                 .or_else(|| headers.get(AUTHORIZATION))
                 .cloned(),
-            caller: Caller::of_request(extensions).cloned(),
+            caller: Caller::from_request(extensions).cloned(),
         }
     }
 

@@ -66,8 +66,8 @@ impl hyper::body::Body for Body {
                 Poll::Ready(Some(Ok(Frame::data(bytes))))
             }
             Self::Chunks(writing) => {
-                if let Some(piece) = writing.next() {
-                    return Poll::Ready(Some(Ok(Frame::data(piece))));
+                if let Some(chunk) = writing.next() {
+                    return Poll::Ready(Some(Ok(Frame::data(chunk))));
                 }
                 *self = Self::Ok;
                 self.poll_frame(cx)
@@ -82,7 +82,7 @@ impl hyper::body::Body for Body {
                 Poll::Ready(Some(Ok(Frame::trailers(trailers))))
             }
             Self::Uncounted(body) => Pin::new(body).poll_frame(cx),
-            Self::Stream(answers) => answers.poll_frame(cx).map(|frame| frame.map(Ok)),
+            Self::Stream(responses) => responses.poll_frame(cx).map(|frame| frame.map(Ok)),
             Self::Traced(traced) => traced.poll_frame(cx),
         }
     }
@@ -93,7 +93,7 @@ impl hyper::body::Body for Body {
             Self::Plain(bytes) => bytes.is_empty(),
             Self::Lines(_) | Self::Message(_) | Self::Chunks(_) | Self::Ok => false,
             Self::Uncounted(body) => body.is_end_stream(),
-            Self::Stream(answers) => answers.has_ended(),
+            Self::Stream(responses) => responses.has_ended(),
             Self::Traced(traced) => traced.is_end_stream(),
         }
     }

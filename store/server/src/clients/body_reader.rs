@@ -60,9 +60,9 @@ impl BodyReader {
     pub(crate) fn new(largest_bytes: usize, read_timeout: Duration) -> Self {
         let units = (largest_bytes / PERMIT_BYTES).saturating_mul(LARGEST_AT_ONCE);
         let units = u32::try_from(units).unwrap_or(u32::MAX).max(1);
-        let places = usize::try_from(units).unwrap_or(usize::MAX);
+        let permits = usize::try_from(units).unwrap_or(usize::MAX);
         Self {
-            permits: Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS))),
+            permits: Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS))),
             units,
             read_timeout,
         }
@@ -118,7 +118,7 @@ impl BodyReader {
     }
 
     /// Reads a whole body. Fails without reading if its declared length exceeds `bytes_max`.
-    pub(crate) async fn whole(
+    pub(crate) async fn read_to_end(
         &self,
         mut body: impl Body<Data = Bytes, Error = hyper::Error> + Unpin,
         bytes_max: usize,
@@ -141,11 +141,11 @@ impl BodyReader {
         let expected = body.size_hint().exact();
         let expected = expected.and_then(|rest| usize::try_from(rest).ok());
         let expected = expected.map_or(bytes_max, |rest| first.len() + rest);
-        let _room = self.reserve(expected).await?;
+        let _reservation = self.reserve(expected).await?;
         let mut all = BytesMut::from(first);
-        while let Some(piece) = self.next_chunk(&mut body).await? {
-            fits(all.len() + piece.len())?;
-            all.put_slice(&piece);
+        while let Some(chunk) = self.next_chunk(&mut body).await? {
+            fits(all.len() + chunk.len())?;
+            all.put_slice(&chunk);
         }
         Ok(all.freeze())
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use store_machine::auth::{Actor, Need};
 
 use crate::clients::api::Api;
-use crate::clients::auth::{Credentials, of_message};
+use crate::clients::auth::{Credentials, check_message};
 use crate::clients::grpc::errors::ApiError;
 use crate::replica::handle::Handle;
 
@@ -30,7 +30,7 @@ pub(crate) enum Principal {
 
 impl Principal {
     pub(crate) fn user(api: &Api, actor: Option<Actor>) -> Option<Arc<Self>> {
-        actor.map(|actor| Arc::new(Self::User(api.handle.by(actor))))
+        actor.map(|actor| Arc::new(Self::User(api.handle.with_actor(actor))))
     }
 }
 
@@ -61,13 +61,13 @@ impl Call {
     /// this call can be used unchanged.
     pub(crate) async fn message(&self) -> Result<Option<Self>, ApiError> {
         let view = self.api.handle.auth_view();
-        if !view.enabled() && view.settled() {
+        if !view.enabled() && view.is_caught_up() {
             return Ok(None);
         }
         match self.principal.as_deref() {
             Some(Principal::Stream(credentials)) => {
                 // Boxed so that this rare path does not enlarge every stream.
-                let actor = Box::pin(of_message(&self.api, credentials)).await?;
+                let actor = Box::pin(check_message(&self.api, credentials)).await?;
                 let principal = Principal::user(&self.api, actor);
                 Ok(Some(Self::new(Arc::clone(&self.api), principal)))
             }

@@ -17,14 +17,14 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn of_certificate(certificate: &Certificate) -> Self {
+    pub(crate) fn from_certificate(certificate: &Certificate) -> Self {
         let name = &certificate.common_name;
         Self {
             common_name: (!name.is_empty()).then(|| name.clone()),
         }
     }
 
-    pub(crate) fn of_request(extensions: &Extensions) -> Option<&Arc<Self>> {
+    pub(crate) fn from_request(extensions: &Extensions) -> Option<&Arc<Self>> {
         extensions.get()
     }
 }

@@ -35,7 +35,7 @@ use crate::clients::api::Api;
 use crate::clients::body::{Body, ServiceResult};
 use crate::clients::caller::Caller;
 use crate::clients::{grpc, http as plain, spans};
-use crate::config::{Config, Serves};
+use crate::config::{Config, Protocols};
 
 /// HTTP/2 flow-control window of one call. A request of the default maximum size fits, so its upload takes a single
 /// round trip.
@@ -78,7 +78,7 @@ pub(crate) struct ClientListener {
     pub(crate) tls: Option<Arc<TlsReloader>>,
     /// Whether the listener accepts plaintext, possibly in addition to TLS.
     pub(crate) plain: bool,
-    pub(crate) serves: Serves,
+    pub(crate) protocols: Protocols,
 }
 
 #[derive(Clone)]
@@ -145,7 +145,7 @@ pub(crate) async fn accept(port: ClientListener, api: Arc<Api>, settings: Settin
                 Ok((socket, remote, permit)) => {
                     let permit = ConnectionPermit(Arc::new(permit));
                     let tls = port.tls.clone();
-                    let connection = Connection { socket, remote, permit, tls, plain: port.plain, serves: port.serves };
+                    let connection = Connection { socket, remote, permit, tls, plain: port.plain, protocols: port.protocols };
                     connections.spawn(connection.serve(Arc::clone(&api), settings.clone(), graceful.watcher()));
                 }
                 Err(error) if is_connection_error(&error) => {}
@@ -204,7 +204,7 @@ struct Connection {
     permit: ConnectionPermit,
     tls: Option<Arc<TlsReloader>>,
     plain: bool,
-    serves: Serves,
+    protocols: Protocols,
 }
 
 impl Connection {
@@ -213,7 +213,7 @@ impl Connection {
         if let Err(error) = self.socket.set_nodelay() {
             tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
-        let serves = self.serves;
+        let protocols = self.protocols;
         let connection_stats = Arc::clone(&api.connection_stats);
         let _open = connection_stats.enter();
         let permit = self.permit.clone();
@@ -223,7 +223,7 @@ impl Connection {
             return;
         };
         let info = ConnectionInfo {
-            serves,
+            protocols,
             secure: matches!(stream, Stream::Tls(_)),
         };
         let handle = api.handle.clone();
@@ -231,7 +231,7 @@ impl Connection {
             if let Some(caller) = &caller {
                 request.extensions_mut().insert(Arc::clone(caller));
             }
-            if plain::websocket::is_wanted(&request) {
+            if plain::websocket::is_upgrade(&request) {
                 request.extensions_mut().insert(permit.clone());
             }
             route(Arc::clone(&api), info, request).map(ServiceResult::Ok)
@@ -304,8 +304,8 @@ impl Connection {
                 socket: self.socket,
             });
         };
-        let (stream, shown) = accept::secure(self.socket, self.remote, reloader).await?;
-        let caller = shown.map(|certificate| Arc::new(Caller::of_certificate(&certificate)));
+        let (stream, presented) = accept::secure(self.socket, self.remote, reloader).await?;
+        let caller = presented.map(|certificate| Arc::new(Caller::from_certificate(&certificate)));
         Ok((stream, caller))
     }
 }
@@ -313,7 +313,7 @@ impl Connection {
 /// Properties of the connection on which a request arrived.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionInfo {
-    pub(crate) serves: Serves,
+    pub(crate) protocols: Protocols,
     /// Whether the connection uses TLS.
     pub(crate) secure: bool,
 }
@@ -324,7 +324,7 @@ fn route(
     info: ConnectionInfo,
     request: Request<Incoming>,
 ) -> BoxFuture<'static, Response<Body>> {
-    if !is_grpc(&request) || matches!(info.serves, Serves::Http | Serves::Metrics) {
+    if !is_grpc(&request) || matches!(info.protocols, Protocols::Http | Protocols::Metrics) {
         return plain::serve(api, info, request).boxed();
     }
     if request.version() < Version::HTTP_2 {

@@ -25,7 +25,7 @@ pub struct Decoded {
     /// The message, re-encoded as gateway JSON.
     pub json: String,
     /// The resulting operation, for KV requests.
-    pub asked: Option<KvOperation>,
+    pub operation: Option<KvOperation>,
 }
 
 /// The state machine operation of a KV request.
@@ -40,13 +40,13 @@ pub enum KvOperation {
 }
 
 /// Decodes a gateway request body. `ops_max` is `--max-txn-ops`. Fails for an unknown method or a malformed body.
-pub fn of_json(path: &str, body: &[u8], ops_max: usize) -> Result<Decoded, String> {
-    of(path, &Json(body), ops_max)
+pub fn from_json(path: &str, body: &[u8], ops_max: usize) -> Result<Decoded, String> {
+    decode(path, &Json(body), ops_max)
 }
 
-/// Like [`of_json`], for a gRPC message without its prefix.
-pub fn of_protobuf(path: &str, message: &[u8], ops_max: usize) -> Result<Decoded, String> {
-    of(path, &Protobuf(message), ops_max)
+/// Like [`from_json`], for a gRPC message without its prefix.
+pub fn from_protobuf(path: &str, message: &[u8], ops_max: usize) -> Result<Decoded, String> {
+    decode(path, &Protobuf(message), ops_max)
 }
 
 /// An encoded message: JSON or protobuf.
@@ -81,24 +81,24 @@ impl Encoding for Protobuf<'_> {
     }
 }
 
-fn of(path: &str, form: &impl Encoding, ops_max: usize) -> Result<Decoded, String> {
+fn decode(path: &str, encoding: &impl Encoding, ops_max: usize) -> Result<Decoded, String> {
     use Method as M;
     let method = gateway::method(path).ok_or_else(|| "no such method".to_owned())?;
     match method {
-        M::Range => asking(form, |request| {
+        M::Range => decode_kv(encoding, |request| {
             translate::range_request(request).map(KvOperation::Range)
         }),
-        M::Put => asking(form, |request| {
+        M::Put => decode_kv(encoding, |request| {
             let put = translate::put_request(request)?;
             Ok(KvOperation::Command(Command::Put(put)))
         }),
-        M::DeleteRange => asking(form, |request| {
+        M::DeleteRange => decode_kv(encoding, |request| {
             let delete = translate::delete_request(request)?;
             Ok(KvOperation::Command(Command::Delete(delete)))
         }),
         M::Txn => {
-            form.check_op_limit(ops_max)?;
-            asking(form, |request| {
+            encoding.check_op_limit(ops_max)?;
+            decode_kv(encoding, |request| {
                 let route = txn::route(&request);
                 let request = txn::txn_request(request, ops_max)?;
                 Ok(match route {
@@ -109,42 +109,42 @@ fn of(path: &str, form: &impl Encoding, ops_max: usize) -> Result<Decoded, Strin
                 })
             })
         }
-        M::Compact => asking(form, |request: pb::CompactionRequest| {
+        M::Compact => decode_kv(encoding, |request: pb::CompactionRequest| {
             let revision = Revision(request.revision);
             Ok(KvOperation::Command(Command::Compact { revision }))
         }),
-        M::Watch => plain::<pb::WatchRequest>(form),
-        M::LeaseGrant => plain::<pb::LeaseGrantRequest>(form),
-        M::LeaseRevoke => plain::<pb::LeaseRevokeRequest>(form),
-        M::LeaseKeepAlive => plain::<pb::LeaseKeepAliveRequest>(form),
-        M::LeaseTimeToLive => plain::<pb::LeaseTimeToLiveRequest>(form),
-        M::MemberAdd => plain::<pb::MemberAddRequest>(form),
-        M::MemberRemove => plain::<pb::MemberRemoveRequest>(form),
-        M::MemberUpdate => plain::<pb::MemberUpdateRequest>(form),
-        M::MemberList => plain::<pb::MemberListRequest>(form),
-        M::MemberPromote => plain::<pb::MemberPromoteRequest>(form),
-        M::Alarm => plain::<pb::AlarmRequest>(form),
-        M::HashKv => plain::<pb::HashKvRequest>(form),
-        M::MoveLeader => plain::<pb::MoveLeaderRequest>(form),
-        M::Downgrade => plain::<pb::DowngradeRequest>(form),
-        M::Authenticate => plain::<pb::AuthenticateRequest>(form),
-        M::UserAdd => plain::<pb::AuthUserAddRequest>(form),
-        M::UserGet => plain::<pb::AuthUserGetRequest>(form),
-        M::UserDelete => plain::<pb::AuthUserDeleteRequest>(form),
-        M::UserChangePassword => plain::<pb::AuthUserChangePasswordRequest>(form),
-        M::UserGrantRole => plain::<pb::AuthUserGrantRoleRequest>(form),
-        M::UserRevokeRole => plain::<pb::AuthUserRevokeRoleRequest>(form),
-        M::RoleAdd => plain::<pb::AuthRoleAddRequest>(form),
-        M::RoleGet => plain::<pb::AuthRoleGetRequest>(form),
-        M::RoleDelete => plain::<pb::AuthRoleDeleteRequest>(form),
-        M::RoleGrantPermission => plain::<pb::AuthRoleGrantPermissionRequest>(form),
-        M::RoleRevokePermission => plain::<pb::AuthRoleRevokePermissionRequest>(form),
-        M::Lock => plain::<v3lockpb::LockRequest>(form),
-        M::Unlock => plain::<v3lockpb::UnlockRequest>(form),
-        M::Campaign => plain::<v3electionpb::CampaignRequest>(form),
-        M::Proclaim => plain::<v3electionpb::ProclaimRequest>(form),
-        M::Leader | M::Observe => plain::<v3electionpb::LeaderRequest>(form),
-        M::Resign => plain::<v3electionpb::ResignRequest>(form),
+        M::Watch => decode_plain::<pb::WatchRequest>(encoding),
+        M::LeaseGrant => decode_plain::<pb::LeaseGrantRequest>(encoding),
+        M::LeaseRevoke => decode_plain::<pb::LeaseRevokeRequest>(encoding),
+        M::LeaseKeepAlive => decode_plain::<pb::LeaseKeepAliveRequest>(encoding),
+        M::LeaseTimeToLive => decode_plain::<pb::LeaseTimeToLiveRequest>(encoding),
+        M::MemberAdd => decode_plain::<pb::MemberAddRequest>(encoding),
+        M::MemberRemove => decode_plain::<pb::MemberRemoveRequest>(encoding),
+        M::MemberUpdate => decode_plain::<pb::MemberUpdateRequest>(encoding),
+        M::MemberList => decode_plain::<pb::MemberListRequest>(encoding),
+        M::MemberPromote => decode_plain::<pb::MemberPromoteRequest>(encoding),
+        M::Alarm => decode_plain::<pb::AlarmRequest>(encoding),
+        M::HashKv => decode_plain::<pb::HashKvRequest>(encoding),
+        M::MoveLeader => decode_plain::<pb::MoveLeaderRequest>(encoding),
+        M::Downgrade => decode_plain::<pb::DowngradeRequest>(encoding),
+        M::Authenticate => decode_plain::<pb::AuthenticateRequest>(encoding),
+        M::UserAdd => decode_plain::<pb::AuthUserAddRequest>(encoding),
+        M::UserGet => decode_plain::<pb::AuthUserGetRequest>(encoding),
+        M::UserDelete => decode_plain::<pb::AuthUserDeleteRequest>(encoding),
+        M::UserChangePassword => decode_plain::<pb::AuthUserChangePasswordRequest>(encoding),
+        M::UserGrantRole => decode_plain::<pb::AuthUserGrantRoleRequest>(encoding),
+        M::UserRevokeRole => decode_plain::<pb::AuthUserRevokeRoleRequest>(encoding),
+        M::RoleAdd => decode_plain::<pb::AuthRoleAddRequest>(encoding),
+        M::RoleGet => decode_plain::<pb::AuthRoleGetRequest>(encoding),
+        M::RoleDelete => decode_plain::<pb::AuthRoleDeleteRequest>(encoding),
+        M::RoleGrantPermission => decode_plain::<pb::AuthRoleGrantPermissionRequest>(encoding),
+        M::RoleRevokePermission => decode_plain::<pb::AuthRoleRevokePermissionRequest>(encoding),
+        M::Lock => decode_plain::<v3lockpb::LockRequest>(encoding),
+        M::Unlock => decode_plain::<v3lockpb::UnlockRequest>(encoding),
+        M::Campaign => decode_plain::<v3electionpb::CampaignRequest>(encoding),
+        M::Proclaim => decode_plain::<v3electionpb::ProclaimRequest>(encoding),
+        M::Leader | M::Observe => decode_plain::<v3electionpb::LeaderRequest>(encoding),
+        M::Resign => decode_plain::<v3electionpb::ResignRequest>(encoding),
         // These methods have an empty request or no gateway path.
         M::RangeStream
         | M::LeaseLeases
@@ -162,30 +162,30 @@ fn of(path: &str, form: &impl Encoding, ops_max: usize) -> Result<Decoded, Strin
     }
 }
 
-fn asking<M: Message + Default + Serialize + DeserializeOwned + Clone>(
-    form: &impl Encoding,
-    ask: impl FnOnce(M) -> Result<KvOperation, ApiError>,
+fn decode_kv<M: Message + Default + Serialize + DeserializeOwned + Clone>(
+    encoding: &impl Encoding,
+    translate: impl FnOnce(M) -> Result<KvOperation, ApiError>,
 ) -> Result<Decoded, String> {
-    let message: M = form.message()?;
-    let asked =
-        ask(message.clone()).unwrap_or_else(|error| KvOperation::Refused(error_text(error)));
+    let message: M = encoding.message()?;
+    let operation =
+        translate(message.clone()).unwrap_or_else(|error| KvOperation::Refused(error_text(error)));
     Ok(Decoded {
-        asked: Some(asked),
-        ..written(&message)?
+        operation: Some(operation),
+        ..reencode(&message)?
     })
 }
 
-fn plain<M: Message + Default + Serialize + DeserializeOwned>(
-    form: &impl Encoding,
+fn decode_plain<M: Message + Default + Serialize + DeserializeOwned>(
+    encoding: &impl Encoding,
 ) -> Result<Decoded, String> {
-    written(&form.message::<M>()?)
+    reencode(&encoding.message::<M>()?)
 }
 
-fn written(message: &(impl Message + Serialize)) -> Result<Decoded, String> {
+fn reencode(message: &(impl Message + Serialize)) -> Result<Decoded, String> {
     Ok(Decoded {
         protobuf: message.encode_to_vec(),
         json: serde_json::to_string(message).map_err(|error| error.to_string())?,
-        asked: None,
+        operation: None,
     })
 }
 

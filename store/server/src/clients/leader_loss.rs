@@ -34,8 +34,8 @@ impl LeaderLoss {
                         if handle.counters().leader.get() != 0 {
                             last_led = now;
                         }
-                        let long = now.duration_since(last_led) >= election * ELECTIONS;
-                        sender.send_if_modified(|was| std::mem::replace(was, long) != long);
+                        let timed_out = now.duration_since(last_led) >= election * ELECTIONS;
+                        sender.send_if_modified(|previous| std::mem::replace(previous, timed_out) != timed_out);
                     }
                     // Safe to cancel: it stays closed.
                     () = sender.closed() => return,
@@ -46,8 +46,8 @@ impl LeaderLoss {
     }
 
     /// Waits until the member has had no leader for too long. Never completes once the monitor has stopped.
-    pub(crate) async fn long(mut self) {
-        if self.0.wait_for(|long| *long).await.is_err() {
+    pub(crate) async fn wait(mut self) {
+        if self.0.wait_for(|timed_out| *timed_out).await.is_err() {
             std::future::pending::<()>().await;
         }
     }

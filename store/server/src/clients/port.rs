@@ -2,13 +2,13 @@
 //! what each serves, and whether it accepts plaintext, TLS or both.
 
 use crate::config::address::Address;
-use crate::config::{Config, Serves};
+use crate::config::{Config, Protocols};
 
 pub(crate) struct Port {
     /// The flag that configured this port.
     pub(crate) flag: &'static str,
     pub(crate) address: Address,
-    pub(crate) serves: Serves,
+    pub(crate) protocols: Protocols,
     /// Accepts plaintext connections.
     pub(crate) plain: bool,
     /// Accepts TLS connections.
@@ -16,12 +16,12 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    fn new(flag: &'static str, address: &Address, serves: Serves) -> Self {
+    fn new(flag: &'static str, address: &Address, protocols: Protocols) -> Self {
         let secure = address.scheme.is_secure();
         Self {
             flag,
             address: address.clone(),
-            serves,
+            protocols,
             plain: !secure,
             secure,
         }
@@ -30,12 +30,12 @@ impl Port {
 
 /// Lists all client ports, those of `--listen-client-urls` first. A port that one flag lists with and without TLS
 /// accepts both.
-pub(crate) fn of_clients(config: &Config) -> Vec<Port> {
+pub(crate) fn client_ports(config: &Config) -> Vec<Port> {
     let main = config.listen_client.iter();
-    let main = main.map(|address| Port::new("listen-client-urls", address, config.serves));
-    let more = config.listen_more.iter().map(|(address, serves)| {
+    let main = main.map(|address| Port::new("listen-client-urls", address, config.protocols));
+    let more = config.extra_listeners.iter().map(|(address, serves)| {
         let flag = match serves {
-            Serves::Metrics => "listen-metrics-urls",
+            Protocols::Metrics => "listen-metrics-urls",
             _ => "listen-client-http-urls",
         };
         Port::new(flag, address, *serves)

@@ -99,20 +99,20 @@ impl Spans {
 
 /// Answers a gRPC request, with a span.
 pub(crate) async fn serve(api: Arc<Api>, request: Request<Incoming>) -> Response<Body> {
-    let method = Method::of(request.uri().path());
+    let method = Method::from_path(request.uri().path());
     let span = method
         .zip(api.spans.as_ref())
         .map(|(method, spans)| spans.begin(method, request.headers()));
     let response = grpc::serve(api, request).await;
     match span {
-        Some(span) => span.follow(response),
+        Some(span) => span.attach(response),
         None => response,
     }
 }
 
 impl Span {
     /// Ties the span to the response, so that it ends with the body.
-    pub(crate) fn follow(self, response: Response<Body>) -> Response<Body> {
+    pub(crate) fn attach(self, response: Response<Body>) -> Response<Body> {
         if !self.0.is_recording() {
             return response;
         }
@@ -156,7 +156,7 @@ pub(crate) struct FinalStatus(Arc<OnceLock<Status>>);
 
 impl FinalStatus {
     /// Records the error that ended the stream.
-    pub(crate) fn note(&self, error: &Status) {
+    pub(crate) fn record(&self, error: &Status) {
         self.0.get_or_init(|| error.clone());
     }
 

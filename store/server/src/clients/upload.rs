@@ -29,7 +29,7 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    pub(crate) fn of(request: Request<Incoming>) -> Request<Self> {
+    pub(crate) fn wrap(request: Request<Incoming>) -> Request<Self> {
         let drained = request.version() == Version::HTTP_2;
         request.map(|body| Self {
             body: Some(body),

@@ -62,10 +62,10 @@ impl Address {
 
     /// Parses one URL. `flag` is used in the error.
     pub fn parse(flag: &'static str, url: &str) -> Result<Self, ConfigError> {
-        let bad = |why| ConfigError::BadUrl {
+        let bad = |reason| ConfigError::BadUrl {
             flag,
             url: url.to_owned(),
-            why,
+            reason,
         };
         let (scheme, rest) = url
             .split_once("://")
@@ -121,7 +121,7 @@ impl Address {
     }
 
     /// The address to dial. `localhost` means 127.0.0.1, as it does for listeners.
-    pub(crate) fn place(&self) -> Destination {
+    pub(crate) fn destination(&self) -> Destination {
         match self.file() {
             Some(path) => Destination::File(path.to_owned()),
             None => {
@@ -140,7 +140,7 @@ impl Address {
     /// Whether both name the same port or socket file, ignoring TLS.
     #[must_use]
     pub fn shares_port(&self, other: &Self) -> bool {
-        !self.takes_free_port() && self.place() == other.place()
+        !self.takes_free_port() && self.destination() == other.destination()
     }
 
     /// The IP address to bind, when the host is one or is localhost.

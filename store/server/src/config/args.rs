@@ -16,7 +16,7 @@ use super::traces::TracesArgs;
 
 /// All flags, including ignored ones, for man pages and shell completions.
 #[must_use]
-pub fn declared() -> clap::Command {
+pub fn clap_command() -> clap::Command {
     let accepted = IGNORED.iter().map(|ignored| {
         let arg = clap::Arg::new(ignored.name)
             .long(ignored.name)
@@ -30,7 +30,7 @@ pub fn declared() -> clap::Command {
     Args::command().args(accepted)
 }
 
-/// Flags of the store. [`super::Config::checked`] validates them.
+/// Flags of the store. [`super::Config::validate`] validates them.
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "muster store",

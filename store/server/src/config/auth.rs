@@ -43,7 +43,7 @@ pub struct JwtConfig {
 }
 
 impl AuthConfig {
-    pub(super) fn checked(
+    pub(super) fn validate(
         token: &str,
         ttl_seconds: u64,
         bcrypt_cost: u32,
@@ -56,7 +56,7 @@ impl AuthConfig {
         let tokens = match kind {
             "simple" | "" => TokenConfig::Simple(ttl),
             "jwt" => TokenConfig::Jwt(jwt(options)?),
-            _ => return Err(wrong(token, "simple, or jwt,sign-method=…,priv-key=FILE")),
+            _ => return Err(invalid_value(token, "simple, or jwt,sign-method=…,priv-key=FILE")),
         };
         let bcrypt_cost = if COSTS.contains(&bcrypt_cost) {
             bcrypt_cost
@@ -80,9 +80,9 @@ fn jwt(options: &str) -> Result<JwtConfig, ConfigError> {
     let mut seen = std::collections::BTreeSet::new();
     for option in options.split(',').filter(|option| !option.is_empty()) {
         const KNOWN: &str = "sign-method=…, pub-key=FILE, priv-key=FILE, ttl=DURATION, each once";
-        let (name, value) = option.split_once('=').ok_or_else(|| wrong(option, KNOWN))?;
+        let (name, value) = option.split_once('=').ok_or_else(|| invalid_value(option, KNOWN))?;
         if !seen.insert(name) {
-            return Err(wrong(option, KNOWN));
+            return Err(invalid_value(option, KNOWN));
         }
         match name {
             "sign-method" => value.clone_into(&mut config.method),
@@ -91,22 +91,22 @@ fn jwt(options: &str) -> Result<JwtConfig, ConfigError> {
             "pub-key" | "priv-key" => {}
             "ttl" => {
                 let ttl = duration::parse(value);
-                config.ttl = ttl.map_err(|_| wrong(option, "a duration such as 5m"))?;
+                config.ttl = ttl.map_err(|_| invalid_value(option, "a duration such as 5m"))?;
             }
-            _ => return Err(wrong(option, KNOWN)),
+            _ => return Err(invalid_value(option, KNOWN)),
         }
     }
     if config.method.is_empty() {
-        return Err(wrong(options, "sign-method=… among the options of jwt"));
+        return Err(invalid_value(options, "sign-method=… among the options of jwt"));
     }
     Ok(config)
 }
 
-fn wrong(value: &str, known: &'static str) -> ConfigError {
-    ConfigError::NotOneOf {
+fn invalid_value(value: &str, expected: &'static str) -> ConfigError {
+    ConfigError::InvalidValue {
         flag: FLAG,
         value: value.to_owned(),
-        known,
+        expected,
     }
 }
 
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     fn tokens(flag: &str) -> Result<TokenConfig, String> {
-        let checked = AuthConfig::checked(flag, 0, 10);
+        let checked = AuthConfig::validate(flag, 0, 10);
         checked
             .map(|it| it.tokens)
             .map_err(|error| error.to_string())
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn simple_tokens_live_as_long_as_is_said() {
         for (seconds, wanted) in [(0, 300), (7, 7)] {
-            let checked = AuthConfig::checked("simple", seconds, 10).unwrap();
+            let checked = AuthConfig::validate("simple", seconds, 10).unwrap();
             let TokenConfig::Simple(ttl) = checked.tokens else {
                 panic!("{checked:?}")
             };
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn a_cost_out_of_bounds_is_the_default() {
         for (cost, wanted) in [(3, 10), (4, 4), (10, 10), (31, 31), (32, 10)] {
-            let checked = AuthConfig::checked("simple", 0, cost).unwrap();
+            let checked = AuthConfig::validate("simple", 0, cost).unwrap();
             assert_eq!(checked.bcrypt_cost, wanted);
         }
     }

@@ -34,7 +34,7 @@ pub enum ClusterState {
 }
 
 /// Returns the initial members, sorted by name. Fails unless they include `name` with its advertised URLs.
-pub fn listed(
+pub fn initial_members(
     name: &str,
     advertised: &str,
     cluster: Option<&str>,
@@ -49,7 +49,7 @@ pub fn listed(
     };
     let members = parse(cluster)?;
     let listed = members.iter().find(|member| member.name == name);
-    if !listed.is_some_and(|listed| same(&listed.peer_urls, &ours)) {
+    if !listed.is_some_and(|listed| same_urls(&listed.peer_urls, &ours)) {
         return Err(ConfigError::SelfNotListed {
             cluster: cluster.to_owned(),
             name: name.to_owned(),
@@ -60,10 +60,10 @@ pub fn listed(
     Ok(members)
 }
 
-/// Calls [`listed`] with the values of the flags.
+/// Calls [`initial_members`] with the values of the flags.
 pub(super) fn members(args: &Args) -> Result<Vec<InitialMember>, ConfigError> {
     let advertised = &args.initial_advertise_peer_urls;
-    listed(&args.name, advertised, args.initial_cluster.as_deref())
+    initial_members(&args.name, advertised, args.initial_cluster.as_deref())
 }
 
 /// The source address for `--set-member-localaddr`: the first advertised IP that is neither loopback nor unspecified.
@@ -92,10 +92,10 @@ pub(super) fn state(args: &Args) -> Result<ClusterState, ConfigError> {
     match args.initial_cluster_state.as_str() {
         "new" => Ok(ClusterState::New),
         "existing" => Ok(ClusterState::Existing),
-        _ => Err(ConfigError::NotOneOf {
+        _ => Err(ConfigError::InvalidValue {
             flag: "initial-cluster-state",
             value: args.initial_cluster_state.clone(),
-            known: "new, existing",
+            expected: "new, existing",
         }),
     }
 }
@@ -105,7 +105,7 @@ fn parse(cluster: &str) -> Result<Vec<InitialMember>, ConfigError> {
     let mut urls_by_name: BTreeMap<&str, Vec<Address>> = BTreeMap::new();
     let mut owners: Vec<(NormalizedUrl, &str)> = Vec::new();
     for member in cluster.split(',') {
-        let form = || ConfigError::MemberForm {
+        let form = || ConfigError::InvalidMember {
             member: member.to_owned(),
         };
         let (name, url) = member.split_once('=').ok_or_else(form)?;
@@ -118,19 +118,19 @@ fn parse(cluster: &str) -> Result<Vec<InitialMember>, ConfigError> {
             return Err(ConfigError::BadUrl {
                 flag: "initial-cluster",
                 url: url.to_string(),
-                why: "peers need a fixed port, not 0",
+                reason: "peers need a fixed port, not 0",
             });
         }
         if let Some((_, owner)) = owners
             .iter()
-            .find(|(place, _)| *place == NormalizedUrl::of(&url))
+            .find(|(normalized, _)| *normalized == NormalizedUrl::new(&url))
         {
-            return Err(ConfigError::MemberUrlTwice {
+            return Err(ConfigError::DuplicateMemberUrl {
                 url: url.to_string(),
                 names: ((*owner).to_owned(), name.to_owned()),
             });
         }
-        owners.push((NormalizedUrl::of(&url), name));
+        owners.push((NormalizedUrl::new(&url), name));
         urls_by_name.entry(name).or_default().push(url);
     }
     Ok(urls_by_name
@@ -151,7 +151,7 @@ struct NormalizedUrl {
 }
 
 impl NormalizedUrl {
-    fn of(url: &Address) -> Self {
+    fn new(url: &Address) -> Self {
         Self {
             scheme: url.scheme,
             host: url
@@ -163,13 +163,13 @@ impl NormalizedUrl {
 }
 
 /// Whether both lists contain the same normalized URLs, in any order.
-pub(crate) fn same(listed: &[Address], ours: &[Address]) -> bool {
-    let places = |urls: &[Address]| {
-        let mut places: Vec<NormalizedUrl> = urls.iter().map(NormalizedUrl::of).collect();
-        places.sort_unstable();
-        places
+pub(crate) fn same_urls(listed: &[Address], ours: &[Address]) -> bool {
+    let normalized = |urls: &[Address]| {
+        let mut normalized: Vec<NormalizedUrl> = urls.iter().map(NormalizedUrl::new).collect();
+        normalized.sort_unstable();
+        normalized
     };
-    places(listed) == places(ours)
+    normalized(listed) == normalized(ours)
 }
 
 pub(crate) fn texts(urls: &[Address]) -> String {

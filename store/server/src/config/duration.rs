@@ -5,11 +5,11 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a duration; write for example 300ms, 5s or 1h30m")]
-pub struct NotADuration;
+pub struct InvalidDuration;
 
 /// Parses a non-negative duration. Every number except a bare `0` needs a suffix.
-pub fn parse(text: &str) -> Result<Duration, NotADuration> {
-    syntax::duration::parse(text).map_err(|_| NotADuration)
+pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
+    syntax::duration::parse(text).map_err(|_| InvalidDuration)
 }
 
 #[cfg(test)]

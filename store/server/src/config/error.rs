@@ -6,11 +6,11 @@ use thiserror::Error;
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ConfigError {
-    #[error("--{flag}: invalid URL {url:?}: {why}")]
+    #[error("--{flag}: invalid URL {url:?}: {reason}")]
     BadUrl {
         flag: &'static str,
         url: String,
-        why: &'static str,
+        reason: &'static str,
     },
     #[error("--{flag}: cannot listen on TLS for {url}: no certificate is given")]
     CertificateMissing {
@@ -21,10 +21,10 @@ pub enum ConfigError {
     },
     /// A flag that requires another flag.
     #[error("--{flag} is given without --{needs}")]
-    Without { flag: String, needs: String },
+    Requires { flag: String, needs: String },
     /// Two settings that exclude each other.
     #[error("--{one} and --{other} cannot be used together")]
-    Both { one: String, other: String },
+    Conflict { one: String, other: String },
     /// Invalid TLS versions or cipher suites.
     #[error("--{flag}")]
     Tls {
@@ -36,22 +36,22 @@ pub enum ConfigError {
     #[error("--{flag}: cannot listen on {host:?}: not an IP address, nor localhost")]
     HostNotBindable { flag: &'static str, host: String },
     #[error("--{flag}: {url} is given twice")]
-    AddressTwice { flag: &'static str, url: String },
+    DuplicateAddress { flag: &'static str, url: String },
     /// The advertised URL cannot be derived from a wildcard listen address.
     #[error(
         "--advertise-client-urls is missing, and clients cannot connect to the wildcard address {listen}"
     )]
     AdvertiseMissing { listen: String },
     #[error("--initial-cluster: {member:?} is not of the form name=url")]
-    MemberForm { member: String },
-    #[error("--initial-cluster: {url} is given {}", twice(.names))]
-    MemberUrlTwice {
+    InvalidMember { member: String },
+    #[error("--initial-cluster: {url} is given {}", duplicate_owners(.names))]
+    DuplicateMemberUrl {
         url: String,
         /// The members that list the URL. Both names may be the same.
         names: (String, String),
     },
     /// `--initial-cluster` omits this member or lists it with other URLs.
-    #[error("--initial-cluster={cluster} {}", without(.name, .urls, .listed.as_deref()))]
+    #[error("--initial-cluster={cluster} {}", requires(.name, .urls, .listed.as_deref()))]
     SelfNotListed {
         cluster: String,
         /// `--name`.
@@ -63,11 +63,11 @@ pub enum ConfigError {
     },
     /// A value outside the accepted set.
     #[error("--{flag}: invalid value {value:?}")]
-    NotOneOf {
+    InvalidValue {
         flag: &'static str,
         value: String,
         /// Describes the accepted values.
-        known: &'static str,
+        expected: &'static str,
     },
     #[error("--{flag} must be at least 1")]
     Zero { flag: &'static str },
@@ -77,20 +77,20 @@ pub enum ConfigError {
         "--election-timeout={election_ms} is out of range for --heartbeat-interval={heartbeat_ms}"
     )]
     ElectionTimeout { election_ms: u64, heartbeat_ms: u64 },
-    #[error("read configuration file {path}: {why}")]
-    File { path: String, why: String },
+    #[error("read configuration file {path}: {reason}")]
+    File { path: String, reason: String },
     /// An unsupported setting. Ignoring it could make the store less safe than requested.
-    #[error("{setting}: {what} is not supported by this version")]
+    #[error("{setting}: {feature} is not supported by this version")]
     Unsupported {
         setting: String,
         /// The unsupported feature.
-        what: &'static str,
+        feature: &'static str,
         /// The suggested alternative.
-        instead: &'static str,
+        alternative: &'static str,
     },
 }
 
-fn twice((one, other): &(String, String)) -> String {
+fn duplicate_owners((one, other): &(String, String)) -> String {
     if one == other {
         "twice".to_owned()
     } else {
@@ -98,7 +98,7 @@ fn twice((one, other): &(String, String)) -> String {
     }
 }
 
-fn without(name: &str, urls: &str, listed: Option<&str>) -> String {
+fn requires(name: &str, urls: &str, listed: Option<&str>) -> String {
     match listed {
         Some(listed) => {
             format!("lists {name} as {listed}, but --initial-advertise-peer-urls is {urls}")
@@ -115,23 +115,23 @@ impl ConfigError {
             Self::CertificateMissing { ports, .. } => format!(
                 "set --{ports}cert-file and --{ports}key-file, or --{ports}auto-tls for a self-signed certificate"
             ),
-            Self::Without { flag, needs } => format!("add --{needs}, or remove --{flag}"),
-            Self::Both { one, other } => format!("remove --{one} or --{other}"),
+            Self::Requires { flag, needs } => format!("add --{needs}, or remove --{flag}"),
+            Self::Conflict { one, other } => format!("remove --{one} or --{other}"),
             Self::Tls { source, .. } => source.hint(),
             Self::HostNotBindable { .. } => {
                 "use 127.0.0.1, an address of this machine, or 0.0.0.0 for all of them".into()
             }
-            Self::AddressTwice { .. } => "remove the duplicate".into(),
+            Self::DuplicateAddress { .. } => "remove the duplicate".into(),
             Self::AdvertiseMissing { .. } => {
                 "add --advertise-client-urls with the address clients reach this machine by, for \
                  example http://10.0.0.5:2379"
                     .into()
             }
-            Self::MemberForm { .. } => "write for example default=http://localhost:2380".into(),
-            Self::MemberUrlTwice { names, .. } if names.0 == names.1 => {
+            Self::InvalidMember { .. } => "write for example default=http://localhost:2380".into(),
+            Self::DuplicateMemberUrl { names, .. } if names.0 == names.1 => {
                 "remove the duplicate".into()
             }
-            Self::MemberUrlTwice { .. } => "give each member a different URL".into(),
+            Self::DuplicateMemberUrl { .. } => "give each member a different URL".into(),
             Self::SelfNotListed {
                 listed: Some(listed),
                 ..
@@ -153,7 +153,7 @@ impl ConfigError {
                     ours.join(",")
                 )
             }
-            Self::NotOneOf { known, .. } => format!("expected: {known}"),
+            Self::InvalidValue { expected, .. } => format!("expected: {expected}"),
             Self::TooFewFiles { .. } => {
                 "raise the limit (ulimit -n, or systemd's LimitNOFILE=), or set --max-client-connections"
                     .into()
@@ -166,7 +166,7 @@ impl ConfigError {
             Self::File { .. } => {
                 "the file must be YAML, with a line `name: value` for each flag, without the leading dashes".into()
             }
-            Self::Unsupported { instead, .. } => (*instead).into(),
+            Self::Unsupported { alternative, .. } => (*alternative).into(),
         })
     }
 }

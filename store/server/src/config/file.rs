@@ -85,9 +85,9 @@ pub(super) fn settings(
     path: &str,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<(String, String)>, ConfigError> {
-    let failed = |why: String| ConfigError::File {
+    let failed = |reason: String| ConfigError::File {
         path: path.to_owned(),
-        why,
+        reason,
     };
     let size = std::fs::metadata(path).map_err(|error| failed(error.to_string()))?;
     if size.len() > FILE_BYTES_MAX {
@@ -114,7 +114,7 @@ fn read(text: &str, warnings: &mut Vec<String>) -> Result<Vec<(String, String)>,
                 Value::Null => {}
                 _ => return Err(format!("{name} must be a mapping of names to values")),
             }
-        } else if let Some(value) = plain(name, value)? {
+        } else if let Some(value) = flag_value(name, value)? {
             settings.push((name.to_owned(), value));
         }
     }
@@ -137,7 +137,7 @@ fn group_settings(
             (Some((.., peer)), _) => (*peer).to_owned(),
             (None, prefix) => format!("{prefix}{name}"),
         };
-        if let Some(value) = plain(&flag, value)? {
+        if let Some(value) = flag_value(&flag, value)? {
             settings.push((flag, value));
         }
     }
@@ -155,7 +155,7 @@ fn is_duration(name: &str) -> bool {
 }
 
 /// Converts a YAML value to flag syntax. Returns `None` for null.
-fn plain(name: &str, value: &Value) -> Result<Option<String>, String> {
+fn flag_value(name: &str, value: &Value) -> Result<Option<String>, String> {
     Ok(Some(match value {
         Value::Null => return Ok(None),
         Value::Bool(value) => value.to_string(),
@@ -165,9 +165,9 @@ fn plain(name: &str, value: &Value) -> Result<Option<String>, String> {
         Value::Number(number) => number.to_string(),
         Value::String(text) => text.clone(),
         Value::Sequence(list) => {
-            let words = list.iter().map(|word| plain(name, word));
-            let words: Vec<Option<String>> = words.collect::<Result<_, _>>()?;
-            words.into_iter().flatten().collect::<Vec<_>>().join(",")
+            let items = list.iter().map(|item| flag_value(name, item));
+            let items: Vec<Option<String>> = items.collect::<Result<_, _>>()?;
+            items.into_iter().flatten().collect::<Vec<_>>().join(",")
         }
         Value::Mapping(_) | Value::Tagged(_) => {
             return Err(format!("{name} must be a scalar or a list of scalars"));

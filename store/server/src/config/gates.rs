@@ -33,10 +33,10 @@ impl Gates {
     pub(super) fn parse(gates: &str) -> Result<Self, ConfigError> {
         let mut parsed = Self::default();
         for gate in gates.split(',').map(str::trim).filter(|it| !it.is_empty()) {
-            let unknown = || ConfigError::NotOneOf {
+            let unknown = || ConfigError::InvalidValue {
                 flag: "feature-gates",
                 value: gate.to_owned(),
-                known: KNOWN,
+                expected: KNOWN,
             };
             let (name, on) = gate.split_once('=').ok_or_else(unknown)?;
             let on: bool = on.to_ascii_lowercase().parse().map_err(|_| unknown())?;

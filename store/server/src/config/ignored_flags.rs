@@ -13,7 +13,7 @@ pub(super) struct IgnoredFlag {
     /// The flag has no visible effect, so any value is accepted.
     pub(super) no_effect: bool,
     /// The hint shown when a value is rejected.
-    pub(super) instead: &'static str,
+    pub(super) alternative: &'static str,
 }
 
 impl IgnoredFlag {
@@ -27,13 +27,13 @@ impl IgnoredFlag {
     }
 }
 
-const fn value(name: &'static str, default: &'static str, instead: &'static str) -> IgnoredFlag {
+const fn value(name: &'static str, default: &'static str, alternative: &'static str) -> IgnoredFlag {
     IgnoredFlag {
         name,
         switch: false,
         default,
         no_effect: false,
-        instead,
+        alternative,
     }
 }
 
@@ -44,7 +44,7 @@ const fn no_effect(name: &'static str) -> IgnoredFlag {
         switch: false,
         default: "",
         no_effect: true,
-        instead: "",
+        alternative: "",
     }
 }
 
@@ -54,7 +54,7 @@ const fn no_effect_switch(name: &'static str) -> IgnoredFlag {
         switch: true,
         default: "",
         no_effect: true,
-        instead: "",
+        alternative: "",
     }
 }
 
@@ -116,7 +116,7 @@ pub(crate) const DEPRECATED: &[&str] = &[DEBUG, "log-package-levels"];
 pub(super) const DEBUG: &str = "debug";
 
 /// Warns about an etcd 3.4 flag and returns the equivalent current flag and value, if any.
-pub(super) fn former(
+pub(super) fn translate_deprecated(
     name: &str,
     value: &str,
     warnings: &mut Vec<String>,

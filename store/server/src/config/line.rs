@@ -76,7 +76,7 @@ impl fmt::Display for Effective {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum LineError {
+pub enum ArgsError {
     /// An unknown flag, an invalid value or a help request. clap supplies the text and exit code.
     #[error(transparent)]
     Clap(#[from] clap::Error),
@@ -90,19 +90,19 @@ impl ParsedSettings {
     pub fn read(
         flags: impl IntoIterator<Item = OsString>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
-    ) -> Result<Self, LineError> {
+    ) -> Result<Self, ArgsError> {
         let mut warnings = Vec::new();
-        let mut given = BTreeSet::new();
+        let mut explicit = BTreeSet::new();
         let mut sources = BTreeMap::new();
-        let flags = flags_of_line(flags, &mut given, &mut warnings)?;
-        let environment = flags_of_environment(environment, &given, &mut warnings)?;
+        let flags = flags_from_args(flags, &mut explicit, &mut warnings)?;
+        let environment = flags_from_env(environment, &explicit, &mut warnings)?;
         let mut line = vec![OsString::from("muster store")];
         if let Some(path) = config_file(&flags, &environment) {
             let settings = file::settings(&path, &mut warnings)?;
             // An empty value means unset, as in the environment.
             for (name, value) in settings.into_iter().filter(|(_, value)| !value.is_empty()) {
                 let setting = format!("{path}: {name}");
-                let Some((name, value)) = taken(&name, &value, &setting, &mut warnings)? else {
+                let Some((name, value)) = resolve_setting(&name, &value, &setting, &mut warnings)? else {
                     continue;
                 };
                 sources.insert(name.clone(), Source::File);
@@ -113,7 +113,7 @@ impl ParsedSettings {
             sources.insert(name.clone(), Source::Environment(variable));
             line.push(format!("--{name}={value}").into());
         }
-        sources.extend(given.into_iter().map(|name| (name, Source::Flag)));
+        sources.extend(explicit.into_iter().map(|name| (name, Source::Flag)));
         line.extend(flags);
         let matches = Args::command().try_get_matches_from(line)?;
         let args = Args::from_arg_matches(&matches)?;
@@ -145,25 +145,25 @@ fn effective(matches: &ArgMatches, sources: &mut BTreeMap<String, Source>) -> Ve
 
 /// The file to read, if any: a flag wins over the variable.
 fn config_file(flags: &[OsString], environment: &[(String, String, String)]) -> Option<String> {
-    let mut of_flag = flags.iter().enumerate().filter_map(|(at, flag)| {
+    let mut from_flag = flags.iter().enumerate().filter_map(|(at, flag)| {
         let flag = flag.to_str()?;
         match flag.strip_prefix("--config-file")? {
             "" => flags.get(at + 1)?.to_str().map(str::to_owned),
             value => value.strip_prefix('=').map(str::to_owned),
         }
     });
-    let of_environment = || {
+    let from_env = || {
         let set = environment
             .iter()
             .find(|(_, name, _)| name == "config-file");
         set.map(|(_, _, value)| value.clone())
     };
-    let path = of_flag.next_back().or_else(of_environment)?;
+    let path = from_flag.next_back().or_else(from_env)?;
     (!path.is_empty()).then_some(path)
 }
 
 /// Resolves a file setting to a flag and value. Returns `None` if it is ignored.
-fn taken(
+fn resolve_setting(
     name: &str,
     value: &str,
     setting: &str,
@@ -171,21 +171,21 @@ fn taken(
 ) -> Result<Option<(String, String)>, ConfigError> {
     let stable = stable_name(name, warnings);
     if ignored_flags::DEPRECATED.contains(&stable) {
-        let today = ignored_flags::former(stable, value, warnings);
-        return Ok(today.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let replacement = ignored_flags::translate_deprecated(stable, value, warnings);
+        return Ok(replacement.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
     if let Some(ignored) = ignored_flags::find(stable) {
         check_ignored(ignored, value, &format!("{setting}: {value}"))?;
         return Ok(None);
     }
-    let known = Args::command();
-    let names = || known.get_arguments().filter_map(clap::Arg::get_long);
-    if names().any(|known| known == stable) {
+    let command = Args::command();
+    let names = || command.get_arguments().filter_map(clap::Arg::get_long);
+    if names().any(|command| command == stable) {
         return Ok(Some((stable.to_owned(), value.to_owned())));
     }
     let near = names().max_by(|a, b| {
-        let like = |name: &str| strsim::jaro_winkler(name, stable);
-        like(a).total_cmp(&like(b))
+        let similarity = |name: &str| strsim::jaro_winkler(name, stable);
+        similarity(a).total_cmp(&similarity(b))
     });
     warnings.push(format!(
         "{setting} is unknown and ignored{}",
@@ -194,15 +194,15 @@ fn taken(
     Ok(None)
 }
 
-/// Rewrites the arguments in clap's syntax and records their names in `given`.
-fn flags_of_line(
+/// Rewrites the arguments in clap's syntax and records their names in `explicit`.
+fn flags_from_args(
     flags: impl IntoIterator<Item = OsString>,
-    given: &mut BTreeSet<String>,
+    explicit: &mut BTreeSet<String>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<OsString>, ConfigError> {
     let mut line = Vec::new();
     // Deprecated flags override their replacements regardless of order, as in etcd 3.4.
-    let mut of_former = Vec::new();
+    let mut from_deprecated = Vec::new();
     let mut flags = flags.into_iter().peekable();
     while let Some(flag) = flags.next() {
         let Some((name, value)) = flag.to_str().and_then(long_flag) else {
@@ -210,7 +210,7 @@ fn flags_of_line(
             continue;
         };
         let stable = stable_name(name, warnings);
-        given.insert(stable.to_owned());
+        explicit.insert(stable.to_owned());
         let is_former = ignored_flags::DEPRECATED.contains(&stable);
         let ignored = ignored_flags::find(stable);
         if ignored.is_none() && !is_former {
@@ -234,24 +234,24 @@ fn flags_of_line(
         };
         if let Some(ignored) = ignored {
             check_ignored(ignored, &value, &format!("--{stable}={value}"))?;
-        } else if let Some((name, value)) = ignored_flags::former(stable, &value, warnings) {
-            given.insert(name.to_owned());
-            of_former.push(format!("--{name}={value}").into());
+        } else if let Some((name, value)) = ignored_flags::translate_deprecated(stable, &value, warnings) {
+            explicit.insert(name.to_owned());
+            from_deprecated.push(format!("--{name}={value}").into());
         }
     }
-    line.extend(of_former);
+    line.extend(from_deprecated);
     Ok(line)
 }
 
 /// Returns (variable, flag, value) triples. Skips variables that a flag overrides, with a warning.
-fn flags_of_environment(
+fn flags_from_env(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
-    given: &BTreeSet<String>,
+    explicit: &BTreeSet<String>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<(String, String, String)>, ConfigError> {
-    let known = Args::command();
+    let command = Args::command();
     let is_flag = |name: &str| {
-        known
+        command
             .get_arguments()
             .any(|arg| arg.get_long() == Some(name))
     };
@@ -266,14 +266,14 @@ fn flags_of_environment(
     for (variable, value) in variables {
         let name = variable[PREFIX.len()..].to_lowercase().replace('_', "-");
         let name = stable_name(&name, warnings);
-        if given.contains(name) {
+        if explicit.contains(name) {
             warnings.push(format!(
                 "{variable} is overridden by the flag --{name} and not used"
             ));
         } else if ignored_flags::DEPRECATED.contains(&name) {
-            let today = ignored_flags::former(name, &value, warnings);
-            let today = today.filter(|(name, _)| !given.contains(*name));
-            line.extend(today.map(|(name, value)| (variable, name.to_owned(), value.to_owned())));
+            let replacement = ignored_flags::translate_deprecated(name, &value, warnings);
+            let replacement = replacement.filter(|(name, _)| !explicit.contains(*name));
+            line.extend(replacement.map(|(name, value)| (variable, name.to_owned(), value.to_owned())));
         } else if let Some(ignored) = ignored_flags::find(name) {
             check_ignored(ignored, &value, &format!("{variable}={value}"))?;
         } else if is_flag(name) {
@@ -296,8 +296,8 @@ fn check_ignored(
     }
     Err(ConfigError::Unsupported {
         setting: setting.to_owned(),
-        what: "this setting",
-        instead: ignored.instead,
+        feature: "this setting",
+        alternative: ignored.alternative,
     })
 }
 

@@ -18,16 +18,16 @@ pub(super) fn with_flags(lists: &[(&'static str, &[Address])]) -> Vec<(&'static 
 
 /// Parses listen URLs. Each port may appear once.
 pub(super) fn listen(flag: &'static str, urls: &str) -> Result<Vec<Address>, ConfigError> {
-    bindable(flag, urls, Address::place)
+    bindable(flag, urls, Address::destination)
 }
 
 /// Parses listen URLs. A port may appear twice, with and without TLS.
-pub(super) fn listen_both_ways(
+pub(super) fn listen_mixed_tls(
     flag: &'static str,
     urls: &str,
 ) -> Result<Vec<Address>, ConfigError> {
-    let way = |address: &Address| (address.place(), address.scheme.is_secure());
-    bindable(flag, urls, way)
+    let listener_key = |address: &Address| (address.destination(), address.scheme.is_secure());
+    bindable(flag, urls, listener_key)
 }
 
 /// Parses bindable addresses, which must be unique by `key`.
@@ -46,7 +46,7 @@ fn bindable<K: Ord>(
             });
         }
         if !address.takes_free_port() && !seen.insert(key(address)) {
-            return Err(ConfigError::AddressTwice {
+            return Err(ConfigError::DuplicateAddress {
                 flag,
                 url: address.to_string(),
             });
@@ -67,19 +67,19 @@ pub(super) fn listen_peer(
         .initial_cluster
         .as_ref()
         .is_some_and(|list| list.contains(','));
-    let (peers, given) = match &args.listen_peer_urls {
+    let (peers, explicit) = match &args.listen_peer_urls {
         Some(urls) if urls.is_empty() && !others => (Vec::new(), true),
         Some(urls) => (listen(FLAG, urls)?, true),
         None => (listen(FLAG, DEFAULT)?, others),
     };
-    let taken = |peer: &&Address| clients.iter().any(|client| client.shares_port(peer));
-    match peers.iter().find(taken) {
-        Some(peer) if given => Err(ConfigError::AddressTwice {
+    let conflicts = |peer: &&Address| clients.iter().any(|client| client.shares_port(peer));
+    match peers.iter().find(conflicts) {
+        Some(peer) if explicit => Err(ConfigError::DuplicateAddress {
             flag: "listen-client-urls and --listen-peer-urls",
             url: peer.to_string(),
         }),
         Some(_) => Ok((Vec::new(), false)),
-        None => Ok((peers, given)),
+        None => Ok((peers, explicit)),
     }
 }
 
@@ -91,12 +91,12 @@ pub(super) fn advertised(flag: &'static str, urls: &str) -> Result<Vec<String>, 
 
 /// Uses the listen URLs as the advertised URLs. Fails for a wildcard address, which clients cannot dial.
 pub(super) fn own_urls(listen: &[Address]) -> Result<Vec<String>, ConfigError> {
-    if let Some(everywhere) = listen
+    if let Some(wildcard) = listen
         .iter()
         .find(|address| address.bind_ip().is_some_and(|ip| ip.is_unspecified()))
     {
         return Err(ConfigError::AdvertiseMissing {
-            listen: everywhere.to_string(),
+            listen: wildcard.to_string(),
         });
     }
     Ok(listen.iter().map(Address::to_string).collect())

@@ -43,7 +43,7 @@ pub struct LoggingArgs {
 }
 
 impl LoggingArgs {
-    pub(super) fn checked(&self) -> Result<Logging, ConfigError> {
+    pub(super) fn validate(&self) -> Result<Logging, ConfigError> {
         let ours = matches!(self.log_level.as_str(), "trace" | "off");
         let level = if ours || self.log_level.contains('=') {
             self.log_level.clone()
@@ -54,17 +54,17 @@ impl LoggingArgs {
             "console" | "text" | "" => false,
             "json" => true,
             other => {
-                return Err(ConfigError::NotOneOf {
+                return Err(ConfigError::InvalidValue {
                     flag: "log-format",
                     value: other.to_owned(),
-                    known: "console, text, json",
+                    expected: "console, text, json",
                 });
             }
         };
-        let words = self.log_outputs.split(',').map(str::trim);
-        let mut outputs: Vec<Output> = words
-            .filter(|word| !word.is_empty())
-            .map(|word| match word {
+        let items = self.log_outputs.split(',').map(str::trim);
+        let mut outputs: Vec<Output> = items
+            .filter(|item| !item.is_empty())
+            .map(|item| match item {
                 // systemd forwards stderr to the journal.
                 "default" | "stderr" | "systemd/journal" => Output::Stderr,
                 "stdout" => Output::Stdout,
@@ -90,16 +90,16 @@ impl LoggingArgs {
             .iter()
             .any(|output| matches!(output, Output::File(_)))
         {
-            return Err(ConfigError::Without {
+            return Err(ConfigError::Requires {
                 flag: "enable-log-rotation".into(),
                 needs: "log-outputs=<path>".into(),
             });
         }
         let text = &self.log_rotation_config_json;
-        let rotation: Rotation = serde_json::from_str(text).map_err(|_| ConfigError::NotOneOf {
+        let rotation: Rotation = serde_json::from_str(text).map_err(|_| ConfigError::InvalidValue {
             flag: "log-rotation-config-json",
             value: text.clone(),
-            known: r#"{"maxsize": MiB, "maxage": days, "maxbackups": files}"#,
+            expected: r#"{"maxsize": MiB, "maxage": days, "maxbackups": files}"#,
         })?;
         if rotation.maxsize == 0 {
             return Err(ConfigError::Zero {
@@ -109,8 +109,8 @@ impl LoggingArgs {
         if rotation.compress || rotation.localtime {
             return Err(ConfigError::Unsupported {
                 setting: "--log-rotation-config-json".into(),
-                what: "compress or localtime",
-                instead: "remove both options: rotated files are uncompressed and named in UTC",
+                feature: "compress or localtime",
+                alternative: "remove both options: rotated files are uncompressed and named in UTC",
             });
         }
         Ok(Some(rotation))
@@ -127,7 +127,7 @@ mod tests {
     fn logging(flags: &[&str]) -> Result<Logging, ConfigError> {
         let line = std::iter::once("muster store").chain(flags.iter().copied());
         let args = <Args as clap::Parser>::try_parse_from(line).unwrap();
-        args.logging.checked()
+        args.logging.validate()
     }
 
     #[test]

@@ -32,7 +32,7 @@ use self::auth::AuthConfig;
 use self::cluster::{ClusterState, InitialMember};
 use self::error::ConfigError;
 use self::gates::Gates;
-use self::listen::{advertised, listen, listen_both_ways, listen_peer, own_urls};
+use self::listen::{advertised, listen, listen_mixed_tls, listen_peer, own_urls};
 use self::security::Tls;
 use self::traces::Traces;
 use crate::process::logging::Logging;
@@ -98,7 +98,7 @@ pub struct Config {
     pub strict_reconfig: bool,
     pub learners_max: usize,
     /// Source address for peer connections. `None` leaves the choice to the routing table.
-    pub peer_from: Option<IpAddr>,
+    pub peer_source_ip: Option<IpAddr>,
     /// Sorted by name. Exactly one entry has this member's name.
     pub initial_cluster: Vec<InitialMember>,
     /// Whether the members were listed explicitly. If so, a data folder that contradicts them is rejected.
@@ -155,9 +155,9 @@ pub struct Config {
     /// TLS for incoming and outgoing peer connections.
     pub peer_tls: Option<Tls>,
     /// Additional HTTP and metrics listeners.
-    pub listen_more: Vec<(Address, Serves)>,
+    pub extra_listeners: Vec<(Address, Protocols)>,
     /// The protocols served on `listen_client`.
-    pub serves: Serves,
+    pub protocols: Protocols,
     /// Allowed `Host` values; `None` = any.
     pub hosts: Option<Vec<String>>,
     /// Allowed CORS origins; `None` = any.
@@ -186,7 +186,7 @@ pub struct Config {
 
 /// The protocols that a listener serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Serves {
+pub enum Protocols {
     #[default]
     All,
     /// gRPC and monitoring. Other HTTP requests use separate listeners.
@@ -208,12 +208,12 @@ impl Config {
         args.advertise_client_urls = Some(client.to_string());
         args.listen_client_urls = client.to_string();
         args.listen_peer_urls = Some(String::new());
-        Self::checked(args)
+        Self::validate(args)
     }
 
     /// Validates the flags. Returns the first invalid setting or combination.
-    pub fn checked(args: Args) -> Result<Self, ConfigError> {
-        let listen_client = listen_both_ways("listen-client-urls", &args.listen_client_urls)?;
+    pub fn validate(args: Args) -> Result<Self, ConfigError> {
+        let listen_client = listen_mixed_tls("listen-client-urls", &args.listen_client_urls)?;
         let advertise_client_urls = match &args.advertise_client_urls {
             Some(urls) => advertised("advertise-client-urls", urls)?,
             None => own_urls(&listen_client)?,
@@ -228,12 +228,12 @@ impl Config {
             .unwrap_or(args.compact_hash_check_enabled);
         let mut warnings = Vec::new();
         let own_address = gates.member_local_address;
-        let peer_from = match own_address.unwrap_or(args.set_member_localaddr) {
+        let peer_source_ip = match own_address.unwrap_or(args.set_member_localaddr) {
             true => cluster::own_address(&args.initial_advertise_peer_urls, &mut warnings)?,
             false => None,
         };
-        let given = args.data_dir.filter(|dir| !dir.as_os_str().is_empty());
-        let data_dir = given.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", args.name)));
+        let explicit = args.data_dir.filter(|dir| !dir.as_os_str().is_empty());
+        let data_dir = explicit.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", args.name)));
         let of = |urls: &str| address::list("advertise-client-urls", urls).unwrap_or_default();
         let members_secure = initial_cluster
             .iter()
@@ -241,7 +241,7 @@ impl Config {
             .any(|url| url.scheme.is_secure());
         let listen_http = match args.listen_client_http_urls.as_str() {
             "" => Vec::new(),
-            urls => listen_both_ways("listen-client-http-urls", urls)?,
+            urls => listen_mixed_tls("listen-client-http-urls", urls)?,
         };
         let listen_metrics = match args.listen_metrics_urls.as_str() {
             "" => Vec::new(),
@@ -253,7 +253,7 @@ impl Config {
             ("listen-metrics-urls", &listen_metrics[..]),
         ]);
         let peer_ports = listen::with_flags(&[("listen-peer-urls", &listen_peer[..])]);
-        let security = args.security.checked(
+        let security = args.security.validate(
             &data_dir,
             (&client_ports, of(&advertise_client_urls.join(","))),
             (&peer_ports, of(&args.initial_advertise_peer_urls)),
@@ -279,13 +279,13 @@ impl Config {
             wal_dir: (!args.wal_dir.is_empty()).then(|| PathBuf::from(args.wal_dir)),
             client_tls: security.client,
             peer_tls: security.peer,
-            serves: if listen_http.is_empty() {
-                Serves::All
+            protocols: if listen_http.is_empty() {
+                Protocols::All
             } else {
-                Serves::Grpc
+                Protocols::Grpc
             },
-            listen_more: (listen_http.into_iter().map(|url| (url, Serves::Http)))
-                .chain(listen_metrics.into_iter().map(|url| (url, Serves::Metrics)))
+            extra_listeners: (listen_http.into_iter().map(|url| (url, Protocols::Http)))
+                .chain(listen_metrics.into_iter().map(|url| (url, Protocols::Metrics)))
                 .collect(),
             hosts: allow_list(&args.host_whitelist),
             origins: allow_list(&args.cors),
@@ -306,7 +306,7 @@ impl Config {
             force_new_cluster: args.force_new_cluster,
             strict_reconfig: args.strict_reconfig_check,
             learners_max: args.max_learners,
-            peer_from,
+            peer_source_ip,
             initial_cluster,
             initial_cluster_given: args.initial_cluster.is_some(),
             initial_cluster_state,
@@ -349,9 +349,9 @@ impl Config {
                 .unwrap_or(args.initial_corrupt_check),
             slow_disk: args.slow_disk_handover,
             sync: !args.unsafe_no_fsync,
-            auth: AuthConfig::checked(&args.auth_token, args.auth_token_ttl, args.bcrypt_cost)?,
-            logging: args.logging.checked()?,
-            traces: args.traces.checked()?,
+            auth: AuthConfig::validate(&args.auth_token, args.auth_token_ttl, args.bcrypt_cost)?,
+            logging: args.logging.validate()?,
+            traces: args.traces.validate()?,
         })
     }
 
@@ -365,12 +365,12 @@ impl Config {
 
 /// Splits a comma-separated list. Returns `None`, meaning "any", if it is empty or contains `*`.
 fn allow_list(list: &str) -> Option<Vec<String>> {
-    let words = list.split(',').map(str::trim);
-    let words: Vec<String> = words
-        .filter(|word| !word.is_empty())
+    let items = list.split(',').map(str::trim);
+    let items: Vec<String> = items
+        .filter(|item| !item.is_empty())
         .map(str::to_owned)
         .collect();
-    (!words.is_empty() && !words.iter().any(|word| word == "*")).then_some(words)
+    (!items.is_empty() && !items.iter().any(|item| item == "*")).then_some(items)
 }
 
 fn check_times(args: &Args) -> Result<(Duration, Duration), ConfigError> {
@@ -399,9 +399,9 @@ fn at_least_one<N: Default + PartialEq>(flag: &'static str, number: N) -> Result
 
 /// For 0, uses the open file limit minus a reserve, as etcd does.
 fn connections_max(flag: u32) -> Result<usize, ConfigError> {
-    let given = usize::try_from(flag).unwrap_or(usize::MAX);
-    if given > 0 {
-        return Ok(given.min(Semaphore::MAX_PERMITS));
+    let explicit = usize::try_from(flag).unwrap_or(usize::MAX);
+    if explicit > 0 {
+        return Ok(explicit.min(Semaphore::MAX_PERMITS));
     }
     let files = getrlimit(Resource::Nofile).current;
     let files = files.map_or(usize::MAX, |files| {
@@ -417,10 +417,10 @@ fn extensive(metrics: &str) -> Result<bool, ConfigError> {
     match metrics {
         "basic" => Ok(false),
         "extensive" => Ok(true),
-        other => Err(ConfigError::NotOneOf {
+        other => Err(ConfigError::InvalidValue {
             flag: "metrics",
             value: other.to_owned(),
-            known: "basic, extensive",
+            expected: "basic, extensive",
         }),
     }
 }
@@ -431,17 +431,17 @@ fn auto_compaction(mode: &str, retention: Option<&str>) -> Result<AutoCompaction
         // Validate the mode even without a retention.
         return auto_compaction(mode, Some("0")).map(|_| AutoCompaction::Bounded);
     };
-    let wrong = |known| ConfigError::NotOneOf {
+    let invalid = |expected| ConfigError::InvalidValue {
         flag: "auto-compaction-retention",
         value: retention.to_owned(),
-        known,
+        expected,
     };
     match mode {
         "periodic" => {
             const KNOWN: &str = "a number of hours, or a duration such as 30m";
             let duration = match retention.parse::<u32>() {
                 Ok(hours) => Duration::from_hours(hours.into()),
-                Err(_) => duration::parse(retention).map_err(|_| wrong(KNOWN))?,
+                Err(_) => duration::parse(retention).map_err(|_| invalid(KNOWN))?,
             };
             Ok(if duration.is_zero() {
                 AutoCompaction::Off
@@ -452,12 +452,12 @@ fn auto_compaction(mode: &str, retention: Option<&str>) -> Result<AutoCompaction
         "revision" => match retention.parse() {
             Ok(0) => Ok(AutoCompaction::Off),
             Ok(revisions) => Ok(AutoCompaction::Revisions(revisions)),
-            Err(_) => Err(wrong("with --auto-compaction-mode=revision, a number")),
+            Err(_) => Err(invalid("with --auto-compaction-mode=revision, a number")),
         },
-        _ => Err(ConfigError::NotOneOf {
+        _ => Err(ConfigError::InvalidValue {
             flag: "auto-compaction-mode",
             value: mode.to_owned(),
-            known: "periodic, revision",
+            expected: "periodic, revision",
         }),
     }
 }
@@ -469,10 +469,10 @@ fn log_level(level: &str) -> Result<tracing::Level, ConfigError> {
         "info" => Ok(tracing::Level::INFO),
         "warn" => Ok(tracing::Level::WARN),
         "error" | "dpanic" | "panic" | "fatal" => Ok(tracing::Level::ERROR),
-        _ => Err(ConfigError::NotOneOf {
+        _ => Err(ConfigError::InvalidValue {
             flag: "log-level",
             value: level.to_owned(),
-            known: "debug, info, warn, error, panic, fatal",
+            expected: "debug, info, warn, error, panic, fatal",
         }),
     }
 }

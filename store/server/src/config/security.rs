@@ -190,7 +190,7 @@ pub struct SecurityArgs {
 pub struct Tls {
     pub settings: Settings,
     /// The self-signed certificate to generate, if any.
-    pub own: Option<SelfSigned>,
+    pub self_signed: Option<SelfSigned>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -214,23 +214,23 @@ struct Ports<'a> {
     client_certificate: &'a str,
     client_key: &'a str,
     authorities: &'a str,
-    demand: bool,
+    client_cert_auth: bool,
     /// Name of the CRL flag, which does not follow the prefix rule.
     crl_flag: &'static str,
     crl: &'a str,
     allowed_names: &'a str,
     allowed_hosts: &'a str,
     auto: bool,
-    any_address: bool,
+    skip_address_check: bool,
     /// Whether the settings also apply to outgoing connections.
-    dials: bool,
+    outbound: bool,
     /// Folder for the self-signed certificate.
     fixtures: PathBuf,
 }
 
 impl SecurityArgs {
     /// Validates the flags against the listen and advertised addresses.
-    pub(super) fn checked(
+    pub(super) fn validate(
         &self,
         data_dir: &Path,
         clients: (&[(&'static str, Address)], Vec<Address>),
@@ -245,7 +245,7 @@ impl SecurityArgs {
         let policy = Policy::new(
             &self.tls_min_version,
             &self.tls_max_version,
-            &words(&self.cipher_suites),
+            &split_list(&self.cipher_suites),
         );
         let policy = policy.map_err(|source| ConfigError::Tls {
             flag: "tls-min-version, --tls-max-version and --cipher-suites",
@@ -263,14 +263,14 @@ impl SecurityArgs {
             client_certificate: "",
             client_key: "",
             authorities: &self.trusted_ca_file,
-            demand: self.client_cert_auth,
+            client_cert_auth: self.client_cert_auth,
             crl_flag: "client-crl-file",
             crl: &self.client_crl_file,
             allowed_names: "",
             allowed_hosts: &self.client_cert_allowed_hostname,
             auto: self.auto_tls,
-            any_address: true,
-            dials: false,
+            skip_address_check: true,
+            outbound: false,
             fixtures: fixtures.join("client"),
         };
         let peer = Ports {
@@ -283,14 +283,14 @@ impl SecurityArgs {
             client_certificate: &self.peer_client_cert_file,
             client_key: &self.peer_client_key_file,
             authorities: &self.peer_trusted_ca_file,
-            demand: self.peer_client_cert_auth,
+            client_cert_auth: self.peer_client_cert_auth,
             crl_flag: "peer-crl-file",
             crl: &self.peer_crl_file,
             allowed_names: &self.peer_cert_allowed_cn,
             allowed_hosts: &self.peer_cert_allowed_hostname,
             auto: self.peer_auto_tls,
-            any_address: self.peer_skip_client_san_verification,
-            dials: true,
+            skip_address_check: self.peer_skip_client_san_verification,
+            outbound: true,
             fixtures: fixtures.join("peer"),
         };
         security.client = client.tls(self, &policy, false, &mut security.warnings)?;
@@ -310,7 +310,7 @@ impl Ports<'_> {
     ) -> Result<Option<Tls>, ConfigError> {
         let prefix = self.prefix;
         let (cert_flag, key_flag) = (format!("{prefix}cert-file"), format!("{prefix}key-file"));
-        let given = pair((&cert_flag, self.certificate), (&key_flag, self.key))?;
+        let explicit = pair((&cert_flag, self.certificate), (&key_flag, self.key))?;
         let client_certificate = pair(
             ("peer-client-cert-file", self.client_certificate),
             ("peer-client-key-file", self.client_key),
@@ -319,8 +319,8 @@ impl Ports<'_> {
         let allowed = self.allowed()?;
         self.check_authority(&allowed, authorities.is_some())?;
         let secure = self.listen.iter().find(|(_, url)| url.scheme.is_secure());
-        let own = self.own(args, given.is_some(), secure.is_some(), warnings);
-        if let (Some((flag, url)), None, None) = (secure, &given, &own) {
+        let self_signed = self.self_signed(args, explicit.is_some(), secure.is_some(), warnings);
+        if let (Some((flag, url)), None, None) = (secure, &explicit, &self_signed) {
             return Err(ConfigError::CertificateMissing {
                 flag,
                 url: url.to_string(),
@@ -328,7 +328,7 @@ impl Ports<'_> {
             });
         }
         if let Some((_, plain)) = self.listen.iter().find(|(_, url)| !url.scheme.is_secure()) {
-            if given.is_some() {
+            if explicit.is_some() {
                 warnings.push(format!(
                     "{plain} does not use TLS: --{cert_flag} and --{key_flag} are ignored for it"
                 ));
@@ -339,31 +339,31 @@ impl Ports<'_> {
                 ));
             }
         }
-        if given.is_none() && own.is_none() && authorities.is_none() && !needed {
+        if explicit.is_none() && self_signed.is_none() && authorities.is_none() && !needed {
             return Ok(None);
         }
-        let trust_all = own.is_some() && authorities.is_none();
+        let trust_all = self_signed.is_some() && authorities.is_none();
         let settings = Settings {
-            certificate: given.or_else(|| own.as_ref().map(SelfSigned::files)),
+            certificate: explicit.or_else(|| self_signed.as_ref().map(SelfSigned::files)),
             client_certificate,
             authorities,
             revoked: path(self.crl),
             allowed,
-            skip_address_check: self.any_address,
+            skip_address_check: self.skip_address_check,
             trust_all,
-            outbound: self.dials,
+            outbound: self.outbound,
             policy: policy.clone(),
         };
-        Ok(Some(Tls { settings, own }))
+        Ok(Some(Tls { settings, self_signed }))
     }
 
     fn allowed(&self) -> Result<Allowed, ConfigError> {
-        let (names, hosts) = (words(self.allowed_names), words(self.allowed_hosts));
+        let (names, hosts) = (split_list(self.allowed_names), split_list(self.allowed_hosts));
         match (names.is_empty(), hosts.is_empty()) {
             (true, true) => Ok(Allowed::All),
             (false, true) => Ok(Allowed::CommonNames(names)),
             (true, false) => Ok(Allowed::Hosts(hosts)),
-            (false, false) => Err(ConfigError::Both {
+            (false, false) => Err(ConfigError::Conflict {
                 one: "peer-cert-allowed-cn".into(),
                 other: "peer-cert-allowed-hostname".into(),
             }),
@@ -371,12 +371,12 @@ impl Ports<'_> {
     }
 
     /// Rejects certificate checks without a trusted CA, since no certificate would be requested.
-    fn check_authority(&self, allowed: &Allowed, given: bool) -> Result<(), ConfigError> {
-        if given {
+    fn check_authority(&self, allowed: &Allowed, explicit: bool) -> Result<(), ConfigError> {
+        if explicit {
             return Ok(());
         }
         let prefix = self.prefix;
-        let flag = if self.demand {
+        let flag = if self.client_cert_auth {
             match prefix {
                 "" => "client-cert-auth".to_owned(),
                 prefix => format!("{prefix}client-cert-auth"),
@@ -391,17 +391,17 @@ impl Ports<'_> {
                 Allowed::Hosts(_) => format!("{prefix}cert-allowed-hostname"),
             }
         };
-        Err(ConfigError::Without {
+        Err(ConfigError::Requires {
             flag,
             needs: format!("{prefix}trusted-ca-file"),
         })
     }
 
     /// Describes the self-signed certificate, if auto TLS is enabled and needed.
-    fn own(
+    fn self_signed(
         &self,
         args: &SecurityArgs,
-        given: bool,
+        explicit: bool,
         secure: bool,
         warnings: &mut Vec<String>,
     ) -> Option<SelfSigned> {
@@ -409,7 +409,7 @@ impl Ports<'_> {
             return None;
         }
         let prefix = self.prefix;
-        if given {
+        if explicit {
             warnings.push(format!(
                 "--{prefix}auto-tls is ignored: a certificate is configured"
             ));
@@ -436,7 +436,7 @@ impl Ports<'_> {
             folder: self.fixtures.clone(),
             hosts,
             years: args.self_signed_cert_validity,
-            as_client: self.dials,
+            as_client: self.outbound,
         })
     }
 }
@@ -445,10 +445,10 @@ fn path(text: &str) -> Option<PathBuf> {
     (!text.is_empty()).then(|| PathBuf::from(text))
 }
 
-fn words(list: &str) -> Vec<String> {
-    let words = list.split(',').map(str::trim);
-    words
-        .filter(|word| !word.is_empty())
+fn split_list(list: &str) -> Vec<String> {
+    let items = list.split(',').map(str::trim);
+    items
+        .filter(|item| !item.is_empty())
         .map(str::to_owned)
         .collect()
 }
@@ -461,11 +461,11 @@ fn pair(
     match (path(certificate), path(key)) {
         (None, None) => Ok(None),
         (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
-        (Some(_), None) => Err(ConfigError::Without {
+        (Some(_), None) => Err(ConfigError::Requires {
             flag: cert_flag.to_owned(),
             needs: key_flag.to_owned(),
         }),
-        (None, Some(_)) => Err(ConfigError::Without {
+        (None, Some(_)) => Err(ConfigError::Requires {
             flag: key_flag.to_owned(),
             needs: cert_flag.to_owned(),
         }),
@@ -480,7 +480,7 @@ mod tests {
 
     fn config(flags: &[&str]) -> Result<Config, ConfigError> {
         let line = std::iter::once("muster store").chain(flags.iter().copied());
-        Config::checked(<Args as clap::Parser>::try_parse_from(line).unwrap())
+        Config::validate(<Args as clap::Parser>::try_parse_from(line).unwrap())
     }
 
     const HTTPS: &str = "--listen-client-urls=https://127.0.0.1:0";
@@ -501,7 +501,7 @@ mod tests {
         assert_eq!(own.certificate, Path::new("c.pem"));
         assert_eq!(own.key, Path::new("k.pem"));
         assert!(tls.settings.requires_certificate());
-        assert!(!tls.settings.outbound && tls.own.is_none());
+        assert!(!tls.settings.outbound && tls.self_signed.is_none());
         assert!(config(&[]).unwrap().client_tls.is_none());
     }
 
@@ -513,7 +513,7 @@ mod tests {
             "--listen-client-urls=https://127.0.0.1:1,unixs://s",
             "--advertise-client-urls=https://name:1",
         ]);
-        let own = config.unwrap().client_tls.unwrap().own.unwrap();
+        let own = config.unwrap().client_tls.unwrap().self_signed.unwrap();
         assert_eq!(own.folder, Path::new("d/fixtures/client"));
         assert_eq!(own.hosts, ["127.0.0.1", "localhost", "name"]);
     }

@@ -9,14 +9,14 @@ fn args(change: impl FnOnce(&mut Args)) -> Args {
 }
 
 fn error(change: impl FnOnce(&mut Args)) -> ConfigError {
-    let error = Config::checked(args(change)).unwrap_err();
+    let error = Config::validate(args(change)).unwrap_err();
     assert!(error.hint().is_some(), "{error}");
     error
 }
 
 #[test]
 fn defaults_are_those_of_etcd() {
-    let config = Config::checked(Args::defaults()).unwrap();
+    let config = Config::validate(Args::defaults()).unwrap();
     assert_eq!(config.name, "default");
     assert_eq!(config.data_dir, PathBuf::from("default.etcd"));
     assert_eq!(config.listen_client[0].to_string(), "http://localhost:2379");
@@ -41,7 +41,7 @@ fn defaults_are_those_of_etcd() {
 
 #[test]
 fn by_default_a_member_is_alone() {
-    let config = Config::checked(Args::defaults()).unwrap();
+    let config = Config::validate(Args::defaults()).unwrap();
     assert_eq!(config.initial_cluster.len(), 1);
     assert_eq!(config.initial_cluster[0].name, "default");
     assert_eq!(config.initial_cluster[0].urls(), ["http://localhost:2380"]);
@@ -64,7 +64,7 @@ fn an_embedded_store_listens_where_it_is_told() {
 #[test]
 fn quotas() {
     for (flag, wanted) in [(0, 2 << 30), (1, 1), (8 << 30, 8 << 30), (-1, u64::MAX)] {
-        let config = Config::checked(args(|args| args.quota_backend_bytes = flag)).unwrap();
+        let config = Config::validate(args(|args| args.quota_backend_bytes = flag)).unwrap();
         assert_eq!(config.quota_bytes, wanted);
     }
 }
@@ -113,7 +113,7 @@ fn addresses_that_cannot_be_listened_on() {
     ));
     assert!(matches!(
         listen("http://localhost:2379,http://127.0.0.1:2379"),
-        ConfigError::AddressTwice { .. }
+        ConfigError::DuplicateAddress { .. }
     ));
     let metrics = error(|args| args.listen_metrics_urls = "https://localhost:2381".into());
     assert!(
@@ -125,13 +125,13 @@ fn addresses_that_cannot_be_listened_on() {
         ConfigError::BadUrl { .. }
     ));
     let two = args(|args| args.listen_client_urls = "http://127.0.0.1:0,http://127.0.0.1:0".into());
-    assert_eq!(Config::checked(two).unwrap().listen_client.len(), 2);
+    assert_eq!(Config::validate(two).unwrap().listen_client.len(), 2);
 }
 
 #[test]
 fn a_port_for_clients_may_be_in_the_clear_and_over_tls() {
     let urls = "http://localhost:2379,https://localhost:2379";
-    let config = Config::checked(args(|args| {
+    let config = Config::validate(args(|args| {
         args.listen_client_urls = urls.into();
         args.security.auto_tls = true;
     }));
@@ -144,7 +144,7 @@ fn a_port_for_clients_may_be_in_the_clear_and_over_tls() {
 fn progress_is_sent_every_100_ms_at_most() {
     for (given, used, warned) in [(10, 100, true), (100, 100, false), (5_000, 5_000, false)] {
         let given = Duration::from_millis(given);
-        let config = Config::checked(args(|args| args.watch_progress_notify_interval = given));
+        let config = Config::validate(args(|args| args.watch_progress_notify_interval = given));
         let config = config.unwrap();
         assert_eq!(config.watch_progress_interval, Duration::from_millis(used));
         let said = |line: &String| line.contains("--watch-progress-notify-interval");
@@ -164,7 +164,7 @@ fn listening_everywhere_needs_an_address_to_advertise() {
         args.advertise_client_urls = Some("http://host:2379".into());
     });
     assert_eq!(
-        Config::checked(told).unwrap().advertise_client_urls,
+        Config::validate(told).unwrap().advertise_client_urls,
         ["http://host:2379"]
     );
 }
@@ -191,20 +191,20 @@ fn a_cluster_listens_for_its_members() {
         (Some(""), None, &[]),
         (Some(""), Some(one), &[]),
     ] {
-        let config = Config::checked(cluster(peers, members)).unwrap();
+        let config = Config::validate(cluster(peers, members)).unwrap();
         let must = peers.is_some() || members == Some(two);
         assert_eq!(config.listen_peer_given, must, "{peers:?} {members:?}");
         let listens: Vec<_> = config.listen_peer.iter().map(Address::to_string).collect();
         assert_eq!(listens, wanted);
     }
-    let nowhere = Config::checked(cluster(Some(""), Some(two))).unwrap_err();
+    let nowhere = Config::validate(cluster(Some(""), Some(two))).unwrap_err();
     assert!(matches!(nowhere, ConfigError::BadUrl { .. }), "{nowhere}");
     // A client port at the default of peers leaves no room for them.
     let clients = args(|args| args.listen_client_urls = "http://127.0.0.1:2380".into());
-    assert_eq!(Config::checked(clients).unwrap().listen_peer, []);
+    assert_eq!(Config::validate(clients).unwrap().listen_peer, []);
     assert!(matches!(
         error(|args| args.listen_peer_urls = Some("http://127.0.0.1:2379".into())),
-        ConfigError::AddressTwice { .. }
+        ConfigError::DuplicateAddress { .. }
     ));
     assert!(matches!(
         error(|args| args.listen_peer_urls = Some("https://127.0.0.1:1".into())),
@@ -212,7 +212,7 @@ fn a_cluster_listens_for_its_members() {
     ));
     assert!(matches!(
         error(|args| args.initial_cluster_state = "newish".into()),
-        ConfigError::NotOneOf { .. }
+        ConfigError::InvalidValue { .. }
     ));
 }
 

@@ -51,15 +51,15 @@ pub struct Traces {
 }
 
 impl TracesArgs {
-    pub(super) fn checked(&self) -> Result<Option<Traces>, ConfigError> {
+    pub(super) fn validate(&self) -> Result<Option<Traces>, ConfigError> {
         if !self.enable_distributed_tracing {
             return Ok(None);
         }
         let address = &self.distributed_tracing_address;
-        let bad = |why| ConfigError::BadUrl {
+        let bad = |reason| ConfigError::BadUrl {
             flag: "distributed-tracing-address",
             url: address.clone(),
-            why,
+            reason,
         };
         let target = Target::parse(address).map_err(|error| match error {
             store_transport::dial::BadUrl::Scheme => bad("the scheme is not http"),
@@ -85,9 +85,9 @@ mod tests {
     #[test]
     fn the_collector_is_a_host_and_a_port() {
         let mut args = Args::defaults().traces;
-        assert_eq!(args.checked(), Ok(None));
+        assert_eq!(args.validate(), Ok(None));
         args.enable_distributed_tracing = true;
-        let traces = args.checked().unwrap().unwrap();
+        let traces = args.validate().unwrap().unwrap();
         assert_eq!(traces.collector, "http://localhost:4317");
         assert_eq!((traces.service.as_str(), traces.per_million), ("etcd", 0));
         for (address, said) in [
@@ -97,7 +97,7 @@ mod tests {
             ("grpc://collector:4317", "the scheme is not http"),
         ] {
             args.distributed_tracing_address = address.to_owned();
-            let error = args.checked().unwrap_err();
+            let error = args.validate().unwrap_err();
             assert!(error.to_string().contains(said), "{error}");
             assert!(error.hint().is_some(), "{error}");
         }

@@ -58,7 +58,7 @@ pub(crate) async fn run(
         let counters = api.handle.counters();
         let revision = Revision(i64::try_from(counters.revision.get()).unwrap_or(0));
         let compacted = Revision(i64::try_from(counters.compacted_revision.get()).unwrap_or(0));
-        let history = History::of(
+        let history = History::classify(
             quota_bytes,
             counters.size_bytes.get(),
             counters.size_in_use_bytes.get(),
@@ -84,16 +84,16 @@ enum History {
 }
 
 impl History {
-    fn of(quota_bytes: u64, size_bytes: u64, in_use_bytes: u64) -> Self {
+    fn classify(quota_bytes: u64, size_bytes: u64, in_use_bytes: u64) -> Self {
         let space = match quota_bytes {
             u64::MAX => SPACE_WITHOUT_QUOTA,
             _ => quota_bytes.saturating_sub(in_use_bytes),
         };
-        let taken = size_bytes.saturating_sub(in_use_bytes);
-        match taken {
+        let history_bytes = size_bytes.saturating_sub(in_use_bytes);
+        match history_bytes {
             0 => Self::Small,
-            taken if taken >= space.div_ceil(2) => Self::Excessive,
-            taken if taken >= space / 4 => Self::Significant,
+            history_bytes if history_bytes >= space.div_ceil(2) => Self::Excessive,
+            history_bytes if history_bytes >= space / 4 => Self::Significant,
             _ => Self::Small,
         }
     }
@@ -211,7 +211,7 @@ mod tests {
             (u64::MAX, 3 << 30, 3 << 30, Small),
             (u64::MAX, 4 << 30, 3 << 30, Excessive),
         ] {
-            assert_eq!(History::of(quota, size, in_use), wanted, "{size} {in_use}");
+            assert_eq!(History::classify(quota, size, in_use), wanted, "{size} {in_use}");
         }
     }
 

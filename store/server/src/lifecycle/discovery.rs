@@ -93,19 +93,19 @@ pub(crate) fn is_requested(args: &Args) -> Result<bool, DiscoveryError> {
             });
         }
     }
-    let ways = [
+    let methods = [
         ("initial-cluster", args.initial_cluster.is_some()),
         ("discovery-srv", !flags.discovery_srv.is_empty()),
         ("discovery", !flags.discovery.is_empty()),
         ("discovery-endpoints", !flags.discovery_endpoints.is_empty()),
     ];
-    let mut given = ways
+    let mut given = methods
         .iter()
         .filter(|(_, given)| *given)
         .map(|(flag, _)| *flag);
     match (given.next(), given.next()) {
         (Some(first), Some(second)) => Err(DiscoveryError::Both { first, second }),
-        (Some(way), None) => Ok(way != "initial-cluster"),
+        (Some(method), None) => Ok(method != "initial-cluster"),
         _ => Ok(false),
     }
 }
@@ -149,30 +149,30 @@ async fn from_srv_records(args: &Args) -> Result<(String, String), DiscoveryErro
     let flags = &args.discovery;
     let domain = flags.discovery_srv.clone();
     let service = &flags.discovery_srv_name;
-    let asked = Domain {
+    let query = Domain {
         name: domain.clone(),
         service: (!service.is_empty()).then(|| service.clone()),
         server: flags.discovery_dns_server,
     };
-    let found = asked.find(Role::Server).await;
+    let found = query.find(Role::Server).await;
     let found = found.map_err(|source| DiscoveryError::Srv {
         domain: domain.clone(),
         source: Box::new(source),
     })?;
     let own = own_urls(args)?;
-    let mut places = BTreeMap::new();
+    let mut addresses = BTreeMap::new();
     for url in &own {
-        places.insert(url.to_string(), resolved(&url.host).await);
+        addresses.insert(url.to_string(), resolve(&url.host).await);
     }
     let mut entries = Vec::new();
     let mut listed = Vec::new();
-    for (number, one) in found.iter().enumerate() {
+    for (number, endpoint) in found.iter().enumerate() {
         let mut is_own = false;
         for url in &own {
-            let fits = url.scheme.is_secure() == one.secure && url.port == one.port;
-            is_own |= fits && same_host(url, one, places.get(&url.to_string())).await;
+            let fits = url.scheme.is_secure() == endpoint.secure && url.port == endpoint.port;
+            is_own |= fits && same_host(url, endpoint, addresses.get(&url.to_string())).await;
         }
-        let url = one.url();
+        let url = endpoint.url();
         if is_own {
             entries.push(format!("{}={url}", args.name));
             listed.push(url);
@@ -194,16 +194,16 @@ async fn from_srv_records(args: &Args) -> Result<(String, String), DiscoveryErro
     })
 }
 
-async fn same_host(url: &Address, one: &SrvEndpoint, places: Option<&Vec<IpAddr>>) -> bool {
-    if url.host.eq_ignore_ascii_case(&one.host) {
+async fn same_host(url: &Address, endpoint: &SrvEndpoint, addresses: Option<&Vec<IpAddr>>) -> bool {
+    if url.host.eq_ignore_ascii_case(&endpoint.host) {
         return true;
     }
-    let theirs = resolved(&one.host).await;
-    places.is_some_and(|places| places.iter().any(|place| theirs.contains(place)))
+    let endpoint_addresses = resolve(&endpoint.host).await;
+    addresses.is_some_and(|addresses| addresses.iter().any(|address| endpoint_addresses.contains(address)))
 }
 
 /// Resolves a host. Returns no addresses if the lookup fails.
-async fn resolved(host: &str) -> Vec<IpAddr> {
+async fn resolve(host: &str) -> Vec<IpAddr> {
     let found = lookup_host((host, 0)).await;
     let found = found.map(|all| all.map(|address| address.ip().to_canonical()).collect());
     found.unwrap_or_default()
@@ -243,7 +243,7 @@ async fn from_v2_service(args: &Args) -> Result<String, DiscoveryError> {
     };
     let service = Service::new(&flags.discovery, tls)?;
     let registration = registration(args, &flags.discovery)?;
-    let joined = service.join(&registration, |why| tracing::warn!("discovery: {why}"));
+    let joined = service.join(&registration, |reason| tracing::warn!("discovery: {reason}"));
     Ok(joined.await?)
 }
 
@@ -286,7 +286,7 @@ async fn from_cluster(args: &Args) -> Result<String, DiscoveryError> {
         ),
         user,
     };
-    let joined = registry.join(&registration, |why| tracing::warn!("discovery: {why}"));
+    let joined = registry.join(&registration, |reason| tracing::warn!("discovery: {reason}"));
     Ok(joined.await?)
 }
 

@@ -10,7 +10,7 @@ use diagnostics::{chain, systemd};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::args::Args;
-use crate::config::line::{LineError, ParsedSettings};
+use crate::config::line::{ArgsError, ParsedSettings};
 use crate::config::{Config, help};
 use crate::lifecycle::discovery;
 use crate::lifecycle::server::Server;
@@ -35,19 +35,19 @@ pub enum InvokedAs {
 /// Requires a runtime with I/O and timers.
 pub async fn run(flags: impl IntoIterator<Item = OsString>, invoked_as: InvokedAs) -> ExitCode {
     let settings = match ParsedSettings::read(flags, environment()) {
-        Err(LineError::Clap(error))
+        Err(ArgsError::Clap(error))
             if invoked_as == InvokedAs::Etcd && error.kind() == ErrorKind::DisplayHelp =>
         {
             print!("{}", help::as_etcd());
             return ExitCode::SUCCESS;
         }
         Ok(settings) => settings,
-        Err(LineError::Clap(error)) => {
+        Err(ArgsError::Clap(error)) => {
             // clap chooses the stream and the status: help goes to stdout and succeeds.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1));
         }
-        Err(LineError::Config(error)) => return misused(&error, error.hint()),
+        Err(ArgsError::Config(error)) => return usage_error(&error, error.hint()),
     };
     if settings.args.version {
         print!("{}", version::as_etcd());
@@ -59,13 +59,13 @@ pub async fn run(flags: impl IntoIterator<Item = OsString>, invoked_as: InvokedA
         }
         return ExitCode::SUCCESS;
     }
-    let asked = match discovery::is_requested(&settings.args) {
-        Ok(asked) => asked,
-        Err(error) => return misused(&error, error.hint()),
+    let requested = match discovery::is_requested(&settings.args) {
+        Ok(requested) => requested,
+        Err(error) => return usage_error(&error, error.hint()),
     };
-    let mut config = match Config::checked(settings.args.clone()) {
+    let mut config = match Config::validate(settings.args.clone()) {
         Ok(config) => config,
-        Err(error) => return misused(&error, error.hint()),
+        Err(error) => return usage_error(&error, error.hint()),
     };
     if let Err(error) = config.logging.start() {
         return report(
@@ -76,7 +76,7 @@ pub async fn run(flags: impl IntoIterator<Item = OsString>, invoked_as: InvokedA
     for warning in settings.warnings.iter().chain(&config.warnings) {
         tracing::warn!("{warning}");
     }
-    if asked && !discovery::has_data(&config.data_dir) {
+    if requested && !discovery::has_data(&config.data_dir) {
         config = match discover(settings.args).await {
             Ok(config) => config,
             Err(status) => return status,
@@ -96,7 +96,7 @@ async fn discover(args: Args) -> Result<Config, ExitCode> {
     };
     let args =
         found.map_err(|error| report(&format!("failed to {}", chain(&error)), error.hint()))?;
-    Config::checked(args).map_err(|error| misused(&error, error.hint()))
+    Config::validate(args).map_err(|error| usage_error(&error, error.hint()))
 }
 
 async fn serve(config: Config) -> ExitCode {
@@ -129,12 +129,12 @@ async fn serve(config: Config) -> ExitCode {
             tracing::info!(?addresses, "ready to serve client requests");
             systemd::ready("serving");
             // The request goes through the driver, so a hung store stops the pings.
-            let answers = || async { server.handle().status().await.is_ok() };
+            let responses = || async { server.handle().status().await.is_ok() };
             tokio::select! {
                 // Safe to cancel: a signal not returned stays pending.
                 () = signals.stop() => {}
                 // Safe to cancel: at most one watchdog ping is lost.
-                () = systemd::watchdog(answers) => {}
+                () = systemd::watchdog(responses) => {}
             }
         },
         // Safe to cancel: a signal not returned stays pending.
@@ -191,7 +191,7 @@ fn environment() -> impl Iterator<Item = (OsString, OsString)> {
 }
 
 /// Reports invalid settings, with the same exit status as clap's usage errors.
-fn misused(error: &dyn Error, hint: Option<String>) -> ExitCode {
+fn usage_error(error: &dyn Error, hint: Option<String>) -> ExitCode {
     report(&chain(error), hint);
     ExitCode::from(USAGE)
 }

@@ -50,13 +50,13 @@ const LISTEN_PEER: &str = "listen-peer-urls";
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    #[error("listen on {address}: the port is in use{}", by(.occupant.as_deref()))]
+    #[error("listen on {address}: the port is in use{}", owner_text(.owner.as_deref()))]
     PortInUse {
         /// The flag that configured the address.
         flag: &'static str,
         address: Address,
         /// The other program and its process id, if that can be known.
-        occupant: Option<String>,
+        owner: Option<String>,
         #[source]
         source: io::Error,
     },
@@ -87,8 +87,8 @@ pub enum StartError {
     Interrupted,
 }
 
-fn by(occupant: Option<&str>) -> String {
-    occupant.map_or_else(String::new, |occupant| format!(" by {occupant}"))
+fn owner_text(owner: Option<&str>) -> String {
+    owner.map_or_else(String::new, |owner| format!(" by {owner}"))
 }
 
 impl StartError {
@@ -154,21 +154,21 @@ pub struct Server {
 impl Server {
     /// Binds the ports, recovers the store and starts serving. Returns before a leader is known: see [`Server::ready`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        let guard = Authenticator::new(&config.auth)?;
+        let authenticator = Authenticator::new(&config.auth)?;
         let spans = config.traces.as_ref().map(Spans::new).transpose()?;
         // Bind first, so that a second process with the same settings fails before it touches the data.
         let reuse = Reuse {
             port: config.reuse_port,
         };
-        let ports = port::of_clients(&config);
+        let ports = port::client_ports(&config);
         let mut bound = Vec::new();
         let mut addresses = Vec::new();
         for port in &ports {
-            let taken = listen(port.flag, &port.address, reuse)?;
-            let address = taken.address();
-            let refused = |source| refused(port.flag, &port.address, source);
+            let socket = listen(port.flag, &port.address, reuse)?;
+            let address = socket.address();
+            let refused = |source| listen_error(port.flag, &port.address, source);
             addresses.push((port.address.clone(), address.map_err(refused)?));
-            bound.push(taken);
+            bound.push(socket);
         }
         let peer_listeners = listen_peer(&config)?;
         let peer_port = !peer_listeners.is_empty();
@@ -177,7 +177,7 @@ impl Server {
         let store_config = StoreConfig {
             dialer: Dialer {
                 tls: peer_tls.clone(),
-                from: config.peer_from,
+                source_ip: config.peer_source_ip,
             },
             ..store_config(&config, &addresses)
         };
@@ -189,7 +189,7 @@ impl Server {
         let api = Arc::new(Api {
             snapshots: snapshot::permits(),
             handle: store.handle(),
-            guard,
+            authenticator,
             limits: Limits {
                 request_bytes_max: config.request_bytes_max,
                 receive_bytes_max: config.receive_bytes_max(),
@@ -226,7 +226,7 @@ impl Server {
                 url: port.address.to_string(),
                 tls: client_tls.as_ref().filter(|_| port.secure).cloned(),
                 plain: port.plain,
-                serves: port.serves,
+                protocols: port.protocols,
             };
             tasks.spawn(connection::accept(
                 listener,
@@ -278,7 +278,7 @@ impl Server {
                 Ok(()) => break,
             }
         }
-        self.api.handle.auth_view().settle();
+        self.api.handle.auth_view().set_caught_up();
         let published = async {
             while self.api.handle.counters().published.get() == 0 {
                 tokio::time::sleep(PUBLISH_POLL_INTERVAL).await;
@@ -341,9 +341,9 @@ impl Server {
             return;
         }
         match tokio::time::timeout(self.election, handle.transfer_leadership(None)).await {
-            Ok(Ok(answer)) => {
+            Ok(Ok(response)) => {
                 tracing::info!(
-                    leader = format!("{:016x}", answer.body),
+                    leader = format!("{:016x}", response.body),
                     "transferred leadership"
                 );
             }
@@ -390,7 +390,7 @@ async fn reloader(
     let Some(tls) = tls else {
         return Ok(None);
     };
-    let load = move || TlsReloader::new(ports, tls.settings, tls.own);
+    let load = move || TlsReloader::new(ports, tls.settings, tls.self_signed);
     let loaded = tokio::task::spawn_blocking(load)
         .await
         .map_err(|_| StartError::Interrupted)?;
@@ -406,23 +406,23 @@ fn listen(flag: &'static str, address: &Address, reuse: Reuse) -> Result<Bound, 
         (None, Some(ip)) => Bound::tcp((ip, address.port).into(), reuse),
         (None, None) => Err(io::ErrorKind::AddrNotAvailable.into()),
     };
-    bound.map_err(|source| refused(flag, address, source))
+    bound.map_err(|source| listen_error(flag, address, source))
 }
 
 fn serve(bound: Bound, address: &Address) -> Result<Listener, StartError> {
     let listener = bound.listen();
-    listener.map_err(|source| refused(LISTEN_CLIENT, address, source))
+    listener.map_err(|source| listen_error(LISTEN_CLIENT, address, source))
 }
 
-fn refused(flag: &'static str, address: &Address, source: io::Error) -> StartError {
+fn listen_error(flag: &'static str, address: &Address, source: io::Error) -> StartError {
     let address = address.clone();
     if source.kind() == io::ErrorKind::AddrInUse && address.file().is_none() {
-        let occupant =
+        let owner =
             store_transport::occupant::find(address.port).map(|found| found.to_string());
         return StartError::PortInUse {
             flag,
             address,
-            occupant,
+            owner,
             source,
         };
     }
@@ -475,12 +475,12 @@ fn store_config(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) ->
 /// Returns the advertised client URLs. Where one equals a listen URL with port 0, substitutes the bound port.
 fn advertised_urls(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) -> Vec<String> {
     let advertised = |url: &String| {
-        let picked = addresses.iter().find_map(|(asked, bound)| {
+        let picked = addresses.iter().find_map(|(configured, bound)| {
             let port = bound.as_ref()?.port();
-            let same = asked.port == 0 && asked.to_string() == *url;
+            let same = configured.port == 0 && configured.to_string() == *url;
             same.then(|| Address {
                 port,
-                ..asked.clone()
+                ..configured.clone()
             })
         });
         picked.map_or_else(|| url.clone(), |address| address.to_string())

@@ -45,10 +45,10 @@ pub struct Histogram {
 
 impl Histogram {
     pub(crate) fn observe(&self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = TIME_BUCKETS_US.partition_point(|&bound| bound < us);
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let bucket = TIME_BUCKETS_US.partition_point(|&bound| bound < micros);
         self.buckets[bucket].add(1);
-        self.sum_us.add(us);
+        self.sum_us.add(micros);
     }
 
     /// Non-cumulative counts. The last is the overflow bucket.

@@ -44,20 +44,20 @@ pub(crate) struct DelayBreakdown {
 
 impl Delays {
     /// Records a delay if it reaches the threshold.
-    pub(crate) fn note(&self, cause: Cause, began: Instant, took: Duration) {
+    pub(crate) fn record(&self, cause: Cause, started: Instant, took: Duration) {
         if took >= DELAY_MIN {
             let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            state.keep(cause, began, began + took);
+            state.push(cause, started, started + took);
         }
     }
 
     /// Records that a leader was found or lost.
-    pub(crate) fn note_leader(&self, led: bool, now: Instant) {
+    pub(crate) fn record_leader(&self, has_leader: bool, now: Instant) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !led {
+        if !has_leader {
             state.leaderless.get_or_insert(now);
         } else if let Some(since) = state.leaderless.take() {
-            state.keep(Cause::Leaderless, since, now);
+            state.push(Cause::Leaderless, since, now);
         }
     }
 
@@ -65,9 +65,9 @@ impl Delays {
     pub(crate) fn between(&self, from: Instant, to: Instant) -> DelayBreakdown {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut spent = DelayBreakdown::default();
-        let still = state.leaderless.map(|since| (Cause::Leaderless, since, to));
-        for (cause, began, ended) in state.past.iter().copied().chain(still) {
-            let common = ended.min(to).saturating_duration_since(began.max(from));
+        let ongoing = state.leaderless.map(|since| (Cause::Leaderless, since, to));
+        for (cause, started, ended) in state.past.iter().copied().chain(ongoing) {
+            let common = ended.min(to).saturating_duration_since(started.max(from));
             *match cause {
                 Cause::Driver => &mut spent.driver,
                 Cause::Disk => &mut spent.disk,
@@ -79,11 +79,11 @@ impl Delays {
 }
 
 impl DelayHistory {
-    fn keep(&mut self, cause: Cause, began: Instant, ended: Instant) {
+    fn push(&mut self, cause: Cause, started: Instant, ended: Instant) {
         if self.past.len() == KEPT {
             self.past.pop_front();
         }
-        self.past.push_back((cause, began, ended));
+        self.past.push_back((cause, started, ended));
     }
 }
 
@@ -97,11 +97,11 @@ mod tests {
         let ms = Duration::from_millis;
         let at = |moment| zero + ms(moment);
         let delays = Delays::default();
-        delays.note(Cause::Disk, at(0), ms(100));
-        delays.note(Cause::Disk, at(100), ms(4));
-        delays.note(Cause::Driver, at(150), ms(100));
-        delays.note_leader(true, at(0));
-        delays.note_leader(false, at(300));
+        delays.record(Cause::Disk, at(0), ms(100));
+        delays.record(Cause::Disk, at(100), ms(4));
+        delays.record(Cause::Driver, at(150), ms(100));
+        delays.record_leader(true, at(0));
+        delays.record_leader(false, at(300));
         for (from, to, disk, driver, leaderless) in [
             (0, 50, 50, 0, 0),
             (90, 200, 10, 50, 0),
@@ -115,8 +115,8 @@ mod tests {
             };
             assert_eq!(delays.between(at(from), at(to)), wanted, "{from} to {to}");
         }
-        delays.note_leader(false, at(310));
-        delays.note_leader(true, at(400));
+        delays.record_leader(false, at(310));
+        delays.record_leader(true, at(400));
         assert_eq!(delays.between(at(0), at(900)).leaderless, ms(100));
     }
 
@@ -124,7 +124,7 @@ mod tests {
     fn no_more_is_kept_than_may_be() {
         let delays = Delays::default();
         for _ in 0..2 * KEPT {
-            delays.note(Cause::Disk, Instant::now(), DELAY_MIN);
+            delays.record(Cause::Disk, Instant::now(), DELAY_MIN);
         }
         assert_eq!(delays.0.lock().unwrap().past.len(), KEPT);
     }

@@ -22,11 +22,11 @@ pub enum Exit {
 impl Exit {
     /// Logs the error with its causes and a hint, and ends the process.
     pub fn end(self, error: &dyn Error, hint: Option<&str>) -> ! {
-        self.end_because(&format!("failed to {}", chain(error)), hint)
+        self.end_with_reason(&format!("failed to {}", chain(error)), hint)
     }
 
     /// Like [`Exit::end`], for a reason that is not an error.
-    pub(crate) fn end_because(self, reason: &str, hint: Option<&str>) -> ! {
+    pub(crate) fn end_with_reason(self, reason: &str, hint: Option<&str>) -> ! {
         tracing::error!(status = self as i32, hint, "the store is exiting: {reason}");
         std::process::exit(self as i32)
     }

@@ -17,7 +17,7 @@ pub fn member_id(peer_urls: &[String], cluster_token: &str) -> u64 {
         hash.update(url);
     }
     hash.update(cluster_token);
-    first_eight(hash)
+    truncate_to_u64(hash)
 }
 
 /// Id of a member added at Unix time `at`. The time replaces the token, so a re-added member gets a new id. Uses
@@ -36,19 +36,19 @@ pub fn cluster_id(members: &[u64]) -> u64 {
     for member in members {
         hash.update(member.to_be_bytes());
     }
-    first_eight(hash)
+    truncate_to_u64(hash)
 }
 
 /// The identity of member `own` in a new cluster with these member ids.
 #[must_use]
-pub fn of_member(members: &[u64], own: u64) -> Identity {
+pub fn for_member(members: &[u64], own: u64) -> Identity {
     Identity {
         cluster: cluster_id(members),
         member: own,
     }
 }
 
-fn first_eight(hash: Sha1) -> u64 {
+fn truncate_to_u64(hash: Sha1) -> u64 {
     let digest = hash.finalize();
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&digest[..8]);
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn ids_are_etcds() {
         let member = member_id(&["http://localhost:2380".to_owned()], "etcd-cluster");
-        let identity = of_member(&[member], member);
+        let identity = for_member(&[member], member);
         assert_eq!(identity.member, 0x8e9e_05c5_2164_694d);
         assert_eq!(identity.cluster, 0xcdf8_1819_4e3a_8c32);
         let urls = ["http://localhost:2380".to_owned()];

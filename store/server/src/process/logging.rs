@@ -53,14 +53,14 @@ impl Logging {
         };
         let sinks = self.outputs.iter().map(|output| self.sink(output));
         let sinks = Sinks(sinks.collect::<io::Result<_>>()?);
-        let to_person = self.outputs == [Output::Stderr] && io::stderr().is_terminal();
-        let colours = to_person && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty());
+        let is_terminal = self.outputs == [Output::Stderr] && io::stderr().is_terminal();
+        let colours = is_terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
         let lines = tracing_subscriber::fmt()
             .with_env_filter(EnvFilter::new(directives))
             .with_writer(Mutex::new(sinks));
         // This fails only if a subscriber is already installed.
         let _ = if self.json {
-            lines.event_format(json::AsEtcd).try_init()
+            lines.event_format(json::EtcdFormat).try_init()
         } else {
             lines.with_target(false).with_ansi(colours).try_init()
         };

@@ -12,7 +12,7 @@ pub(crate) struct AuthView {
     /// Copy of the flag in `current`, readable without the lock.
     enabled: AtomicBool,
     /// Whether this member has caught up since it started. Until then, the state may predate enabling auth.
-    settled: AtomicBool,
+    caught_up: AtomicBool,
     current: RwLock<Arc<Auth>>,
 }
 
@@ -23,13 +23,13 @@ impl AuthView {
     }
 
     /// Whether a `false` from `enabled` can be trusted. A member that has just started may have stale state.
-    pub(crate) fn settled(&self) -> bool {
-        self.settled.load(Ordering::Relaxed)
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.caught_up.load(Ordering::Relaxed)
     }
 
     /// Marks the view as caught up. Call after a linearizable request has succeeded.
-    pub(crate) fn settle(&self) {
-        self.settled.store(true, Ordering::Relaxed);
+    pub(crate) fn set_caught_up(&self) {
+        self.caught_up.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn current(&self) -> Arc<Auth> {

@@ -30,7 +30,7 @@ const BYTES_PER_SLICE: usize = 128 << 10;
 
 /// Work for the disk thread.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum DiskTask {
     Append(Append),
     Snapshot(Snapshot),
     /// The log at and below this index is not needed any more.
@@ -40,7 +40,7 @@ pub(crate) enum Order {
 
 #[derive(Default)]
 struct QueueState {
-    orders: Vec<Order>,
+    tasks: Vec<DiskTask>,
     asleep: bool,
 }
 
@@ -53,10 +53,10 @@ pub(crate) struct DiskQueue {
 
 impl DiskQueue {
     /// Queues the orders; wakes the thread once, if it sleeps.
-    pub(crate) fn order(&self, orders: impl IntoIterator<Item = Order>) {
+    pub(crate) fn submit(&self, tasks: impl IntoIterator<Item = DiskTask>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.orders.extend(orders);
-        if state.orders.is_empty() {
+        state.tasks.extend(tasks);
+        if state.tasks.is_empty() {
             return;
         }
         let asleep = std::mem::take(&mut state.asleep);
@@ -66,21 +66,21 @@ impl DiskQueue {
         }
     }
 
-    /// Whether `Order::Stop` is queued.
-    fn stopping(&self) -> bool {
+    /// Whether `DiskTask::Stop` is queued.
+    fn is_stopping(&self) -> bool {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state
-            .orders
+            .tasks
             .iter()
-            .any(|order| matches!(order, Order::Stop))
+            .any(|task| matches!(task, DiskTask::Stop))
     }
 
-    /// Moves all queued orders into `taken`, which must be empty. Waits up to `wait_timeout` for the first one, or
+    /// Moves all queued orders into `batch`, which must be empty. Waits up to `wait_timeout` for the first one, or
     /// indefinitely for `None`.
-    fn take(&self, taken: &mut Vec<Order>, wait_timeout: Option<Duration>) {
+    fn recv_many(&self, batch: &mut Vec<DiskTask>, wait_timeout: Option<Duration>) {
         let until = wait_timeout.map(|wait_timeout| Instant::now() + wait_timeout);
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        while state.orders.is_empty() {
+        while state.tasks.is_empty() {
             state.asleep = true;
             let expired;
             (state, expired) = wait_until(&self.wake, state, until);
@@ -89,7 +89,7 @@ impl DiskQueue {
             }
         }
         state.asleep = false;
-        std::mem::swap(&mut state.orders, taken);
+        std::mem::swap(&mut state.tasks, batch);
     }
 }
 
@@ -137,20 +137,20 @@ impl<D: Disk> DiskThread<D> {
         }
     }
 
-    /// Runs until `Order::Stop`, then closes the log.
+    /// Runs until `DiskTask::Stop`, then closes the log.
     pub(crate) fn run(mut self) {
-        let mut orders = Vec::new();
+        let mut tasks = Vec::new();
         loop {
-            self.queue.take(&mut orders, self.wait_timeout());
+            self.queue.recv_many(&mut tasks, self.wait_timeout());
             let mut appends = Vec::new();
             let mut purge = None;
             let mut stop = false;
-            for order in orders.drain(..) {
-                match order {
-                    Order::Append(append) => appends.push(append),
-                    Order::Snapshot(snapshot) => self.begin_snapshot(snapshot),
-                    Order::Purge(index) => purge = Some(index),
-                    Order::Stop => stop = true,
+            for disk_task in tasks.drain(..) {
+                match disk_task {
+                    DiskTask::Append(append) => appends.push(append),
+                    DiskTask::Snapshot(snapshot) => self.begin_snapshot(snapshot),
+                    DiskTask::Purge(index) => purge = Some(index),
+                    DiskTask::Stop => stop = true,
                 }
             }
             let idle = appends.is_empty();
@@ -199,7 +199,7 @@ impl<D: Disk> DiskThread<D> {
             if self.reserve == Reserve::DiskFull {
                 std::thread::sleep(RETRY);
             }
-            !self.queue.stopping()
+            !self.queue.is_stopping()
         });
         if self.reserve == Reserve::Ready && !log.wal().has_reserve() {
             self.reserve = Reserve::Incomplete;
@@ -214,13 +214,13 @@ impl<D: Disk> DiskThread<D> {
 
     /// Prepares one slice of the next segment.
     fn prepare_reserve(&mut self, log: &mut Log<D>) {
-        let was = self.reserve;
+        let previous = self.reserve;
         self.reserve = match log.wal().prepare_reserve() {
             Ok(true) => Reserve::Ready,
             Ok(false) => Reserve::Incomplete,
             Err(error) if error.is_fatal() => Exit::DiskFailed.end(&error, error.hint().as_deref()),
             Err(error) => {
-                if was != Reserve::DiskFull {
+                if previous != Reserve::DiskFull {
                     tracing::warn!(
                         hint = error.hint(),
                         "writes are refused: failed to {}",

@@ -27,7 +27,7 @@ use crate::process::counters::Counters;
 use crate::process::delays::Cause;
 use crate::process::fatal::Exit;
 use crate::replica::auth_view::AuthView;
-use crate::replica::disk::Order;
+use crate::replica::disk::DiskTask;
 use crate::replica::driver::disk::DriverDisk;
 use crate::replica::driver::inbox::{DriverMessage, Inbox, Outcome, Request};
 use crate::replica::driver::outbox::Outbox;
@@ -47,14 +47,14 @@ pub(crate) struct Driver {
     counters: Arc<Counters>,
     auth: Arc<AuthView>,
     /// The state last published to `auth`.
-    auth_shown: Arc<Auth>,
+    auth_published: Arc<Auth>,
     /// The instant that corresponds to [`Moment`] 0.
     epoch: Instant,
     waiting: PendingRequests,
     replies: Replies,
     streams: HashMap<StreamId, mpsc::UnboundedSender<(Header, Batch)>>,
     effects: Effects,
-    /// See [`Driver::warning_above`].
+    /// See [`Driver::with_slow_turn`].
     slow_turn: Duration,
 }
 
@@ -68,8 +68,8 @@ impl Driver {
         auth: Arc<AuthView>,
         epoch: Instant,
     ) -> Self {
-        let auth_shown = Arc::clone(member.machine().auth());
-        auth.set(&auth_shown);
+        let auth_published = Arc::clone(member.machine().auth());
+        auth.set(&auth_published);
         Self {
             member,
             inbox,
@@ -77,7 +77,7 @@ impl Driver {
             outbox,
             counters,
             auth,
-            auth_shown,
+            auth_published,
             epoch,
             waiting: PendingRequests::default(),
             replies: Replies::new(),
@@ -89,7 +89,7 @@ impl Driver {
 
     /// Processes the messages in one or more turns. Returns false if they include `Stop`.
     pub(crate) fn turns(&mut self, messages: &mut Vec<DriverMessage>) -> bool {
-        let began = Instant::now();
+        let started = Instant::now();
         let mut stop = false;
         let mut left = messages.drain(..);
         loop {
@@ -106,20 +106,20 @@ impl Driver {
         }
         drop(left);
         self.publish_counts();
-        self.turned(began, began.elapsed());
+        self.record_turn(started, started.elapsed());
         !stop
     }
 
     /// Logs a warning for turns longer than `slow_turn`. Zero disables the warning.
-    pub(crate) const fn warning_above(mut self, slow_turn: Duration) -> Self {
+    pub(crate) const fn with_slow_turn(mut self, slow_turn: Duration) -> Self {
         self.slow_turn = slow_turn;
         self
     }
 
     /// Records the duration of a turn.
-    fn turned(&self, began: Instant, took: Duration) {
+    fn record_turn(&self, started: Instant, took: Duration) {
         self.counters.turn.observe(took);
-        self.counters.delays.note(Cause::Driver, began, took);
+        self.counters.delays.record(Cause::Driver, started, took);
         if !self.slow_turn.is_zero() && took > self.slow_turn {
             self.counters.slow_turns.add(1);
             tracing::warn!(?took, expected = ?self.slow_turn, "store event loop iteration took too long");
@@ -137,9 +137,9 @@ impl Driver {
 
     fn step_member(&mut self, now: Moment, message: DriverMessage) {
         let input = match message {
-            DriverMessage::Request { ask, answer } => {
-                let token = self.waiting.add(answer);
-                match ask {
+            DriverMessage::Request { request, reply_tx } => {
+                let token = self.waiting.add(reply_tx);
+                match request {
                     Request::Propose(command) => Input::Propose { token, command },
                     Request::LeaseGrant {
                         id,
@@ -177,7 +177,7 @@ impl Driver {
                 Input::Watch { stream, event }
             }
             DriverMessage::Synced(number) => {
-                self.disk.note_durable(number);
+                self.disk.on_durable(number);
                 Input::Synced { number }
             }
             DriverMessage::Peer { from, message } => Input::PeerMessage { from, message },
@@ -223,23 +223,23 @@ impl Driver {
     fn perform(&mut self) {
         // Publish the auth state before any reply, so an acknowledged permission change is already enforced.
         let auth = self.member.machine().auth();
-        if !Arc::ptr_eq(auth, &self.auth_shown) {
-            self.auth_shown = Arc::clone(auth);
+        if !Arc::ptr_eq(auth, &self.auth_published) {
+            self.auth_published = Arc::clone(auth);
             self.auth.set(auth);
         }
         let effects = &mut self.effects;
         if !effects.appends.is_empty() || effects.snapshot.is_some() || effects.purge.is_some() {
-            let appends = effects.appends.drain(..).map(Order::Append);
-            let snapshot = effects.snapshot.take().map(Order::Snapshot);
-            let purge = effects.purge.take().map(Order::Purge);
-            self.disk.order(appends.chain(snapshot).chain(purge));
+            let appends = effects.appends.drain(..).map(DiskTask::Append);
+            let snapshot = effects.snapshot.take().map(DiskTask::Snapshot);
+            let purge = effects.purge.take().map(DiskTask::Purge);
+            self.disk.submit(appends.chain(snapshot).chain(purge));
         }
         if !effects.sends.is_empty() {
             self.outbox.send(effects.sends.drain(..));
         }
         self.replies.send(effects.replies.drain(..).map(|reply| {
-            let answer = self.waiting.remove(reply.token)?;
-            Some((answer, (reply.header, reply.outcome)))
+            let response = self.waiting.remove(reply.token)?;
+            Some((response, (reply.header, reply.outcome)))
         }));
         if !effects.watch.is_empty() {
             let header = self.member.header();
@@ -272,9 +272,9 @@ impl Driver {
         let counters = &self.counters;
         counters.turns.add(1);
         counters.work.set(&counts.work);
-        let led = counts.leader != 0;
-        if led != (counters.leader.get() != 0) {
-            counters.delays.note_leader(led, Instant::now());
+        let has_leader = counts.leader != 0;
+        if has_leader != (counters.leader.get() != 0) {
+            counters.delays.record_leader(has_leader, Instant::now());
         }
         if counts.leader != counters.leader.get() {
             let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -313,9 +313,9 @@ impl Driver {
         match fatal {
             Fatal::Removed { .. } => {
                 // Fail pending requests with `Stopped`, so that clients retry on another member.
-                self.answer_stopped();
+                self.reply_stopped();
                 std::thread::sleep(EXIT_GRACE);
-                Exit::Removed.end_because(
+                Exit::Removed.end_with_reason(
                     &fatal.to_string(),
                     Some(
                         "this member's data can no longer be used; to rejoin, add it as a new member and start \
@@ -338,20 +338,20 @@ impl Driver {
 
     /// Fails all pending requests and stops the disk thread.
     fn stop(mut self) {
-        self.answer_stopped();
-        self.disk.order([Order::Stop]);
+        self.reply_stopped();
+        self.disk.submit([DiskTask::Stop]);
     }
 
     /// Closes the inbox and fails all pending requests with `Stopped`.
-    fn answer_stopped(&mut self) {
+    fn reply_stopped(&mut self) {
         let header = self.member.header();
         for message in self.inbox.close() {
-            if let DriverMessage::Request { answer, .. } = message {
-                let _ = answer.send((header, Err(Failure::Stopped)));
+            if let DriverMessage::Request { reply_tx, .. } = message {
+                let _ = reply_tx.send((header, Err(Failure::Stopped)));
             }
         }
-        for answer in self.waiting.drain() {
-            let _ = answer.send((header, Err(Failure::Stopped)));
+        for reply_tx in self.waiting.drain() {
+            let _ = reply_tx.send((header, Err(Failure::Stopped)));
         }
         self.streams.clear();
     }
@@ -366,31 +366,31 @@ struct PendingRequests {
 }
 
 impl PendingRequests {
-    fn add(&mut self, answer: oneshot::Sender<Outcome>) -> Token {
-        let place = self.free.pop().unwrap_or_else(|| {
+    fn add(&mut self, response: oneshot::Sender<Outcome>) -> Token {
+        let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push((0, None));
             // The limits of the inbox and the member keep this far below `u32::MAX`.
             u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
         });
-        let (uses, slot) = &mut self.slots[place as usize];
+        let (uses, slot) = &mut self.slots[index as usize];
         *uses = uses.wrapping_add(1);
-        *slot = Some(answer);
-        Token(u64::from(*uses) << 32 | u64::from(place))
+        *slot = Some(response);
+        Token(u64::from(*uses) << 32 | u64::from(index))
     }
 
     fn remove(&mut self, token: Token) -> Option<oneshot::Sender<Outcome>> {
-        let place = u32::try_from(token.0 & u64::from(u32::MAX)).ok()?;
-        let (uses, slot) = self.slots.get_mut(place as usize)?;
+        let index = u32::try_from(token.0 & u64::from(u32::MAX)).ok()?;
+        let (uses, slot) = self.slots.get_mut(index as usize)?;
         if u64::from(*uses) != token.0 >> 32 {
             return None;
         }
-        let answer = slot.take()?;
-        self.free.push(place);
-        Some(answer)
+        let response = slot.take()?;
+        self.free.push(index);
+        Some(response)
     }
 
     fn drain(&mut self) -> impl Iterator<Item = oneshot::Sender<Outcome>> + '_ {
-        self.slots.drain(..).filter_map(|(_, answer)| answer)
+        self.slots.drain(..).filter_map(|(_, response)| response)
     }
 }
 

@@ -79,7 +79,7 @@ impl Handle {
 
     /// Returns a handle that makes requests on behalf of `actor`.
     #[must_use]
-    pub fn by(&self, actor: Actor) -> Self {
+    pub fn with_actor(&self, actor: Actor) -> Self {
         Self {
             actor: Some(actor),
             ..self.clone()
@@ -106,7 +106,7 @@ impl Handle {
 
     /// Whether this member is a learner, which rejects most client requests.
     #[must_use]
-    pub fn learns(&self) -> bool {
+    pub fn is_learner(&self) -> bool {
         self.counters.learner.get() == 1
     }
 
@@ -127,7 +127,7 @@ impl Handle {
     pub async fn propose(&self, command: Command) -> Result<WithHeader<Reply>, Failure> {
         let bytes = command_bytes(&command);
         let command = command.with_actor(self.actor.clone());
-        self.ask(Request::Propose(command), bytes, reply).await
+        self.call(Request::Propose(command), bytes, reply).await
     }
 
     pub async fn range(
@@ -156,13 +156,13 @@ impl Handle {
     }
 
     /// Estimates the bytes of the pairs that a transaction would return, from local state. Stops counting at `limit`.
-    pub(crate) async fn weigh(&self, txn: TxnRequest, limit: u64) -> Result<u64, Failure> {
+    pub(crate) async fn estimate_size(&self, txn: TxnRequest, limit: u64) -> Result<u64, Failure> {
         let read = Read::EstimateSize { txn, limit };
         let weighed = self.read(read, Consistency::Serializable, |body| match body {
             Body::SizeEstimate(bytes) => Some(bytes),
             _ => None,
         });
-        weighed.await.map(|answer| answer.body)
+        weighed.await.map(|response| response.body)
     }
 
     /// Opens a watch stream.
@@ -180,7 +180,7 @@ impl Handle {
             inbox: Arc::clone(&self.inbox),
             stream,
             batches,
-            taken: 0,
+            consumed: 0,
         }
     }
 
@@ -196,7 +196,7 @@ impl Handle {
             ttl_seconds,
             actor,
         };
-        self.ask(grant, 0, reply).await
+        self.call(grant, 0, reply).await
     }
 
     /// Renews a lease. Returns its TTL in seconds, or 0 if it does not exist.
@@ -221,7 +221,7 @@ impl Handle {
     ) -> Result<WithHeader<Option<LeaseTtl>>, Failure> {
         let read = Read::LeaseTtl { id, keys };
         self.read(read, Consistency::Linearizable, |body| match body {
-            Body::LeaseTtl(life) => Some(life),
+            Body::LeaseTtl(lease_ttl) => Some(lease_ttl),
             _ => None,
         })
         .await
@@ -293,7 +293,7 @@ impl Handle {
     /// # Errors
     /// `Forbidden` if this member is not the leader or the target is not eligible.
     pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<WithHeader<u64>, Failure> {
-        self.ask(Request::TransferLeadership(to), 0, |body| match body {
+        self.call(Request::TransferLeadership(to), 0, |body| match body {
             Body::Transferred(leader) => Some(leader),
             _ => None,
         })
@@ -322,20 +322,20 @@ impl Handle {
     ) -> Result<PendingResponse<P>, Failure> {
         let (sender, outcome) = oneshot::channel();
         let request = Request::Read(read.with_actor(self.actor.clone()), consistency);
-        self.count_refusal(self.inbox.ask(request, 0, sender))?;
+        self.count_refusal(self.inbox.submit(request, 0, sender))?;
         Ok(PendingResponse { outcome, pick })
     }
 
     /// Submits a write and waits for the response. Dropping the future discards the response, but rarely the request.
     /// Not an `async fn`, whose future would store the request.
-    fn ask<T>(
+    fn call<T>(
         &self,
-        ask: Request,
+        request: Request,
         bytes: u64,
         pick: impl Fn(Body) -> Option<T> + Unpin,
     ) -> impl Future<Output = Result<WithHeader<T>, Failure>> {
         let (sender, outcome) = oneshot::channel();
-        let submission = self.driver_lock.ask(ask, bytes, sender);
+        let submission = self.driver_lock.submit(request, bytes, sender);
         async move {
             self.count_refusal(submission.await)?;
             PendingResponse { outcome, pick }.await
@@ -386,7 +386,7 @@ pub struct WatchStream {
     stream: StreamId,
     batches: mpsc::UnboundedReceiver<(Header, Batch)>,
     /// Responses consumed whose credit has not been returned yet.
-    taken: usize,
+    consumed: usize,
 }
 
 impl WatchStream {
@@ -407,21 +407,21 @@ impl WatchStream {
     /// hub. Safe to cancel: nothing is consumed unless it is returned.
     pub async fn next(&mut self) -> Option<(Header, Batch)> {
         let batch = self.batches.next().await?;
-        self.took();
+        self.on_consumed();
         Some(batch)
     }
 
     /// Like [`WatchStream::next`], without waiting.
     pub fn try_next(&mut self) -> Option<(Header, Batch)> {
         let batch = self.batches.try_recv().ok()?;
-        self.took();
+        self.on_consumed();
         Some(batch)
     }
 
-    fn took(&mut self) {
-        self.taken += 1;
-        if self.taken == CREDIT_STEP {
-            self.taken = 0;
+    fn on_consumed(&mut self) {
+        self.consumed += 1;
+        if self.consumed == CREDIT_STEP {
+            self.consumed = 0;
             self.push(StreamEvent::Credit(CREDIT_STEP));
         }
     }

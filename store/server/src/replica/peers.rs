@@ -105,8 +105,8 @@ impl Peers {
                     // Safe to cancel: an unseen change stays pending.
                     Ok(()) = changes.changed() => {
                         let others = changes.borrow_and_update().clone();
-                        receives.end_former();
-                        links.follow(&others, |peer| {
+                        receives.close_removed();
+                        links.reconcile(&others, |peer| {
                             let link = Link::new(own, peer, dialer.clone(), Arc::clone(&inbox), epoch);
                             tasks.spawn(link.run())
                         });
@@ -155,14 +155,14 @@ struct Links(BTreeMap<u64, (Arc<Peer>, AbortHandle)>);
 
 impl Links {
     /// Stops the links to members that were removed or changed their URLs, and starts the missing ones.
-    fn follow(&mut self, others: &Others, mut start: impl FnMut(Arc<Peer>) -> AbortHandle) {
+    fn reconcile(&mut self, others: &Others, mut start: impl FnMut(Arc<Peer>) -> AbortHandle) {
         self.0.retain(|id, (peer, link)| {
-            let stays = others.get(id).is_some_and(|now| Arc::ptr_eq(now, peer));
-            if !stays {
+            let unchanged = others.get(id).is_some_and(|now| Arc::ptr_eq(now, peer));
+            if !unchanged {
                 link.abort();
                 peer.counters.connected.set(0);
             }
-            stays
+            unchanged
         });
         for (id, peer) in others {
             // A peer without a URL cannot be dialed.

@@ -162,13 +162,13 @@ pub enum StartError {
         source: RestoreError,
     },
     /// A snapshot's metadata does not match its content.
-    #[error("read snapshot {index} of data folder {}: {what} is invalid", .dir.display())]
+    #[error("read snapshot {index} of data folder {}: {part} is invalid", .dir.display())]
     SnapshotMark {
         dir: PathBuf,
         /// Last entry the snapshot covers, according to its metadata.
         index: u64,
         /// The invalid part.
-        what: &'static str,
+        part: &'static str,
     },
     /// A log entry has an unknown kind.
     #[error("read entry {index} of data folder {}: unknown kind {kind}", .dir.display())]
@@ -182,9 +182,9 @@ pub enum StartError {
     },
     /// `--force-new-cluster` was given for a removed member.
     #[error("force a new cluster from data folder {}: it belongs to a member that was removed", .dir.display())]
-    NoSurvivor { dir: PathBuf },
+    MemberRemoved { dir: PathBuf },
     #[error("write the removal of the other members to the log")]
-    Survivor(#[source] store_wal::WalError),
+    ForceNewCluster(#[source] store_wal::WalError),
     /// The settings contradict each other.
     #[error("start the member")]
     Member(#[from] store_member::member::OpenError),
@@ -208,10 +208,10 @@ impl StartError {
             Self::EntryKind { .. } | Self::Replay { .. } => {
                 Some("start the newer version that wrote it".to_owned())
             }
-            Self::NoSurvivor { .. } => Some(
+            Self::MemberRemoved { .. } => Some(
                 "use `muster utl backup` to create a standalone member from this data".to_owned(),
             ),
-            Self::Survivor(error) => error.hint(),
+            Self::ForceNewCluster(error) => error.hint(),
             Self::Member(_) => {
                 Some("the election timeout must be at least five heartbeat intervals".to_owned())
             }
@@ -259,9 +259,9 @@ impl Store {
     ) -> Result<Self, StartError> {
         let epoch = Instant::now();
         let found = Wal::identity(&disk, &config.data_dir)?;
-        let known = found.is_some();
+        let has_identity = found.is_some();
         let mut bootstrap = bootstrap::resolve(config, found)?;
-        if !known && !bootstrap.joining && bootstrap.members.len() > 1 {
+        if !has_identity && !bootstrap.joining && bootstrap.members.len() > 1 {
             joining::check_new(config).map_err(BootstrapError::from)?;
         }
         let identity = bootstrap.identity;
@@ -270,19 +270,19 @@ impl Store {
         wal_config.snapshots_max = config.snapshots_max;
         wal_config.segment_bytes = config.segment_bytes;
         if let Some(expected) = bootstrap.unverified_cluster
-            && let Some((_, machine, _)) = recovery::whole(&disk, &wal_config)?
+            && let Some((_, machine, _)) = recovery::read_with_log(&disk, &wal_config)?
         {
             bootstrap::check_cluster(config, identity, expected, &machine.members())?;
         }
         let survivor = match config.force_new_cluster {
-            true => force_new_cluster::survivor(&disk, &wal_config)?,
+            true => force_new_cluster::plan(&disk, &wal_config)?,
             false => None,
         };
         let (mut wal, found) = Wal::open(disk, wal_config, identity)?;
-        if bootstrap.joining && known && found.snapshot.is_none() && found.entries.is_empty() {
+        if bootstrap.joining && has_identity && found.snapshot.is_none() && found.entries.is_empty() {
             // The previous run ended before it received any data, so fetch the member list again.
-            let asked = joining::join(config, Some(identity));
-            bootstrap = asked.map_err(BootstrapError::from)?;
+            let joined = joining::join(config, Some(identity));
+            bootstrap = joined.map_err(BootstrapError::from)?;
         }
         let first = bootstrap.members.clone();
         let member_config = member_config(config, bootstrap);
@@ -333,7 +333,7 @@ impl Store {
             Arc::clone(&auth),
             epoch,
         )
-        .warning_above(config.slow_turn);
+        .with_slow_turn(config.slow_turn);
         let driver_lock = Arc::new(DriverLock::new(Arc::clone(&inbox), driver));
         let handle = Handle::new(
             Arc::clone(&inbox),
@@ -412,7 +412,7 @@ fn member_config(config: &StoreConfig, bootstrap: Bootstrap) -> Config {
     Config {
         members: bootstrap.members,
         joining: bootstrap.joining,
-        admission_check: bootstrap.asks_peers,
+        admission_check: bootstrap.admission_check,
         strict_reconfig: config.strict_reconfig,
         learners_max: config.learners_max,
         heartbeat_ms: config.heartbeat_ms,

@@ -42,7 +42,7 @@ fn configs(folder: &Path) -> Vec<Config> {
         args.listen_peer_urls = Some(url.clone());
         args.initial_advertise_peer_urls.clone_from(url);
         args.initial_cluster = Some(cluster.clone());
-        let mut config = Config::checked(args).unwrap();
+        let mut config = Config::validate(args).unwrap();
         config.segment_bytes = 1 << 20;
         config
     };

@@ -232,7 +232,7 @@ async fn handshakes_that_do_not_go_on_are_closed() {
                 certificate: Some(own),
                 ..Settings::default()
             },
-            own: None,
+            self_signed: None,
         });
         let secure = Address::parse("test", "https://127.0.0.1:0").unwrap();
         config.listen_client.push(secure);

@@ -264,14 +264,14 @@ async fn whoever_says_nothing_holds_nobody_up() {
 
 #[tokio::test]
 async fn doors_serve_what_they_are_for_and_hosts_are_asked_for() {
-    use store_server::config::Serves;
+    use store_server::config::Protocols;
     use store_server::config::address::Address;
     let store = start_with(|config| {
         config.hosts = Some(vec!["good.example".to_owned()]);
-        config.serves = Serves::Grpc;
-        for serves in [Serves::Http, Serves::Metrics] {
+        config.protocols = Protocols::Grpc;
+        for serves in [Protocols::Http, Protocols::Metrics] {
             let anywhere = Address::parse("test", "http://127.0.0.1:0").unwrap();
-            config.listen_more.push((anywhere, serves));
+            config.extra_listeners.push((anywhere, serves));
         }
     })
     .await;

@@ -70,7 +70,7 @@ async fn secured(change: impl FnOnce(&mut Settings, &mut Authority)) -> Secured 
     change(&mut settings, &mut authority);
     let tls = Tls {
         settings,
-        own: None,
+        self_signed: None,
     };
     let server = start(&["https://127.0.0.1:0"], folder.path(), Some(tls)).await;
     Secured {
@@ -150,7 +150,7 @@ async fn one_port_serves_in_the_clear_and_over_tls() {
     };
     let tls = Tls {
         settings,
-        own: None,
+        self_signed: None,
     };
     let port = end_to_end::port::free();
     let urls = ["http", "https"].map(|scheme| format!("{scheme}://127.0.0.1:{port}"));
@@ -364,7 +364,7 @@ async fn a_certificate_of_our_own_is_kept() {
     };
     let tls = Tls {
         settings: settings.clone(),
-        own: Some(own.clone()),
+        self_signed: Some(own.clone()),
     };
     let server = start(&["https://127.0.0.1:0"], folder.path(), Some(tls)).await;
     let place = Destination::Host("127.0.0.1".to_owned(), server.client_addrs()[0].port());
@@ -398,7 +398,7 @@ async fn socket_files_are_served_in_the_clear_and_over_tls() {
     let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
     let tls = Tls {
         settings,
-        own: None,
+        self_signed: None,
     };
     let server = start(&urls, folder.path(), Some(tls)).await;
     assert!(server.client_addrs().is_empty());

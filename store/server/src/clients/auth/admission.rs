@@ -24,22 +24,22 @@ pub(crate) enum Admission {
 
 impl Admission {
     /// Checks the request's credentials. While auth is disabled, this only reads atomic flags.
-    pub(crate) fn of(
+    pub(crate) fn check(
         api: &Api,
         method: Method,
         headers: &HeaderMap,
         extensions: &Extensions,
     ) -> Self {
-        let rule = Rule::of(method);
+        let rule = Rule::for_method(method);
         if rule == Rule::Stream {
-            let credentials = Credentials::of(headers, extensions);
+            let credentials = Credentials::from_request(headers, extensions);
             return Self::Pass(Some(Arc::new(Principal::Stream(credentials))));
         }
         let view = api.handle.auth_view();
-        if rule == Rule::Open || (!view.enabled() && view.settled()) {
+        if rule == Rule::Open || (!view.enabled() && view.is_caught_up()) {
             return Self::Pass(None);
         }
-        let credentials = Credentials::of(headers, extensions);
+        let credentials = Credentials::from_request(headers, extensions);
         if !view.enabled() {
             return match credentials.are_present() {
                 true => Self::Recheck(Box::new(credentials)),
@@ -47,7 +47,7 @@ impl Admission {
             };
         }
         let auth = view.current();
-        match api.guard.actor(&auth, &credentials) {
+        match api.authenticator.actor(&auth, &credentials) {
             Ok(actor) => match authorize(rule, &auth, actor.as_ref()) {
                 Ok(()) => Self::Pass(Principal::user(api, actor)),
                 Err(refused) => Self::Refused(refused),
@@ -64,7 +64,7 @@ impl Admission {
             Self::Refused(refused) => return Err(refused),
             // Boxed so that this rare path does not enlarge the future of every call.
             Self::Recheck(credentials) => {
-                let actor = Box::pin(recheck(api, Rule::of(method), &credentials)).await?;
+                let actor = Box::pin(recheck(api, Rule::for_method(method), &credentials)).await?;
                 Principal::user(api, actor)
             }
         };
@@ -82,7 +82,7 @@ pub(super) async fn recheck(
     if !auth.enabled() {
         return Ok(None);
     }
-    let actor = api.guard.actor(&auth, credentials);
+    let actor = api.authenticator.actor(&auth, credentials);
     let actor = actor.map_err(|_| ApiError::InvalidAuthToken)?;
     authorize(rule, &auth, actor.as_ref())?;
     Ok(actor)
@@ -101,19 +101,19 @@ fn authorize(rule: Rule, auth: &Auth, actor: Option<&Actor>) -> Result<(), ApiEr
 ///
 /// # Errors
 /// `invalid auth token`, or `user name is empty` for an anonymous caller.
-pub(crate) async fn of_message(
+pub(crate) async fn check_message(
     api: &Api,
     credentials: &Credentials,
 ) -> Result<Option<Actor>, ApiError> {
     let view = api.handle.auth_view();
     if !view.enabled() {
-        return match view.settled() || !credentials.are_present() {
+        return match view.is_caught_up() || !credentials.are_present() {
             true => Ok(None),
             false => Box::pin(recheck(api, Rule::Stream, credentials)).await,
         };
     }
     let auth = view.current();
-    match api.guard.actor(&auth, credentials) {
+    match api.authenticator.actor(&auth, credentials) {
         Ok(actor) => {
             authorize(Rule::Stream, &auth, actor.as_ref())?;
             Ok(actor)

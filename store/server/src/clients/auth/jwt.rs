@@ -102,14 +102,14 @@ struct VerifiedToken {
     name: Arc<str>,
     revision: u64,
     /// Validity period, in Unix seconds.
-    good: Range<u64>,
+    validity: Range<u64>,
 }
 
 /// Issues and verifies JSON web tokens.
 pub(crate) struct JwtTokens {
     keys: Keys,
     ttl: Duration,
-    known: Mutex<HashMap<String, VerifiedToken>>,
+    cache: Mutex<HashMap<String, VerifiedToken>>,
 }
 
 impl JwtTokens {
@@ -117,7 +117,7 @@ impl JwtTokens {
         Ok(Self {
             keys: Keys::load(config)?,
             ttl: config.ttl,
-            known: Mutex::default(),
+            cache: Mutex::default(),
         })
     }
 
@@ -134,31 +134,31 @@ impl JwtTokens {
     /// Verifies a token and returns its user.
     pub(crate) fn check(&self, token: &str) -> Result<Actor, TokenError> {
         let now = unix_seconds();
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(it) = known.get(token) {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(it) = cache.get(token) {
             return it.actor(now);
         }
-        drop(known);
+        drop(cache);
         let claims: Claims = self.keys.claims(token).ok_or(TokenError::Invalid)?;
         let it = VerifiedToken {
             name: Arc::from(claims.username),
             // The cast saturates, so a negative revision counts as old and a huge one as current.
             revision: claims.revision as u64,
-            good: claims.nbf.ceil() as u64..claims.exp.ceil() as u64,
+            validity: claims.nbf.ceil() as u64..claims.exp.ceil() as u64,
         };
         let actor = it.actor(now);
-        known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= CACHED_TOKENS_MAX {
-            known.clear();
+        cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.len() >= CACHED_TOKENS_MAX {
+            cache.clear();
         }
-        known.insert(token.to_owned(), it);
+        cache.insert(token.to_owned(), it);
         actor
     }
 }
 
 impl VerifiedToken {
     fn actor(&self, now: u64) -> Result<Actor, TokenError> {
-        if !self.good.contains(&now) {
+        if !self.validity.contains(&now) {
             return Err(TokenError::Invalid);
         }
         Ok(Actor::User {

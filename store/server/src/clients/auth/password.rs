@@ -65,12 +65,12 @@ impl Passwords {
         password: String,
         hash: Option<String>,
     ) -> Result<bool, HashError> {
-        let known = hash.is_some();
+        let has_hash = hash.is_some();
         let hash = hash.unwrap_or_else(|| dummy_hash(self.cost));
         let fits = self
             .run(move || bcrypt::verify(password, &hash).unwrap_or(false))
             .await?;
-        Ok(fits && known)
+        Ok(fits && has_hash)
     }
 
     async fn run<T: Send + 'static>(
@@ -82,11 +82,11 @@ impl Passwords {
         let running = Arc::clone(&self.running).acquire_owned().await;
         let running = running.map_err(|_| HashError::Failed)?;
         // The task owns the permits, because it keeps running if the client disconnects.
-        let placed = move || {
-            let _places = (admitted, running);
+        let with_permits = move || {
+            let _permits = (admitted, running);
             work()
         };
-        let done = tokio::task::spawn_blocking(placed).await;
+        let done = tokio::task::spawn_blocking(with_permits).await;
         done.map_err(|_| HashError::Failed)
     }
 }

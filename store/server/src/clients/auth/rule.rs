@@ -19,7 +19,7 @@ pub(crate) enum Rule {
 
 impl Rule {
     /// The rules match etcd 3.7.
-    pub(crate) const fn of(method: Method) -> Self {
+    pub(crate) const fn for_method(method: Method) -> Self {
         use Method as M;
         match method {
             M::AuthStatus | M::Authenticate | M::HealthCheck | M::HealthWatch => Self::Open,

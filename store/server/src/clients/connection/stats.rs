@@ -50,17 +50,17 @@ impl ConnectionStats {
     }
 
     /// Counts and logs a rejected connection.
-    pub(super) fn reject(&self, remote: Remote, why: &Rejected) {
-        if matches!(why, Rejected::Closed) {
+    pub(super) fn reject(&self, remote: Remote, reason: &Rejected) {
+        if matches!(reason, Rejected::Closed) {
             return;
         }
         self.rejected.fetch_add(1, Relaxed);
-        let error = match why {
+        let error = match reason {
             Rejected::Plain {
                 preamble: Preamble::Tls,
                 ..
             } => "the client began a TLS handshake on a plaintext port".to_owned(),
-            why => chain(why),
+            reason => chain(reason),
         };
         if let Some(quiet) = self.throttle.admit() {
             tracing::warn!(%remote, error, quiet, "rejected connection on client endpoint");

@@ -29,18 +29,18 @@ impl From<HashError> for ApiError {
 
 /// Proposes a change and returns the response header.
 async fn change(call: &Call, change: AuthChange) -> Result<Option<pb::ResponseHeader>, Status> {
-    let answer = call.handle().propose(Command::Auth(change)).await;
-    let answer = answer.map_err(refused)?;
-    match answer.body {
-        Reply::Auth => Ok(Some(translate::header(answer.header))),
+    let response = call.handle().propose(Command::Auth(change)).await;
+    let response = response.map_err(refused)?;
+    match response.body {
+        Reply::Auth => Ok(Some(translate::header(response.header))),
         other => Err(kv::mismatch("change of users or roles", &other)),
     }
 }
 
 /// Reads users and roles linearizably.
 async fn read_auth(call: &Call) -> Result<WithHeader<std::sync::Arc<Auth>>, Status> {
-    let answer = call.handle().auth(Consistency::Linearizable).await;
-    answer.map_err(refused)
+    let response = call.handle().auth(Consistency::Linearizable).await;
+    response.map_err(refused)
 }
 
 /// Reads users and roles linearizably, and checks that the caller satisfies `need`.
@@ -48,10 +48,10 @@ async fn read_checked(
     call: &Call,
     need: Need<'_>,
 ) -> Result<(Option<pb::ResponseHeader>, std::sync::Arc<Auth>), Status> {
-    let answer = read_auth(call).await?;
-    let checked = answer.body.check(call.handle().actor(), &need);
+    let response = read_auth(call).await?;
+    let checked = response.body.check(call.handle().actor(), &need);
     checked.map_err(ApiError::from)?;
-    Ok((Some(translate::header(answer.header)), answer.body))
+    Ok((Some(translate::header(response.header)), response.body))
 }
 
 pub(crate) async fn enable(
@@ -75,11 +75,11 @@ pub(crate) async fn status(
     call: Call,
     _request: pb::AuthStatusRequest,
 ) -> Result<pb::AuthStatusResponse, Status> {
-    let answer = read_auth(&call).await?;
+    let response = read_auth(&call).await?;
     Ok(pb::AuthStatusResponse {
-        header: Some(translate::header(answer.header)),
-        enabled: answer.body.enabled(),
-        auth_revision: answer.body.revision(),
+        header: Some(translate::header(response.header)),
+        enabled: response.body.enabled(),
+        auth_revision: response.body.revision(),
     })
 }
 
@@ -91,35 +91,35 @@ pub(crate) async fn authenticate(
     call: Call,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
-    let mut answer = read_auth(&call).await?;
+    let mut response = read_auth(&call).await?;
     loop {
-        let auth = answer.body;
+        let auth = response.body;
         if !auth.enabled() {
             return Err(ApiError::AuthNotEnabled.into());
         }
         let user = auth.user(&request.name);
         let generation = user.map(|user| user.generation);
         let hash = user.and_then(|user| user.password.clone());
-        let without = user.is_some_and(|user| user.password.is_none());
-        let matches = call.guard.passwords.verify(request.password.clone(), hash);
+        let no_password = user.is_some_and(|user| user.password.is_none());
+        let matches = call.authenticator.passwords.verify(request.password.clone(), hash);
         if !matches.await.map_err(ApiError::from)? {
-            call.guard.refused_password(&request.name);
-            return Err(if without {
+            call.authenticator.refused_password(&request.name);
+            return Err(if no_password {
                 ApiError::NoPasswordUser
             } else {
                 ApiError::AuthFailed
             }
             .into());
         }
-        answer = read_auth(&call).await?;
-        let now = answer.body.user(&request.name).map(|user| user.generation);
-        if now == generation && answer.body.enabled() {
+        response = read_auth(&call).await?;
+        let now = response.body.user(&request.name).map(|user| user.generation);
+        if now == generation && response.body.enabled() {
             break;
         }
     }
-    let token = call.guard.issue(&answer.body, &request.name);
+    let token = call.authenticator.issue(&response.body, &request.name);
     Ok(pb::AuthenticateResponse {
-        header: Some(translate::header(answer.header)),
+        header: Some(translate::header(response.header)),
         // Issuing fails only if the store has a public key but no private key.
         token: token.ok_or(ApiError::VerifyOnly)?,
     })
@@ -140,7 +140,7 @@ pub(crate) async fn user_add(
 }
 
 async fn hash(call: &Call, password: String) -> Result<String, ApiError> {
-    call.guard
+    call.authenticator
         .passwords
         .hash(password)
         .await
@@ -236,7 +236,7 @@ pub(crate) async fn role_get(
     let (header, auth) = read_checked(&call, Need::OwnRole(&request.role)).await?;
     let permissions = auth.role(&request.role).ok_or(ApiError::RoleNotFound)?;
     let perm = if request.role == ROOT {
-        vec![everything()]
+        vec![root_permission()]
     } else {
         permissions.iter().map(permission).collect()
     };
@@ -296,7 +296,7 @@ pub(crate) async fn role_revoke_permission(
 }
 
 /// The root role's permission. etcd encodes "all keys" with an empty start key.
-fn everything() -> authpb::Permission {
+fn root_permission() -> authpb::Permission {
     authpb::Permission {
         perm_type: authpb::permission::Type::Readwrite.into(),
         key: bytes::Bytes::new(),

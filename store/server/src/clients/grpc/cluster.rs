@@ -24,10 +24,10 @@ pub(crate) async fn list(
     request: pb::MemberListRequest,
 ) -> Result<pb::MemberListResponse, Status> {
     let consistency = kv::consistency(!request.linearizable);
-    let answer = api.handle.members(consistency).await.map_err(status)?;
+    let response = api.handle.members(consistency).await.map_err(status)?;
     Ok(pb::MemberListResponse {
-        header: header(answer.header),
-        members: answer.body.into_iter().map(roster::entry).collect(),
+        header: header(response.header),
+        members: response.body.into_iter().map(roster::entry).collect(),
     })
 }
 
@@ -36,7 +36,7 @@ pub(crate) async fn add(
     request: pb::MemberAddRequest,
 ) -> Result<pb::MemberAddResponse, Status> {
     let urls = peer_urls(&request.peer_ur_ls)?;
-    reachable(&api, &urls, request.is_learner).await?;
+    check_reachable(&api, &urls, request.is_learner).await?;
     let peer_urls: Vec<String> = urls.iter().map(Address::to_string).collect();
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let id = identity::added_member_id(&peer_urls, now.unwrap_or_default());
@@ -96,11 +96,11 @@ async fn change(
     api: &Api,
     change: MemberChange,
 ) -> Result<(Option<pb::ResponseHeader>, Vec<pb::Member>), Status> {
-    let answer = api.handle.propose(Command::Members(change)).await;
-    let answer = answer.map_err(status)?;
-    match answer.body {
+    let response = api.handle.propose(Command::Members(change)).await;
+    let response = response.map_err(status)?;
+    match response.body {
         Reply::Members(members) => Ok((
-            header(answer.header),
+            header(response.header),
             members.into_iter().map(roster::entry).collect(),
         )),
         other => Err(kv::mismatch("member change", &other)),
@@ -127,7 +127,7 @@ fn peer_urls(urls: &[String]) -> Result<Vec<Address>, ApiError> {
 
 /// Rejects a new member that could not reach the existing ones. Adding it could cost the cluster its quorum
 /// permanently. A learner cannot, so its addresses are not checked.
-async fn reachable(api: &Api, urls: &[Address], learner: bool) -> Result<(), Status> {
+async fn check_reachable(api: &Api, urls: &[Address], learner: bool) -> Result<(), Status> {
     if !api.peer_port {
         return Err(errors::no_peer_port());
     }

@@ -30,8 +30,8 @@ pub(crate) async fn downgrade(
         Err(_) => return Err(errors::unknown_action()),
     }
     // A member without a leader does not know what version the cluster has.
-    let answer = call.handle().members(Consistency::Linearizable).await;
-    let header = translate::header(answer.map_err(status)?.header);
+    let response = call.handle().members(Consistency::Linearizable).await;
+    let header = translate::header(response.map_err(status)?.header);
     Ok(pb::DowngradeResponse {
         header: Some(header),
         version: version::API_VERSION.to_owned(),

@@ -36,7 +36,7 @@ pub(crate) async fn campaign(
         Ok(claimed) => claimed,
         Err(refused) => {
             // The transaction failed, so there is no key to delete.
-            claim.keep();
+            claim.disarm();
             return Err(refused);
         }
     };
@@ -48,7 +48,7 @@ pub(crate) async fn campaign(
         }
     }
     wait_queue::wait(&call, &prefix, rev - 1).await?;
-    claim.keep();
+    claim.disarm();
     Ok(pb::CampaignResponse {
         header: Some(translate::header(header)),
         leader: Some(pb::LeaderKey {
@@ -123,11 +123,11 @@ pub(crate) async fn leader(
     call: Call,
     request: pb::LeaderRequest,
 ) -> Result<pb::LeaderResponse, Status> {
-    let first = wait_queue::first(&wait_queue::prefix(&request.name));
-    let answer = wait_queue::read(&call, first).await?;
-    let pair = answer.body.kvs.into_iter().next();
+    let first = wait_queue::oldest_request(&wait_queue::prefix(&request.name));
+    let response = wait_queue::read(&call, first).await?;
+    let pair = response.body.kvs.into_iter().next();
     Ok(pb::LeaderResponse {
-        header: Some(translate::header(answer.header)),
+        header: Some(translate::header(response.header)),
         kv: Some(translate::key_value(
             pair.ok_or(ApiError::NoElectionLeader)?,
         )),
@@ -138,7 +138,7 @@ pub(crate) async fn leader(
 struct Observer {
     call: Call,
     prefix: Bytes,
-    watched: ObserveState,
+    state: ObserveState,
     ended: bool,
 }
 
@@ -159,7 +159,7 @@ pub(crate) async fn observe(
     let mut observer = Observer {
         prefix: wait_queue::prefix(&request.name),
         call,
-        watched: ObserveState::Lookup,
+        state: ObserveState::Lookup,
         ended: false,
     };
     // Read first, so that a caller without permission fails immediately.
@@ -184,25 +184,25 @@ pub(crate) async fn observe(
 impl Observer {
     /// Reads the current leader and starts a watch at the next revision.
     async fn read_leader(&mut self) -> Result<Option<pb::LeaderResponse>, Status> {
-        let answer = wait_queue::read(&self.call, wait_queue::first(&self.prefix)).await?;
-        let next = Revision(answer.header.revision.0 + 1);
-        let Some(pair) = answer.body.kvs.into_iter().next() else {
-            let keys = wait_queue::below(&self.prefix);
-            self.watched =
+        let response = wait_queue::read(&self.call, wait_queue::oldest_request(&self.prefix)).await?;
+        let next = Revision(response.header.revision.0 + 1);
+        let Some(pair) = response.body.kvs.into_iter().next() else {
+            let keys = wait_queue::prefix_range(&self.prefix);
+            self.state =
                 ObserveState::Empty(wait_queue::EventStream::new(&self.call, keys, next));
             return Ok(None);
         };
         let keys = KeyRange::single(pair.key.clone());
-        self.watched = ObserveState::Leader(wait_queue::EventStream::new(&self.call, keys, next));
+        self.state = ObserveState::Leader(wait_queue::EventStream::new(&self.call, keys, next));
         Ok(Some(pb::LeaderResponse {
-            header: Some(translate::header(answer.header)),
+            header: Some(translate::header(response.header)),
             kv: Some(translate::key_value(pair)),
         }))
     }
 
     async fn next(&mut self) -> Result<pb::LeaderResponse, Status> {
         loop {
-            let (leader, (header, event)) = match &mut self.watched {
+            let (leader, (header, event)) = match &mut self.state {
                 ObserveState::Lookup => {
                     if let Some(response) = self.read_leader().await? {
                         return Ok(response);
@@ -216,7 +216,7 @@ impl Observer {
                 (true, EventKind::Put) => return Ok(response(header, &event)),
                 // The first candidate appeared, or the leader's key was deleted.
                 (false, EventKind::Put) | (true, EventKind::Delete) => {
-                    self.watched = ObserveState::Lookup;
+                    self.state = ObserveState::Lookup;
                 }
                 (false, EventKind::Delete) => {}
             }

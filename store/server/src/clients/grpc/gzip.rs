@@ -18,11 +18,11 @@ pub(super) fn decompress(packed: &[u8], bytes_max: usize) -> Result<Bytes, Statu
         ));
     }
     let mut message = Vec::new();
-    let enough = u64::try_from(bytes_max)
+    let limit = u64::try_from(bytes_max)
         .unwrap_or(u64::MAX)
         .saturating_add(1);
     let read = GzDecoder::new(packed)
-        .take(enough)
+        .take(limit)
         .read_to_end(&mut message);
     read.map_err(|error| {
         Status::internal(format!(

@@ -19,9 +19,9 @@ use crate::replica::handle::{Consistency, WithHeader};
 pub(crate) async fn put(call: Call, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
     let bytes = request.encoded_len();
     let request = translate::put_request(request)?;
-    let answer = propose(&call, bytes, Command::Put(request)).await?;
-    let header = translate::header(answer.header);
-    match answer.body {
+    let response = propose(&call, bytes, Command::Put(request)).await?;
+    let header = translate::header(response.header);
+    match response.body {
         Reply::Put(reply) => Ok(translate::put_response(header, reply)),
         other => Err(mismatch("put", &other)),
     }
@@ -34,17 +34,17 @@ pub(crate) async fn delete_range(
     let bytes = request.encoded_len();
     let request = translate::delete_request(request)?;
     let reservation = if request.prev_kv {
-        let alone = TxnRequest {
+        let as_txn = TxnRequest {
             success: vec![TxnOp::Delete(request.clone())],
             ..TxnRequest::default()
         };
-        large::admit(&call, &alone).await?
+        large::admit(&call, &as_txn).await?
     } else {
         None
     };
-    let answer = propose(&call, bytes, Command::Delete(request)).await?;
-    let header = translate::header(answer.header);
-    match answer.body {
+    let result = propose(&call, bytes, Command::Delete(request)).await?;
+    let header = translate::header(result.header);
+    match result.body {
         Reply::Delete(reply) => {
             let response = translate::delete_response(header, reply);
             Ok(Budgeted::new(response, reservation))
@@ -63,17 +63,17 @@ pub(crate) async fn txn(
     let reservation = large::admit(&call, &request).await?;
     let (header, reply): (_, TxnReply) = match route {
         txn::Route::Propose => {
-            let answer = propose(&call, bytes, Command::Txn(request)).await?;
-            match answer.body {
-                Reply::Txn(reply) => (answer.header, reply),
+            let result = propose(&call, bytes, Command::Txn(request)).await?;
+            match result.body {
+                Reply::Txn(reply) => (result.header, reply),
                 other => return Err(mismatch("txn", &other)),
             }
         }
         txn::Route::ReadLinearizable | txn::Route::ReadSerializable => {
             let consistency = consistency(route == txn::Route::ReadSerializable);
             let read = call.handle().read_txn(request, consistency);
-            let answer = read.await.map_err(status)?;
-            (answer.header, answer.body)
+            let result = read.await.map_err(status)?;
+            (result.header, result.body)
         }
     };
     let response = txn::txn_response(translate::header(header), reply);
@@ -87,15 +87,15 @@ pub(crate) async fn compact(
     request: pb::CompactionRequest,
 ) -> Result<pb::CompactionResponse, Status> {
     let revision = Revision(request.revision);
-    let answer = propose(&call, request.encoded_len(), Command::Compact { revision }).await?;
+    let response = propose(&call, request.encoded_len(), Command::Compact { revision }).await?;
     Ok(pb::CompactionResponse {
-        header: Some(translate::header(answer.header)),
+        header: Some(translate::header(response.header)),
     })
 }
 
 /// Returns the consistency level of a range read. Learners serve only serializable reads.
 pub(crate) fn range_consistency(api: &Api, serializable: bool) -> Result<Consistency, ApiError> {
-    if !serializable && api.handle.learns() {
+    if !serializable && api.handle.is_learner() {
         return Err(ApiError::NotSupportedForLearner);
     }
     Ok(consistency(serializable))

@@ -43,7 +43,7 @@ const INLINE_SORT_PAIRS_MAX: usize = 2 * CHUNK_PAIRS;
 const CHUNKED_ATTEMPTS_MAX: usize = 4;
 
 /// Checks a message size against the send limit.
-fn sendable(bytes: usize) -> Result<usize, Status> {
+fn check_send_size(bytes: usize) -> Result<usize, Status> {
     if bytes > MESSAGE_BYTES_MAX {
         return Err(Status::resource_exhausted(format!(
             "grpc: trying to send message larger than max ({bytes} vs. {MESSAGE_BYTES_MAX})"
@@ -61,7 +61,7 @@ pub(crate) struct RangeResult {
 impl RangeResult {
     /// Returns the encoded size, or grpc-go's error if it exceeds the send limit.
     pub(crate) fn bytes(&self) -> Result<usize, Status> {
-        sendable(self.response.encoded_len())
+        check_send_size(self.response.encoded_len())
     }
 
     /// Whether a response of this size is written in chunks.
@@ -71,7 +71,7 @@ impl RangeResult {
 
     /// A response without a reservation.
     #[cfg(test)]
-    pub(crate) const fn free(response: pb::RangeResponse) -> Self {
+    pub(crate) const fn unreserved(response: pb::RangeResponse) -> Self {
         Self {
             response,
             reservation: None,
@@ -88,8 +88,8 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Range
     let consistency = kv::range_consistency(&call, request.serializable)?;
     let request = translate::range_request(request)?;
     if !needs_chunks(&request) {
-        let whole = call.handle().range(request, consistency).await;
-        return Ok(ranged(whole.map_err(status)?, None));
+        let full = call.handle().range(request, consistency).await;
+        return Ok(range_result(full.map_err(status)?, None));
     }
     for _ in 0..CHUNKED_ATTEMPTS_MAX {
         let first = chunk(&request, CHUNK_PAIRS);
@@ -97,7 +97,7 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Range
         let mut first = first.map_err(status)?;
         if !first.body.more {
             first.body.more = request.finish(&mut first.body.kvs);
-            return Ok(ranged(first, None));
+            return Ok(range_result(first, None));
         }
         // Boxed so that this rare path does not enlarge the future of every range call.
         match Box::pin(read_remaining(&call, &request, first)).await {
@@ -140,16 +140,16 @@ async fn read_in_one_turn(
         success: vec![TxnOp::Range(request.clone())],
         ..TxnRequest::default()
     };
-    let weight = call.handle().weigh(txn, u64::MAX).await.map_err(status)?;
-    let reservation = call.ranges.take(weight, RESERVE_TIMEOUT).await?;
-    let whole = call.handle().range(request, consistency).await;
-    Ok(ranged(whole.map_err(status)?, Some(reservation)))
+    let weight = call.handle().estimate_size(txn, u64::MAX).await.map_err(status)?;
+    let reservation = call.ranges.reserve(weight, RESERVE_TIMEOUT).await?;
+    let full = call.handle().range(request, consistency).await;
+    Ok(range_result(full.map_err(status)?, Some(reservation)))
 }
 
-fn ranged(answer: WithHeader<RangeReply>, reservation: Option<Reservation>) -> RangeResult {
-    let header = translate::header(answer.header);
+fn range_result(response: WithHeader<RangeReply>, reservation: Option<Reservation>) -> RangeResult {
+    let header = translate::header(response.header);
     RangeResult {
-        response: translate::range_response(header, answer.body),
+        response: translate::range_response(header, response.body),
         reservation,
     }
 }
@@ -177,7 +177,7 @@ async fn read_remaining(
     first: WithHeader<RangeReply>,
 ) -> Result<RangeResult, ChunkedReadError> {
     let bytes = estimate(request, &first.body);
-    let mut reservation = call.ranges.take(bytes, RESERVE_TIMEOUT).await?;
+    let mut reservation = call.ranges.reserve(bytes, RESERVE_TIMEOUT).await?;
     let RangeReply {
         kvs,
         mut more,
@@ -188,14 +188,14 @@ async fn read_remaining(
     if next.revision.0 <= 0 {
         next.revision = first.header.revision;
     }
-    let wanted = request.walk_limit(true);
+    let limit = request.walk_limit(true);
     let mut read = kvs.len();
     let mut last = kvs.last().map(|kv| kv.key.clone());
     let mut selection = Selection::new(request.clone());
     selection.add(kvs);
-    while let Some(key) = last.filter(|_| more && read < wanted && !selection.is_full()) {
+    while let Some(key) = last.filter(|_| more && read < limit && !selection.is_full()) {
         next.keys = after(&key, &next.keys);
-        next.limit = (wanted - read).min(CHUNK_PAIRS) as u64;
+        next.limit = (limit - read).min(CHUNK_PAIRS) as u64;
         // This member already has the revision, so a local read is enough.
         let chunk = call.handle().range(next.clone(), Consistency::Serializable);
         match chunk.await.map_err(ApiError::from) {
@@ -211,7 +211,7 @@ async fn read_remaining(
             Err(refused) => return Err(refused.into()),
         }
         if selection.kvs.len() > selection.kept_max() {
-            selection = selection.cut().await?;
+            selection = selection.truncate().await?;
         }
         // Later pairs may be larger than those used for the estimate.
         let grown = call
@@ -219,14 +219,14 @@ async fn read_remaining(
             .grow(&mut reservation, selection.bytes, RESERVE_TIMEOUT);
         grown.await?;
     }
-    let selection = selection.cut().await?;
+    let selection = selection.truncate().await?;
     call.ranges.shrink(&mut reservation, selection.bytes);
     let (kvs, more) = selection.finish();
-    let whole = WithHeader {
+    let full = WithHeader {
         header: first.header,
         body: RangeReply { kvs, more, count },
     };
-    Ok(ranged(whole, Some(reservation)))
+    Ok(range_result(full, Some(reservation)))
 }
 
 /// The pairs selected for the response so far.
@@ -275,15 +275,15 @@ impl Selection {
     }
 
     /// Sorts the pairs and drops those beyond the limit.
-    async fn cut(self) -> Result<Self, Status> {
+    async fn truncate(self) -> Result<Self, Status> {
         if !self.request.sorts() || self.kvs.len() <= INLINE_SORT_PAIRS_MAX {
-            return Ok(self.cut_here());
+            return Ok(self.truncate_inline());
         }
-        let cut = tokio::task::spawn_blocking(|| self.cut_here()).await;
+        let cut = tokio::task::spawn_blocking(|| self.truncate_inline()).await;
         cut.map_err(|error| Status::internal(format!("sort a range: {error}")))
     }
 
-    fn cut_here(mut self) -> Self {
+    fn truncate_inline(mut self) -> Self {
         if self.request.sort_and_cut(&mut self.kvs) {
             self.more = true;
             self.bytes = self.kvs.iter().map(KeyValue::weight).sum();
@@ -315,8 +315,8 @@ fn estimate(request: &RangeRequest, first: &RangeReply) -> u64 {
     let read: u64 = first.kvs.iter().map(KeyValue::weight).sum();
     let kept = kept_max(request).saturating_add(CHUNK_PAIRS);
     let pairs = request.walk_limit(true).min(kept) as u64;
-    let of_first = (first.kvs.len() as u64).max(1);
-    (read / of_first).saturating_mul(pairs.min(first.count))
+    let first_count = (first.kvs.len() as u64).max(1);
+    (read / first_count).saturating_mul(pairs.min(first.count))
 }
 
 #[cfg(test)]

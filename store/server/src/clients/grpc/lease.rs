@@ -34,10 +34,10 @@ pub(crate) async fn grant(
         return Err(ApiError::LeaseTtlTooLarge.into());
     }
     let grant = call.handle().lease_grant(LeaseId(request.id), request.ttl);
-    let answer = grant.await.map_err(status)?;
-    match answer.body {
+    let response = grant.await.map_err(status)?;
+    match response.body {
         Reply::LeaseGrant { id, ttl_seconds } => Ok(pb::LeaseGrantResponse {
-            header: Some(translate::header(answer.header)),
+            header: Some(translate::header(response.header)),
             id: id.0,
             ttl: ttl_seconds,
             error: String::new(),
@@ -55,9 +55,9 @@ pub(crate) async fn revoke(
         // Term 0 marks a revocation by a client, as opposed to an expiry.
         term: 0,
     };
-    let answer = kv::propose(&call, request.encoded_len(), command).await?;
+    let response = kv::propose(&call, request.encoded_len(), command).await?;
     Ok(pb::LeaseRevokeResponse {
-        header: Some(translate::header(answer.header)),
+        header: Some(translate::header(response.header)),
     })
 }
 
@@ -86,10 +86,10 @@ pub(crate) async fn keep_alive(
     // Boxed because the state is moved for each response and would be stored twice in the stream.
     futures::stream::unfold(Some(Box::new(renewals)), async |renewals| {
         let mut renewals = renewals?;
-        let answer = renewals.next().await?;
+        let response = renewals.next().await?;
         // An error ends the stream.
-        let renewals = answer.is_ok().then_some(renewals);
-        Some((answer, renewals))
+        let renewals = response.is_ok().then_some(renewals);
+        Some((response, renewals))
     })
 }
 
@@ -105,18 +105,18 @@ impl Renewals {
             tokio::select! {
                 biased;
                 // Safe to cancel: a renewal stays in the queue until it completes.
-                (id, answer) = first(&mut self.in_flight) => {
-                    return Some(answer.map_err(status).map(|answer| pb::LeaseKeepAliveResponse {
-                        header: Some(translate::header(answer.header)),
+                (id, response) = wait_oldest(&mut self.in_flight) => {
+                    return Some(response.map_err(status).map(|response| pb::LeaseKeepAliveResponse {
+                        header: Some(translate::header(response.header)),
                         id,
                         // A TTL of 0 means that the lease does not exist. This is not an error.
-                        ttl: answer.body,
+                        ttl: response.body,
                     }));
                 }
                 // Safe to cancel: a partly read request stays in the request stream.
                 request = self.requests.next(), if listens => {
                     self.requests_ended = match request {
-                        Some(request) => self.ask(request).await.err().map(Err),
+                        Some(request) => self.submit(request).await.err().map(Err),
                         None => Some(Ok(())),
                     };
                 }
@@ -127,13 +127,13 @@ impl Renewals {
     }
 
     /// Submits one renewal.
-    async fn ask(
+    async fn submit(
         &mut self,
         request: Result<pb::LeaseKeepAliveRequest, Status>,
     ) -> Result<(), Status> {
         let id = request?.id;
-        let of_message = self.call.message().await?;
-        let call = of_message.as_ref().unwrap_or(&self.call);
+        let message_call = self.call.message().await?;
+        let call = message_call.as_ref().unwrap_or(&self.call);
         let in_flight = call.handle().renewal(LeaseId(id)).map_err(status)?;
         self.in_flight.push_back((id, in_flight));
         Ok(())
@@ -141,16 +141,16 @@ impl Renewals {
 }
 
 /// Waits for the oldest pending renewal. Never completes if the queue is empty.
-async fn first(
+async fn wait_oldest(
     in_flight: &mut VecDeque<(i64, Renewal)>,
 ) -> (i64, Result<WithHeader<i64>, Failure>) {
-    let Some((id, answer)) = in_flight.front_mut() else {
+    let Some((id, response)) = in_flight.front_mut() else {
         return pending().await;
     };
-    let answer = answer.await;
+    let response = response.await;
     let id = *id;
     in_flight.pop_front();
-    (id, answer)
+    (id, response)
 }
 
 pub(crate) async fn time_to_live(
@@ -158,16 +158,16 @@ pub(crate) async fn time_to_live(
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
     let id = LeaseId(request.id);
-    let question = call.handle().lease_time_to_live(id, request.keys);
-    let answer = question.await.map_err(status)?;
-    let header = Some(translate::header(answer.header));
-    Ok(match answer.body {
-        Some(life) => pb::LeaseTimeToLiveResponse {
+    let query = call.handle().lease_time_to_live(id, request.keys);
+    let response = query.await.map_err(status)?;
+    let header = Some(translate::header(response.header));
+    Ok(match response.body {
+        Some(lease_ttl) => pb::LeaseTimeToLiveResponse {
             header,
             id: request.id,
-            ttl: life.remaining_seconds,
-            granted_ttl: life.granted_seconds,
-            keys: life.keys,
+            ttl: lease_ttl.remaining_seconds,
+            granted_ttl: lease_ttl.granted_seconds,
+            keys: lease_ttl.keys,
         },
         None => pb::LeaseTimeToLiveResponse {
             header,
@@ -182,10 +182,10 @@ pub(crate) async fn leases(
     call: Call,
     _request: pb::LeaseLeasesRequest,
 ) -> Result<pb::LeaseLeasesResponse, Status> {
-    let answer = call.handle().leases().await.map_err(status)?;
+    let response = call.handle().leases().await.map_err(status)?;
     Ok(pb::LeaseLeasesResponse {
-        header: Some(translate::header(answer.header)),
-        leases: answer
+        header: Some(translate::header(response.header)),
+        leases: response
             .body
             .into_iter()
             .map(|id| pb::LeaseStatus { id: id.0 })

@@ -15,7 +15,7 @@ pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::Loc
     let lease = wait_queue::lease(&call, request.lease).await?;
     let prefix = wait_queue::prefix(&request.name);
     let key = wait_queue::key(&prefix, lease);
-    let owner = || TxnOp::Range(wait_queue::first(&prefix));
+    let owner = || TxnOp::Range(wait_queue::oldest_request(&prefix));
     let claim = wait_queue::KeyGuard::new(&call, &key);
     let txn = TxnRequest {
         compare: vec![wait_queue::created_at(&key, 0)],
@@ -26,7 +26,7 @@ pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::Loc
         Ok(claimed) => claimed,
         Err(refused) => {
             // The transaction failed, so there is no key to delete.
-            claim.keep();
+            claim.disarm();
             return Err(refused);
         }
     };
@@ -41,14 +41,14 @@ pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::Loc
     } else {
         wait_queue::wait(&call, &prefix, own - 1).await?;
         // The lease may have expired during the wait.
-        let still = RangeRequest::latest(KeyRange::single(key.clone()));
-        let answer = wait_queue::read(&call, still).await?;
-        if answer.body.kvs.is_empty() {
+        let recheck = RangeRequest::latest(KeyRange::single(key.clone()));
+        let response = wait_queue::read(&call, recheck).await?;
+        if response.body.kvs.is_empty() {
             return Err(ApiError::SessionExpired.into());
         }
-        answer.header
+        response.header
     };
-    claim.keep();
+    claim.disarm();
     Ok(pb::LockResponse {
         header: Some(translate::header(header)),
         key,
@@ -64,8 +64,8 @@ pub(crate) async fn unlock(
         return Err(ApiError::EmptyKey.into());
     }
     let delete = Command::Delete(wait_queue::delete(&request.key));
-    let answer = call.handle().propose(delete).await.map_err(status)?;
+    let response = call.handle().propose(delete).await.map_err(status)?;
     Ok(pb::UnlockResponse {
-        header: Some(translate::header(answer.header)),
+        header: Some(translate::header(response.header)),
     })
 }

@@ -39,18 +39,18 @@ pub(crate) async fn alarm(
     let command = match (action, kind) {
         (AlarmAction::Activate, Some(kind)) => Command::AlarmRaise { member, kind },
         (AlarmAction::Deactivate, Some(kind)) => Command::AlarmClear { member, kind },
-        (AlarmAction::Get, _) => return raised(&call, member, kind).await,
+        (AlarmAction::Get, _) => return active_alarms(&call, member, kind).await,
         // Activating or deactivating NONE returns an empty list.
         (AlarmAction::Activate | AlarmAction::Deactivate, None) => {
-            let mut response = raised(&call, member, kind).await?;
+            let mut response = active_alarms(&call, member, kind).await?;
             response.alarms.clear();
             return Ok(response);
         }
     };
-    let answer = kv::propose(&call, bytes, command).await?;
-    match answer.body {
+    let reply = kv::propose(&call, bytes, command).await?;
+    match reply.body {
         Reply::Alarm(alarms) => Ok(pb::AlarmResponse {
-            header: Some(translate::header(answer.header)),
+            header: Some(translate::header(reply.header)),
             alarms: alarms.into_iter().map(alarm_member).collect(),
         }),
         other => Err(kv::mismatch("alarm", &other)),
@@ -58,18 +58,18 @@ pub(crate) async fn alarm(
 }
 
 /// Lists active alarms. `member == 0` matches all members, and `kind == None` all kinds.
-async fn raised(
+async fn active_alarms(
     api: &Api,
     member: u64,
     kind: Option<AlarmKind>,
 ) -> Result<pb::AlarmResponse, Status> {
-    let answer = api.handle.status().await.map_err(status)?;
-    let wanted = |alarm: &Alarm| {
+    let response = api.handle.status().await.map_err(status)?;
+    let matches = |alarm: &Alarm| {
         (member == 0 || alarm.member == member) && kind.is_none_or(|kind| alarm.kind == kind)
     };
-    let alarms = answer.body.alarms.into_iter().filter(wanted);
+    let alarms = response.body.alarms.into_iter().filter(matches);
     Ok(pb::AlarmResponse {
-        header: Some(translate::header(answer.header)),
+        header: Some(translate::header(response.header)),
         alarms: alarms.map(alarm_member).collect(),
     })
 }
@@ -106,8 +106,8 @@ pub(crate) async fn member_status(
     api: Arc<Api>,
     _request: pb::StatusRequest,
 ) -> Result<pb::StatusResponse, Status> {
-    let answer = api.handle.status().await.map_err(status)?;
-    let report = answer.body;
+    let response = api.handle.status().await.map_err(status)?;
+    let report = response.body;
     let mut errors = Vec::new();
     if report.leader == 0 {
         errors.push(ApiError::NoLeader.text().to_owned());
@@ -117,12 +117,12 @@ pub(crate) async fn member_status(
         errors.push(format!("memberID:{} alarm:{kind} ", alarm.member));
     }
     Ok(pb::StatusResponse {
-        header: Some(translate::header(answer.header)),
+        header: Some(translate::header(response.header)),
         version: version::ETCD_VERSION.to_owned(),
         db_size: bytes(report.size_bytes.max(STORE_BYTES_MIN)),
         leader: report.leader,
         raft_index: report.raft_index,
-        raft_term: answer.header.term,
+        raft_term: response.header.term,
         raft_applied_index: report.applied_index,
         errors,
         db_size_in_use: bytes(report.size_in_use_bytes.max(STORE_BYTES_MIN)),
@@ -162,12 +162,12 @@ pub(crate) async fn hash(
     api: Arc<Api>,
     _request: pb::HashRequest,
 ) -> Result<pb::HashResponse, Status> {
-    let began = Instant::now();
-    let answer = api.handle.hash_kv(Revision(0)).await.map_err(status)?;
-    api.call_stats.hash.observe(began.elapsed());
-    let (hash, _, _) = answer.body;
+    let started = Instant::now();
+    let response = api.handle.hash_kv(Revision(0)).await.map_err(status)?;
+    api.call_stats.hash.observe(started.elapsed());
+    let (hash, _, _) = response.body;
     Ok(pb::HashResponse {
-        header: Some(translate::header(answer.header)),
+        header: Some(translate::header(response.header)),
         hash: nonzero_hash(hash),
     })
 }
@@ -177,12 +177,12 @@ pub(crate) async fn hash_kv(
     request: pb::HashKvRequest,
 ) -> Result<pb::HashKvResponse, Status> {
     let revision = Revision(request.revision);
-    let began = Instant::now();
-    let answer = api.handle.hash_kv(revision).await.map_err(status)?;
-    api.call_stats.hash_kv.observe(began.elapsed());
-    let (hash, compacted, hashed) = answer.body;
+    let started = Instant::now();
+    let response = api.handle.hash_kv(revision).await.map_err(status)?;
+    api.call_stats.hash_kv.observe(started.elapsed());
+    let (hash, compacted, hashed) = response.body;
     Ok(pb::HashKvResponse {
-        header: Some(translate::header(answer.header)),
+        header: Some(translate::header(response.header)),
         hash: nonzero_hash(hash),
         // etcd reports -1 before the first compaction.
         compact_revision: if compacted.0 == 0 { -1 } else { compacted.0 },

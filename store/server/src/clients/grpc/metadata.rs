@@ -17,12 +17,12 @@ const CLIENT_API_VERSION: &str = "client-api-version";
 /// A condition that must hold before the request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Precondition {
-    Nothing,
+    None,
     Leader,
 }
 
 /// Parses the metadata. Fails with `invalid client api version` if the version is not UTF-8.
-pub(crate) fn wanted(headers: &HeaderMap) -> Result<Precondition, Status> {
+pub(crate) fn precondition(headers: &HeaderMap) -> Result<Precondition, Status> {
     if let Some(version) = headers.get(CLIENT_API_VERSION)
         && std::str::from_utf8(version.as_bytes()).is_err()
     {
@@ -30,7 +30,7 @@ pub(crate) fn wanted(headers: &HeaderMap) -> Result<Precondition, Status> {
     }
     match headers.get(REQUIRE_LEADER) {
         Some(value) if value == "true" => Ok(Precondition::Leader),
-        _ => Ok(Precondition::Nothing),
+        _ => Ok(Precondition::None),
     }
 }
 
@@ -38,7 +38,7 @@ impl Precondition {
     /// Fails with `no leader` if a leader is required and the member has none.
     pub(crate) async fn check(self, api: &Arc<Api>) -> Result<(), Status> {
         match self {
-            Self::Nothing => Ok(()),
+            Self::None => Ok(()),
             Self::Leader if api.handle.counters().leader.get() != 0 => Ok(()),
             // Boxed so that this rare path does not enlarge the future of every call.
             Self::Leader => Box::pin(leader(Arc::clone(api))).await,

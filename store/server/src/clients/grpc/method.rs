@@ -33,7 +33,7 @@ macro_rules! methods {
             pub(crate) const ALL: &[Self] = &[$($(Self::$variant,)*)*];
 
             /// Looks up a method by request path.
-            pub(crate) fn of(path: &str) -> Option<Self> {
+            pub(crate) fn from_path(path: &str) -> Option<Self> {
                 match path {
                     $($(concat!("/", $service, "/", $name) => Some(Self::$variant),)*)*
                     _ => None,
@@ -65,7 +65,7 @@ macro_rules! methods {
 impl Method {
     /// Whether a learner serves this method. As in etcd, learners serve ranges, status and snapshots. The range
     /// handlers reject linearizable reads.
-    pub(crate) const fn is_for_learners(self) -> bool {
+    pub(crate) const fn allowed_on_learner(self) -> bool {
         matches!(
             self,
             Self::Range
@@ -171,7 +171,7 @@ mod tests {
                         (true, false) => panic!("{}: not in the contract", method.name()),
                     };
                     let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                    let found = Method::of(&path).unwrap_or_else(|| panic!("{path} is missing"));
+                    let found = Method::from_path(&path).unwrap_or_else(|| panic!("{path} is missing"));
                     assert_eq!(found.kind(), kind, "{path}");
                     assert_eq!(path, format!("/{}/{}", found.service(), found.name()));
                     wanted.push(found as usize);

@@ -46,7 +46,7 @@ use self::method::Method;
 use self::reflection::Reflection;
 use self::services::{CallTransport, StreamMessage};
 use self::stream::{Messages, bidi, refuse, server};
-use self::unary::{unary, unary_with_encoder, whole};
+use self::unary::{unary, unary_with_encoder, encode_body};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
@@ -58,8 +58,8 @@ pub(crate) fn serve(
     api: Arc<Api>,
     request: Request<Incoming>,
 ) -> BoxFuture<'static, Response<Body>> {
-    match Method::of(request.uri().path()) {
-        Some(method) if api.handle.learns() && !method.is_for_learners() => {
+    match Method::from_path(request.uri().path()) {
+        Some(method) if api.handle.is_learner() && !method.allowed_on_learner() => {
             let status = errors::ApiError::NotSupportedForLearner.into();
             ready(refuse(&api, method, &status)).boxed()
         }
@@ -68,7 +68,7 @@ pub(crate) fn serve(
         }
         Some(method @ Method::Put) => unary(api, method, request, kv::put).boxed(),
         Some(method @ Method::Txn) => {
-            unary_with_encoder(api, method, request, kv::txn, Budgeted::written).boxed()
+            unary_with_encoder(api, method, request, kv::txn, Budgeted::into_body).boxed()
         }
         Some(method) => {
             let transport = GrpcCall {
@@ -95,8 +95,8 @@ pub(crate) fn serve(
 
 /// Returns the body of a range response and the message length.
 fn range_body(ranged: large::RangeResult) -> Result<(Body, usize), Status> {
-    Ok(match ranged.written()? {
-        large::RangeEncoding::Whole(response) => whole(&response),
+    Ok(match ranged.into_encoding()? {
+        large::RangeEncoding::Whole(response) => encode_body(&response),
         large::RangeEncoding::Chunks(writing, bytes) => (Body::Chunks(writing), bytes),
     })
 }
@@ -130,7 +130,7 @@ impl CallTransport for GrpcCall {
             self.method,
             self.request,
             serve,
-            Budgeted::written,
+            Budgeted::into_body,
         )
         .await
     }

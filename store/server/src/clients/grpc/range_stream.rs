@@ -23,7 +23,7 @@ const FIRST_PAIRS: u64 = 10;
 
 struct RangeReader {
     call: Call,
-    rest: RangeCursor,
+    cursor: RangeCursor,
 }
 
 /// The unread part of the range.
@@ -32,7 +32,7 @@ struct RangeCursor {
     request: RangeRequest,
     consistency: Consistency,
     /// Pairs the client still wants; `None` = all.
-    wanted: Option<u64>,
+    remaining: Option<u64>,
     /// Size of the next chunk in pairs, adapted to the size of the previous one.
     pairs: u64,
     /// Header and total key count from the first chunk. Headers of later chunks may be newer than the streamed data.
@@ -46,7 +46,7 @@ pub(crate) async fn range_stream(
 ) -> Result<impl Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send, Status> {
     use pb::range_request::{SortOrder, SortTarget};
     let order = (request.sort_order(), request.sort_target());
-    let asked = request.clone();
+    let original = request.clone();
     let consistency = kv::range_consistency(&call, request.serializable)?;
     let request = translate::range_request(request)?;
     if !matches!(
@@ -67,32 +67,32 @@ pub(crate) async fn range_stream(
     if request.sorts() {
         let bytes_aim = call.limits.request_bytes_max;
         // Boxed so that this rare path does not enlarge the future of every stream.
-        let ranged = Box::pin(large::range(call, asked)).await?;
-        return Ok(sorted(ranged, bytes_aim).left_stream());
+        let result = Box::pin(large::range(call, original)).await?;
+        return Ok(sorted(result, bytes_aim).left_stream());
     }
     let reading = RangeReader {
         call,
-        rest: RangeCursor::new(request, consistency),
+        cursor: RangeCursor::new(request, consistency),
     };
-    let pieces = futures::stream::unfold(reading, async |mut reading| {
-        if reading.rest.done {
+    let chunks = futures::stream::unfold(reading, async |mut reading| {
+        if reading.cursor.done {
             return None;
         }
         let chunk = reading.next().await;
-        reading.rest.done |= chunk.is_err();
+        reading.cursor.done |= chunk.is_err();
         Some((chunk, reading))
     });
-    Ok(pieces.right_stream())
+    Ok(chunks.right_stream())
 }
 
 /// Splits a fully read range into chunks. Holds its memory reservation until the stream is dropped.
 fn sorted(
-    ranged: large::RangeResult,
+    result: large::RangeResult,
     bytes_aim: usize,
 ) -> impl Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send {
-    let (mut whole, reservation) = ranged.into_parts();
-    let mut kvs = std::mem::take(&mut whole.kvs).into_iter();
-    let mut left = Some(whole);
+    let (mut full, reservation) = result.into_parts();
+    let mut kvs = std::mem::take(&mut full.kvs).into_iter();
+    let mut left = Some(full);
     futures::stream::iter(std::iter::from_fn(move || {
         let _held = &reservation;
         let mut chunk = pb::RangeResponse::default();
@@ -119,11 +119,11 @@ fn sorted(
 
 impl RangeReader {
     async fn next(&mut self) -> Result<pb::RangeStreamResponse, Status> {
-        let (request, consistency) = self.rest.chunk();
-        let answer = self.call.handle().range(request, consistency);
-        let answer = answer.await.map_err(status)?;
+        let (request, consistency) = self.cursor.chunk();
+        let reply = self.call.handle().range(request, consistency);
+        let reply = reply.await.map_err(status)?;
         let bytes_aim = self.call.limits.request_bytes_max;
-        let response = self.rest.advance(answer.header, answer.body, bytes_aim);
+        let response = self.cursor.advance(reply.header, reply.body, bytes_aim);
         Ok(pb::RangeStreamResponse {
             range_response: Some(response),
         })
@@ -134,7 +134,7 @@ impl RangeCursor {
     fn new(request: RangeRequest, consistency: Consistency) -> Self {
         Self {
             consistency,
-            wanted: (request.limit > 0).then_some(request.limit),
+            remaining: (request.limit > 0).then_some(request.limit),
             pairs: FIRST_PAIRS,
             first: None,
             done: false,
@@ -145,8 +145,8 @@ impl RangeCursor {
     /// Builds the request for the next chunk.
     fn chunk(&self) -> (RangeRequest, Consistency) {
         let pairs = self
-            .wanted
-            .map_or(self.pairs, |wanted| wanted.min(self.pairs));
+            .remaining
+            .map_or(self.pairs, |remaining| remaining.min(self.pairs));
         let request = RangeRequest {
             limit: pairs,
             uncounted: self.first.is_some(),
@@ -163,13 +163,13 @@ impl RangeCursor {
         bytes_aim: usize,
     ) -> pb::RangeResponse {
         let read = reply.kvs.len() as u64;
-        if let Some(wanted) = &mut self.wanted {
-            *wanted = wanted.saturating_sub(read);
+        if let Some(remaining) = &mut self.remaining {
+            *remaining = remaining.saturating_sub(read);
         }
         let (header, count) = *self.first.get_or_insert((header, reply.count));
         let last = reply.kvs.last().map(|kv| kv.key.clone());
         match last {
-            Some(last) if reply.more && self.wanted != Some(0) => {
+            Some(last) if reply.more && self.remaining != Some(0) => {
                 self.pairs = next_pairs(self.pairs, &reply.kvs, bytes_aim);
                 self.request.keys = after(&last, &self.request.keys);
                 if self.request.revision.0 <= 0 {

@@ -18,13 +18,13 @@ pub(crate) struct Reflection(Routes);
 impl Reflection {
     /// Logs an error and returns `None` if the compiled-in descriptors are invalid.
     pub(crate) fn new() -> Option<Self> {
-        let made = Self::of_descriptors();
-        let made =
-            made.inspect_err(|error| tracing::error!(%error, "failed to enable gRPC reflection"));
-        made.ok()
+        let result = Self::from_descriptors();
+        let result =
+            result.inspect_err(|error| tracing::error!(%error, "failed to enable gRPC reflection"));
+        result.ok()
     }
 
-    fn of_descriptors() -> Result<Self, Error> {
+    fn from_descriptors() -> Result<Self, Error> {
         let builder = || {
             let descriptors = store_proto::FILE_DESCRIPTOR_SET;
             Builder::configure().register_encoded_file_descriptor_set(descriptors)

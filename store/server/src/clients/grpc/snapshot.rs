@@ -36,7 +36,7 @@ pub(crate) fn permits() -> Arc<Semaphore> {
 struct SnapshotStream {
     api: Arc<Api>,
     /// The task that builds the next chunk. `None` once the file is complete.
-    making: Option<JoinHandle<FileBuilder>>,
+    build_task: Option<JoinHandle<FileBuilder>>,
     /// SHA-256 of the file, set once it is complete.
     digest: Bytes,
     /// Bytes built but not yet sent.
@@ -44,7 +44,7 @@ struct SnapshotStream {
     /// Bytes to send, without the digest.
     left: u64,
     ended: bool,
-    began: Instant,
+    started_at: Instant,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -54,14 +54,14 @@ struct FileBuilder {
     /// Hashing dominates the time for a gibibyte. ring's SHA-256 takes half as long as the alternatives.
     digest: Context,
     /// The latest chunk, or `None` at the end of the file.
-    piece: Option<Vec<u8>>,
+    chunk: Option<Vec<u8>>,
 }
 
 impl FileBuilder {
     fn next(mut self) -> Self {
-        self.piece = self.export.next_chunk(CHUNK_BYTES);
-        if let Some(piece) = &self.piece {
-            self.digest.update(piece);
+        self.chunk = self.export.next_chunk(CHUNK_BYTES);
+        if let Some(chunk) = &self.chunk {
+            self.digest.update(chunk);
         }
         self
     }
@@ -73,33 +73,33 @@ pub(crate) async fn snapshot(
 ) -> Result<impl Stream<Item = Result<pb::SnapshotResponse, Status>> + Send, Status> {
     let permit = Arc::clone(&api.snapshots).try_acquire_owned();
     let permit = permit.map_err(|_| Status::from(ApiError::TooManyRequests))?;
-    let answer = api.handle.snapshot().await.map_err(status)?;
-    let (term, content) = (answer.header.term, answer.body);
+    let response = api.handle.snapshot().await.map_err(status)?;
+    let (term, content) = (response.header.term, response.body);
     let begin = move || FileBuilder {
         export: Export::new(content, term),
         digest: Context::new(&SHA256),
-        piece: None,
+        chunk: None,
     };
-    let begun = spawn_blocking(begin)
+    let builder = spawn_blocking(begin)
         .await
         .map_err(|error| build_failed(&error))?;
     let sending = SnapshotStream {
         api,
-        left: begun.export.bytes(),
-        making: Some(spawn_blocking(|| begun.next())),
+        left: builder.export.bytes(),
+        build_task: Some(spawn_blocking(|| builder.next())),
         digest: Bytes::new(),
         ready: Bytes::new(),
         ended: false,
-        began: Instant::now(),
+        started_at: Instant::now(),
         _permit: permit,
     };
     Ok(futures::stream::unfold(sending, async |mut sending| {
         if sending.ended {
             return None;
         }
-        let piece = sending.next().await;
-        sending.ended |= piece.is_err();
-        Some((piece, sending))
+        let chunk = sending.next().await;
+        sending.ended |= chunk.is_err();
+        Some((chunk, sending))
     }))
 }
 
@@ -109,11 +109,11 @@ impl SnapshotStream {
             return Err(ApiError::Stopped.into());
         }
         if self.ready.is_empty() {
-            self.make().await?;
+            self.advance().await?;
         }
         let blob = if self.ready.is_empty() {
             self.ended = true;
-            self.api.call_stats.snapshots.observe(self.began.elapsed());
+            self.api.call_stats.snapshots.observe(self.started_at.elapsed());
             std::mem::take(&mut self.digest)
         } else {
             self.ready.split_to(BLOB_BYTES.min(self.ready.len()))
@@ -131,17 +131,17 @@ impl SnapshotStream {
     }
 
     /// Waits for the next chunk and starts building the following one. Leaves `ready` empty at the end.
-    async fn make(&mut self) -> Result<(), Status> {
-        let Some(making) = self.making.take() else {
+    async fn advance(&mut self) -> Result<(), Status> {
+        let Some(task) = self.build_task.take() else {
             return Ok(());
         };
-        let mut made = making.await.map_err(|error| build_failed(&error))?;
-        match made.piece.take() {
-            Some(piece) => {
-                self.ready = Bytes::from(piece);
-                self.making = Some(spawn_blocking(|| made.next()));
+        let mut builder = task.await.map_err(|error| build_failed(&error))?;
+        match builder.chunk.take() {
+            Some(chunk) => {
+                self.ready = Bytes::from(chunk);
+                self.build_task = Some(spawn_blocking(|| builder.next()));
             }
-            None => self.digest = Bytes::copy_from_slice(made.digest.finish().as_ref()),
+            None => self.digest = Bytes::copy_from_slice(builder.digest.finish().as_ref()),
         }
         Ok(())
     }

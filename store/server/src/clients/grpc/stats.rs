@@ -50,7 +50,7 @@ pub(crate) struct MethodCounters {
     /// Messages to clients.
     pub(crate) sent: AtomicU64,
     /// Call durations. Empty unless [`CallStats::timed`] is set.
-    pub(crate) took: Histogram,
+    pub(crate) durations: Histogram,
 }
 
 /// Counters of all methods.
@@ -92,21 +92,21 @@ impl CallStats {
         }
     }
 
-    pub(crate) fn of(&self, method: Method) -> &MethodCounters {
+    pub(crate) fn for_method(&self, method: Method) -> &MethodCounters {
         &self.methods[method as usize]
     }
 
     /// Counts a fully received unary request.
     pub(crate) fn unary_received(&self, method: Method, bytes: usize) {
-        self.of(method).received.fetch_add(1, Relaxed);
+        self.for_method(method).received.fetch_add(1, Relaxed);
         self.received_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
     /// Counts a finished unary call.
     pub(crate) fn unary_finished(&self, method: Method, code: Code, bytes: usize, took: Duration) {
-        let counters = self.of(method);
+        let counters = self.for_method(method);
         if self.timed {
-            counters.took.observe(took);
+            counters.durations.observe(took);
         }
         counters.handled[code as usize].fetch_add(1, Relaxed);
         if code == Code::Ok {
@@ -129,7 +129,7 @@ pub(crate) struct CheckCounters {
 }
 
 impl HealthCheckStats {
-    pub(crate) fn note(&self, probe: &'static str, check: &'static str, passed: bool) {
+    pub(crate) fn record(&self, probe: &'static str, check: &'static str, passed: bool) {
         let mut checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let counters = checks.entry((probe, check)).or_default();
         counters.passed = passed;
@@ -173,18 +173,18 @@ pub(crate) struct StreamStats {
     method: Method,
     /// Final status. A stream dropped without one counts as cancelled.
     code: Option<Code>,
-    began: Instant,
+    started_at: Instant,
 }
 
 impl StreamStats {
     /// Counts the call as started.
     pub(crate) fn new(call_stats: &Arc<CallStats>, method: Method) -> Self {
-        call_stats.of(method).started.fetch_add(1, Relaxed);
+        call_stats.for_method(method).started.fetch_add(1, Relaxed);
         Self {
             call_stats: Arc::clone(call_stats),
             method,
             code: None,
-            began: Instant::now(),
+            started_at: Instant::now(),
         }
     }
 
@@ -197,12 +197,12 @@ impl StreamStats {
     }
 
     /// Records the final status. Only the first call has an effect.
-    pub(crate) fn ended(&mut self, code: Code) {
+    pub(crate) fn record_status(&mut self, code: Code) {
         self.code.get_or_insert(code);
     }
 
     pub(crate) fn sent(&self, messages: MessageCount) {
-        let sent = &self.call_stats.of(self.method).sent;
+        let sent = &self.call_stats.for_method(self.method).sent;
         sent.fetch_add(messages.count, Relaxed);
         let bytes = &self.call_stats.sent_bytes;
         bytes.fetch_add(messages.bytes, Relaxed);
@@ -217,7 +217,7 @@ pub(crate) struct RequestCounter {
 
 impl RequestCounter {
     pub(crate) fn received(&self, messages: MessageCount) {
-        let received = &self.call_stats.of(self.method).received;
+        let received = &self.call_stats.for_method(self.method).received;
         received.fetch_add(messages.count, Relaxed);
         let bytes = &self.call_stats.received_bytes;
         bytes.fetch_add(messages.bytes, Relaxed);
@@ -226,11 +226,11 @@ impl RequestCounter {
 
 impl Drop for StreamStats {
     fn drop(&mut self) {
-        let counters = self.call_stats.of(self.method);
+        let counters = self.call_stats.for_method(self.method);
         let code = self.code.unwrap_or(Code::Cancelled);
         counters.handled[code as usize].fetch_add(1, Relaxed);
         if self.call_stats.timed {
-            counters.took.observe(self.began.elapsed());
+            counters.durations.observe(self.started_at.elapsed());
         }
     }
 }

@@ -9,7 +9,7 @@ use super::method::Method;
 use crate::clients::api::Api;
 
 pub(super) struct Stopwatch {
-    began: Instant,
+    started_at: Instant,
     /// When the request was fully received.
     read: Option<Instant>,
     /// Bytes of the request.
@@ -19,7 +19,7 @@ pub(super) struct Stopwatch {
 impl Stopwatch {
     pub(super) fn start() -> Self {
         Self {
-            began: Instant::now(),
+            started_at: Instant::now(),
             read: None,
             bytes: 0,
         }
@@ -39,7 +39,7 @@ impl Stopwatch {
         answer_bytes: usize,
     ) -> Duration {
         let now = Instant::now();
-        let took = now.duration_since(self.began);
+        let took = now.duration_since(self.started_at);
         let too_long = api.slow_call;
         if too_long.is_zero() || took < too_long {
             return took;
@@ -50,7 +50,7 @@ impl Stopwatch {
             method = method.name(),
             took = ?took,
             expected = ?too_long,
-            reading_the_request = ?read.duration_since(self.began),
+            reading_the_request = ?read.duration_since(self.started_at),
             waiting_for_the_store = ?now.duration_since(read),
             while_the_store_was_busy = ?spent.driver,
             while_the_disk_was_slow = ?spent.disk,

@@ -23,7 +23,7 @@ use super::metadata::{self, Precondition};
 use super::method::Method;
 use super::services::StreamMessage;
 use super::stats::{MessageCount, StreamStats};
-use super::unary::{GRPC, decoded, message_bytes};
+use super::unary::{GRPC, decode, message_bytes};
 use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
@@ -47,8 +47,8 @@ where
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = S> + Send,
 {
-    let (stats, wanted, call) = match begin(&api, method, &request).await {
-        Ok(begun) => begun,
+    let (stats, precondition, call) = match begin(&api, method, &request).await {
+        Ok(started) => started,
         Err(refused) => return *refused,
     };
     let requests = RequestStream::new(
@@ -56,9 +56,9 @@ where
         Arc::clone(&api),
         stats.request_counter(),
     );
-    let answers = open(call.into(), requests.boxed()).await;
+    let responses = open(call.into(), requests.boxed()).await;
     stream_response(
-        require_leader(wanted, api.leader_loss.clone(), answers),
+        require_leader(precondition, api.leader_loss.clone(), responses),
         stats,
     )
 }
@@ -77,8 +77,8 @@ where
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = Result<S, Status>> + Send,
 {
-    let (mut stats, wanted, call) = match begin(&api, method, &request).await {
-        Ok(begun) => begun,
+    let (mut stats, precondition, call) = match begin(&api, method, &request).await {
+        Ok(started) => started,
         Err(refused) => return *refused,
     };
     let opened = async {
@@ -87,55 +87,55 @@ where
         stats
             .request_counter()
             .received(MessageCount::one(message.len()));
-        open(call.into(), decoded(message)?).await
+        open(call.into(), decode(message)?).await
     };
     match opened.await {
-        Ok(answers) => stream_response(
-            require_leader(wanted, api.leader_loss.clone(), answers),
+        Ok(responses) => stream_response(
+            require_leader(precondition, api.leader_loss.clone(), responses),
             stats,
         ),
         Err(status) => {
-            stats.ended(status.code());
+            stats.record_status(status.code());
             status.into_http()
         }
     }
 }
 
 fn stream_response<A: StreamMessage>(
-    answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
+    responses: impl Stream<Item = Result<A, Status>> + Send + 'static,
     stats: StreamStats,
 ) -> Response<Body> {
-    let mut response = Response::new(Body::Stream(Box::new(ResponseStream::new(answers, stats))));
+    let mut response = Response::new(Body::Stream(Box::new(ResponseStream::new(responses, stats))));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
     response
 }
 
 /// If the client requires a leader, ends the stream with `no leader` after a long time without one.
 pub(crate) fn require_leader<T, S>(
-    wanted: Precondition,
+    precondition: Precondition,
     leader_loss: LeaderLoss,
-    answers: S,
+    responses: S,
 ) -> impl Stream<Item = Result<T, Status>> + Send + 'static
 where
     T: Send + 'static,
     S: Stream<Item = Result<T, Status>> + Send + 'static,
 {
-    match wanted {
-        Precondition::Nothing => Either::Left(answers),
+    match precondition {
+        Precondition::None => Either::Left(responses),
         Precondition::Leader => {
-            let missed = Box::pin(leader_loss.long()).into_stream();
+            let missed = Box::pin(leader_loss.wait()).into_stream();
             let missed = missed.map(|()| Err(Status::from(ApiError::NoLeader)));
             // The merged stream ends as soon as either input ends.
             let mut ended = false;
             let both = stream::select(
-                answers.map(Some).chain(stream::iter([None])),
+                responses.map(Some).chain(stream::iter([None])),
                 missed.map(Some).chain(stream::iter([None])),
             );
             Either::Right(
-                both.take_while(move |answer| {
-                    let go_on = !ended && answer.is_some();
-                    ended |= !matches!(answer, Some(Ok(_)));
-                    ready(go_on)
+                both.take_while(move |response| {
+                    let has_more = !ended && response.is_some();
+                    ended |= !matches!(response, Some(Ok(_)));
+                    ready(has_more)
                 })
                 .filter_map(ready),
             )
@@ -150,22 +150,22 @@ async fn begin(
     request: &Request<Incoming>,
 ) -> Result<(StreamStats, Precondition, Call), Box<Response<Body>>> {
     let mut stats = StreamStats::new(&api.call_stats, method);
-    let checked = match metadata::wanted(request.headers()) {
-        Ok(wanted) => wanted.check(api).await.map(|()| wanted),
+    let checked = match metadata::precondition(request.headers()) {
+        Ok(precondition) => precondition.check(api).await.map(|()| precondition),
         Err(status) => Err(status),
     };
-    let admission = Admission::of(api, method, request.headers(), request.extensions());
+    let admission = Admission::check(api, method, request.headers(), request.extensions());
     let admitted = match checked {
-        Ok(wanted) => match admission.call(api, method).await {
-            Ok(call) => Ok((wanted, call)),
+        Ok(precondition) => match admission.call(api, method).await {
+            Ok(call) => Ok((precondition, call)),
             Err(refused) => Err(refused.into()),
         },
         Err(status) => Err(status),
     };
     match admitted {
-        Ok((wanted, call)) => Ok((stats, wanted, call)),
+        Ok((precondition, call)) => Ok((stats, precondition, call)),
         Err(status) => {
-            stats.ended(status.code());
+            stats.record_status(status.code());
             Err(Box::new(status.into_http()))
         }
     }
@@ -173,7 +173,7 @@ async fn begin(
 
 /// Counts a call and fails it immediately with `status`.
 pub(crate) fn refuse(api: &Api, method: Method, status: &Status) -> Response<Body> {
-    let counters = api.call_stats.of(method);
+    let counters = api.call_stats.for_method(method);
     counters.started.fetch_add(1, Relaxed);
     counters.handled[status.code() as usize].fetch_add(1, Relaxed);
     debug_assert_ne!(status.code(), tonic::Code::Ok);

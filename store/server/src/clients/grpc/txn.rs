@@ -48,13 +48,13 @@ pub(crate) fn route(request: &pb::TxnRequest) -> Route {
 
 /// Validates and converts a transaction. `ops_max` is the value of `--max-txn-ops`.
 pub(crate) fn txn_request(request: pb::TxnRequest, ops_max: usize) -> Result<TxnRequest, ApiError> {
-    let request = translated(request, ops_max)?;
+    let request = translate_txn(request, ops_max)?;
     write_set(&request.success)?;
     write_set(&request.failure)?;
     Ok(request)
 }
 
-fn translated(request: pb::TxnRequest, ops_max: usize) -> Result<TxnRequest, ApiError> {
+fn translate_txn(request: pb::TxnRequest, ops_max: usize) -> Result<TxnRequest, ApiError> {
     let ops = request
         .compare
         .len()
@@ -85,7 +85,7 @@ fn txn_op(op: pb::RequestOp, ops_max: usize) -> Result<TxnOp, ApiError> {
         Some(Request::RequestDeleteRange(delete)) => {
             TxnOp::Delete(translate::delete_request(delete)?)
         }
-        Some(Request::RequestTxn(txn)) => TxnOp::Txn(translated(txn, ops_max)?),
+        Some(Request::RequestTxn(txn)) => TxnOp::Txn(translate_txn(txn, ops_max)?),
         // etcd returns the same error for an empty operation.
         None => return Err(ApiError::KeyNotFound),
     })
@@ -106,15 +106,15 @@ fn compare(compare: pb::Compare) -> Result<Compare, ApiError> {
     let target = Target::try_from(compare.target).map_err(|_| ApiError::InvalidCompare)?;
     // A value that does not match the target type counts as zero or empty.
     let target = match (target, compare.target_union) {
-        (Target::Version, Some(TargetUnion::Version(given))) => CompareTarget::Version(given),
+        (Target::Version, Some(TargetUnion::Version(operand))) => CompareTarget::Version(operand),
         (Target::Version, _) => CompareTarget::Version(0),
-        (Target::Create, Some(TargetUnion::CreateRevision(given))) => CompareTarget::Create(given),
+        (Target::Create, Some(TargetUnion::CreateRevision(operand))) => CompareTarget::Create(operand),
         (Target::Create, _) => CompareTarget::Create(0),
-        (Target::Mod, Some(TargetUnion::ModRevision(given))) => CompareTarget::Mod(given),
+        (Target::Mod, Some(TargetUnion::ModRevision(operand))) => CompareTarget::Mod(operand),
         (Target::Mod, _) => CompareTarget::Mod(0),
-        (Target::Value, Some(TargetUnion::Value(given))) => CompareTarget::Value(given),
+        (Target::Value, Some(TargetUnion::Value(operand))) => CompareTarget::Value(operand),
         (Target::Value, _) => CompareTarget::Value(Bytes::new()),
-        (Target::Lease, Some(TargetUnion::Lease(given))) => CompareTarget::Lease(given),
+        (Target::Lease, Some(TargetUnion::Lease(operand))) => CompareTarget::Lease(operand),
         (Target::Lease, _) => CompareTarget::Lease(0),
     };
     Ok(Compare {
@@ -254,7 +254,7 @@ impl Deletes {
 
 pub(crate) fn txn_response(header: pb::ResponseHeader, reply: TxnReply) -> pb::TxnResponse {
     let after = reply.revision;
-    let before = if wrote(&reply.replies) {
+    let before = if has_writes(&reply.replies) {
         Revision(after.0 - 1)
     } else {
         after
@@ -268,12 +268,12 @@ pub(crate) fn txn_response(header: pb::ResponseHeader, reply: TxnReply) -> pb::T
 }
 
 /// Whether the transaction created a revision.
-fn wrote(replies: &[TxnOpReply]) -> bool {
+fn has_writes(replies: &[TxnOpReply]) -> bool {
     replies.iter().any(|reply| match reply {
         TxnOpReply::Range(_) => false,
         TxnOpReply::Put(_) => true,
         TxnOpReply::Delete(reply) => reply.deleted > 0,
-        TxnOpReply::Txn(reply) => wrote(&reply.replies),
+        TxnOpReply::Txn(reply) => has_writes(&reply.replies),
     })
 }
 
@@ -294,7 +294,7 @@ impl HeaderRevisions {
 
     fn response(&mut self, reply: TxnOpReply) -> pb::response_op::Response {
         use pb::response_op::Response;
-        if !matches!(reply, TxnOpReply::Txn(_)) && wrote(std::slice::from_ref(&reply)) {
+        if !matches!(reply, TxnOpReply::Txn(_)) && has_writes(std::slice::from_ref(&reply)) {
             self.now = self.after;
         }
         let header = translate::inner_header(self.now);

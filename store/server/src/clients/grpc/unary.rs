@@ -47,7 +47,7 @@ where
     F: Future<Output = Result<R, Status>>,
 {
     unary_with_encoder(api, method, request, serve, |message: R| {
-        Ok(whole(&message))
+        Ok(encode_body(&message))
     })
 }
 
@@ -64,14 +64,14 @@ where
     M: Message + Default,
     F: Future<Output = Result<R, Status>>,
 {
-    api.call_stats.of(method).started.fetch_add(1, Relaxed);
-    let wanted = metadata::wanted(request.headers());
-    let admission = Admission::of(&api, method, request.headers(), request.extensions());
+    api.call_stats.for_method(method).started.fetch_add(1, Relaxed);
+    let precondition = metadata::precondition(request.headers());
+    let admission = Admission::check(&api, method, request.headers(), request.extensions());
     let body = request.into_body();
     async move {
         let mut watch = Stopwatch::start();
-        let outcome = match wanted {
-            Ok(wanted) => answer(&api, method, (wanted, admission), body, &mut watch, serve).await,
+        let outcome = match precondition {
+            Ok(precondition) => handle(&api, method, (precondition, admission), body, &mut watch, serve).await,
             Err(status) => Err(status),
         };
         match outcome.and_then(write) {
@@ -92,10 +92,10 @@ where
     }
 }
 
-async fn answer<C, M, R, F>(
+async fn handle<C, M, R, F>(
     api: &Arc<Api>,
     method: Method,
-    (wanted, admission): (Precondition, Admission),
+    (precondition, admission): (Precondition, Admission),
     body: Incoming,
     watch: &mut Stopwatch,
     serve: impl FnOnce(C, M) -> F,
@@ -105,7 +105,7 @@ where
     M: Message + Default,
     F: Future<Output = Result<R, Status>>,
 {
-    wanted.check(api).await?;
+    precondition.check(api).await?;
     let call = admission.call(api, method).await?;
     let message = message_bytes(body, &api.body_reader, api.limits.receive_bytes_max).await?;
     watch.request_read(message.len());
@@ -113,11 +113,11 @@ where
     if method == Method::Txn {
         op_limit::check(&message, api.limits.txn_ops_max)?;
     }
-    let message = decoded(message)?;
+    let message = decode(message)?;
     serve(call.into(), message).await
 }
 
-pub(super) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| {
         Status::internal(format!(
             "grpc: failed to unmarshal the received message: {error}"
@@ -139,7 +139,7 @@ pub(super) async fn message_bytes(
             all = data;
         } else {
             if joined.is_empty() {
-                let bytes = wanted_bytes(&all, bytes_max)?.max(all.len() + data.len());
+                let bytes = frame_len(&all, bytes_max)?.max(all.len() + data.len());
                 _reservation = Some(body_reader.reserve(bytes).await?);
                 joined.reserve(bytes);
                 joined.put_slice(&all);
@@ -147,8 +147,8 @@ pub(super) async fn message_bytes(
             joined.put_slice(&data);
         }
         // Checked on every frame, so that a client cannot make us buffer more than one message.
-        let sofar: &[u8] = if joined.is_empty() { &all } else { &joined };
-        if sofar.len() > wanted_bytes(sofar, bytes_max)? {
+        let received: &[u8] = if joined.is_empty() { &all } else { &joined };
+        if received.len() > frame_len(received, bytes_max)? {
             return Err(Status::internal(
                 "grpc: more than one message in a unary request",
             ));
@@ -157,14 +157,14 @@ pub(super) async fn message_bytes(
     if !joined.is_empty() {
         all = joined.freeze();
     }
-    if all.len() < PREFIX_BYTES || all.len() != wanted_bytes(&all, bytes_max)? {
+    if all.len() < PREFIX_BYTES || all.len() != frame_len(&all, bytes_max)? {
         return Err(Status::internal("grpc: the request ends inside a message"));
     }
-    unwrapped(all, bytes_max)
+    unframe(all, bytes_max)
 }
 
 /// Strips the prefix and decompresses the message if necessary.
-pub(super) fn unwrapped(mut framed: Bytes, bytes_max: usize) -> Result<Bytes, Status> {
+pub(super) fn unframe(mut framed: Bytes, bytes_max: usize) -> Result<Bytes, Status> {
     let compressed = framed.first().is_some_and(|flag| *flag != 0);
     framed.advance(PREFIX_BYTES);
     if compressed {
@@ -174,8 +174,8 @@ pub(super) fn unwrapped(mut framed: Bytes, bytes_max: usize) -> Result<Bytes, St
 }
 
 /// Returns the size of prefix plus message, or just of the prefix while that is incomplete.
-pub(super) fn wanted_bytes(sofar: &[u8], bytes_max: usize) -> Result<usize, Status> {
-    let Some(&[compressed, a, b, c, d]) = sofar.first_chunk::<PREFIX_BYTES>() else {
+pub(super) fn frame_len(received: &[u8], bytes_max: usize) -> Result<usize, Status> {
+    let Some(&[compressed, a, b, c, d]) = received.first_chunk::<PREFIX_BYTES>() else {
         return Ok(PREFIX_BYTES);
     };
     if compressed > 1 {
@@ -198,7 +198,7 @@ fn too_large(bytes: usize, bytes_max: usize) -> Status {
 }
 
 /// Encodes a single-message body. Also returns the message length.
-pub(crate) fn whole(message: &impl Message) -> (Body, usize) {
+pub(crate) fn encode_body(message: &impl Message) -> (Body, usize) {
     let bytes = framed(message);
     let length = bytes.len() - PREFIX_BYTES;
     (Body::Message(bytes), length)
@@ -231,7 +231,7 @@ mod tests {
             (&[1, 0, 0, 0, 1][..], Ok(5 + 1)),
             (&[2, 0, 0, 0, 1][..], Err(Code::Internal)),
         ] {
-            let actual = wanted_bytes(sofar, 1024).map_err(|status| status.code());
+            let actual = frame_len(sofar, 1024).map_err(|status| status.code());
             assert_eq!(actual, wanted, "{sofar:?}");
         }
     }

@@ -81,17 +81,17 @@ pub(super) fn delete(key: &Bytes) -> DeleteRequest {
 }
 
 /// Builds a request for the oldest key under the prefix.
-pub(super) fn first(prefix: &Bytes) -> RangeRequest {
+pub(super) fn oldest_request(prefix: &Bytes) -> RangeRequest {
     RangeRequest {
         limit: 1,
         sort_order: SortOrder::Ascend,
         sort_target: SortTarget::Create,
-        ..RangeRequest::latest(below(prefix))
+        ..RangeRequest::latest(prefix_range(prefix))
     }
 }
 
 /// The range of all keys under `prefix`, which must end in a slash.
-pub(super) fn below(prefix: &Bytes) -> KeyRange {
+pub(super) fn prefix_range(prefix: &Bytes) -> KeyRange {
     let mut end = BytesMut::from(&prefix[..prefix.len() - 1]);
     end.put_u8(b'/' + 1);
     KeyRange {
@@ -101,10 +101,10 @@ pub(super) fn below(prefix: &Bytes) -> KeyRange {
 }
 
 pub(super) async fn txn(call: &Call, txn: TxnRequest) -> Result<(Header, TxnReply), Status> {
-    let answer = call.handle().propose(Command::Txn(txn)).await;
-    let answer = answer.map_err(status)?;
-    match answer.body {
-        Reply::Txn(reply) => Ok((answer.header, reply)),
+    let response = call.handle().propose(Command::Txn(txn)).await;
+    let response = response.map_err(status)?;
+    match response.body {
+        Reply::Txn(reply) => Ok((response.header, reply)),
         other => Err(kv::mismatch("txn", &other)),
     }
 }
@@ -113,8 +113,8 @@ pub(super) async fn read(
     call: &Call,
     range: RangeRequest,
 ) -> Result<WithHeader<RangeReply>, Status> {
-    let answer = call.handle().range(range, Consistency::Linearizable).await;
-    answer.map_err(status)
+    let response = call.handle().range(range, Consistency::Linearizable).await;
+    response.map_err(status)
 }
 
 /// Returns the first pair in the reply to operation number `op`.
@@ -133,13 +133,13 @@ pub(super) async fn wait(call: &Call, prefix: &Bytes, revision: i64) -> Result<(
             sort_order: SortOrder::Descend,
             sort_target: SortTarget::Create,
             create_revision_max: revision,
-            ..RangeRequest::latest(below(prefix))
+            ..RangeRequest::latest(prefix_range(prefix))
         };
-        let answer = read(call, last).await?;
-        let Some(before) = answer.body.kvs.into_iter().next() else {
+        let response = read(call, last).await?;
+        let Some(before) = response.body.kvs.into_iter().next() else {
             return Ok(());
         };
-        let start = Revision(answer.header.revision.0 + 1);
+        let start = Revision(response.header.revision.0 + 1);
         let mut watched = EventStream::new(call, KeyRange::single(before.key), start);
         loop {
             let (_, event) = watched.next(call).await?;
@@ -204,7 +204,7 @@ impl EventStream {
     }
 }
 
-/// Deletes a waiter's key on drop, unless [`KeyGuard::keep`] was called.
+/// Deletes a waiter's key on drop, unless [`KeyGuard::disarm`] was called.
 pub(super) struct KeyGuard {
     call: Call,
     key: Option<Bytes>,
@@ -219,7 +219,7 @@ impl KeyGuard {
     }
 
     /// Disarms the guard.
-    pub(super) fn keep(mut self) {
+    pub(super) fn disarm(mut self) {
         self.key = None;
     }
 }

@@ -34,7 +34,7 @@ struct WatchSession {
     exchange: Exchange,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Unsent fragments of a split batch. Usually empty.
-    pieces: VecDeque<WatchMessage>,
+    fragments: VecDeque<WatchMessage>,
     /// The final status has been returned.
     ended: bool,
 }
@@ -48,21 +48,21 @@ pub(crate) async fn watch(
         exchange: Exchange::new(call.handle(), requests),
         closing: Box::pin(call.closing.clone().cancelled_owned()),
         call,
-        pieces: VecDeque::new(),
+        fragments: VecDeque::new(),
         ended: false,
     };
     // Boxed because the state is moved for each response and would be stored twice in the stream.
     futures::stream::unfold(Box::new(session), async |mut session| {
-        let answer = session.next().await?;
-        Some((answer, session))
+        let response = session.next().await?;
+        Some((response, session))
     })
 }
 
 impl WatchSession {
     async fn next(&mut self) -> Option<Result<WatchMessage, Status>> {
         while !self.ended {
-            if let Some(piece) = self.pieces.pop_front() {
-                return Some(Ok(piece));
+            if let Some(fragment) = self.fragments.pop_front() {
+                return Some(Ok(fragment));
             }
             tokio::select! {
                 biased;
@@ -70,14 +70,14 @@ impl WatchSession {
                 () = &mut self.closing => return self.end(ApiError::Stopped.into()),
                 // Safe to cancel: see `Exchange::next`.
                 step = self.exchange.next() => {
-                    let answer = match step {
-                        Step::Request(request) => self.take(request).await,
+                    let response = match step {
+                        Step::Request(request) => self.handle_request(request).await,
                         Step::Batch(header, batch) => self.split(header, batch),
                         Step::Failed(status) => return self.end(status),
                         Step::Stopped => return self.end(ApiError::Stopped.into()),
                     };
-                    if let Some(answer) = answer {
-                        return Some(Ok(answer));
+                    if let Some(response) = response {
+                        return Some(Ok(response));
                     }
                 }
             }
@@ -91,7 +91,7 @@ impl WatchSession {
     }
 
     /// Handles a request. Returns a response only if the request is rejected immediately.
-    async fn take(&mut self, request: pb::WatchRequest) -> Option<WatchMessage> {
+    async fn handle_request(&mut self, request: pb::WatchRequest) -> Option<WatchMessage> {
         use pb::watch_request::RequestUnion;
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => return self.create(spec(&create)).await,
@@ -147,10 +147,10 @@ impl WatchSession {
             } => {
                 let head = head(header, id, revision);
                 let bytes_max = self.call.limits.receive_bytes_max;
-                self.pieces = fragments(&head, events, prev_kv, bytes_max);
-                self.pieces.pop_front()
+                self.fragments = fragments(&head, events, prev_kv, bytes_max);
+                self.fragments.pop_front()
             }
-            batch => Some(answer(header, batch)),
+            batch => Some(batch_message(header, batch)),
         }
     }
 }
@@ -158,7 +158,7 @@ impl WatchSession {
 /// Converts a create request. Copies the keys, because a long-lived watcher would otherwise pin the receive buffer.
 fn spec(create: &pb::WatchCreateRequest) -> WatchSpec {
     use pb::watch_create_request::FilterType;
-    let filters = |wanted: FilterType| create.filters.contains(&wanted.into());
+    let filters = |filter: FilterType| create.filters.contains(&filter.into());
     let no_put = filters(FilterType::Noput);
     let no_delete = filters(FilterType::Nodelete);
     let start = if create.key.is_empty() {
@@ -187,18 +187,18 @@ fn head(header: Header, id: WatchId, revision: Revision) -> pb::WatchResponse {
     }
 }
 
-fn answer(header: Header, batch: Batch) -> WatchMessage {
-    let none = |head| WatchMessage {
+fn batch_message(header: Header, batch: Batch) -> WatchMessage {
+    let without_events = |head| WatchMessage {
         head,
         events: Vec::new(),
         prev_kv: false,
     };
     match batch {
-        Batch::Created { id, revision } => none(pb::WatchResponse {
+        Batch::Created { id, revision } => without_events(pb::WatchResponse {
             created: true,
             ..head(header, id, revision)
         }),
-        Batch::Refused { reason, revision } => none(pb::WatchResponse {
+        Batch::Refused { reason, revision } => without_events(pb::WatchResponse {
             created: true,
             canceled: true,
             cancel_reason: match reason {
@@ -209,17 +209,17 @@ fn answer(header: Header, batch: Batch) -> WatchMessage {
             .to_owned(),
             ..head(header, WatchId::NONE, revision)
         }),
-        Batch::Canceled { id, revision } => none(pb::WatchResponse {
+        Batch::Canceled { id, revision } => without_events(pb::WatchResponse {
             canceled: true,
             ..head(header, id, revision)
         }),
         // etcd leaves the revision of this header at zero and gives no reason.
-        Batch::Compacted { id, compacted } => none(pb::WatchResponse {
+        Batch::Compacted { id, compacted } => without_events(pb::WatchResponse {
             canceled: true,
             compact_revision: compacted.0,
             ..head(header, id, Revision(0))
         }),
-        Batch::Progress { id, revision } => none(head(header, id, revision)),
+        Batch::Progress { id, revision } => without_events(head(header, id, revision)),
         Batch::Events {
             id,
             revision,
@@ -244,28 +244,28 @@ fn fragments(
 ) -> VecDeque<WatchMessage> {
     // Two extra bytes for the `fragment` flag.
     let head_bytes = prost::Message::encoded_len(head) + 2;
-    let piece = |events| WatchMessage {
+    let fragment = |events| WatchMessage {
         head: head.clone(),
         events,
         prev_kv,
     };
-    let mut pieces = VecDeque::new();
+    let mut chunks = VecDeque::new();
     let mut current = Vec::new();
     let mut bytes = head_bytes;
     for event in events {
         let event_bytes = encoded(&event, prev_kv).len();
         if !current.is_empty() && bytes + event_bytes >= bytes_max {
-            pieces.push_back(piece(std::mem::take(&mut current)));
+            chunks.push_back(fragment(std::mem::take(&mut current)));
             bytes = head_bytes;
         }
         bytes += event_bytes;
         current.push(event);
     }
-    for piece in &mut pieces {
-        piece.head.fragment = true;
+    for fragment in &mut chunks {
+        fragment.head.fragment = true;
     }
-    pieces.push_back(piece(current));
-    pieces
+    chunks.push_back(fragment(current));
+    chunks
 }
 
 #[cfg(test)]

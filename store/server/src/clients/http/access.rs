@@ -40,7 +40,7 @@ impl Access {
             .and_then(|host| host.to_str().ok());
         let named = header.or_else(|| request.uri().authority().map(|host| host.as_str()));
         let host = without_port(named.unwrap_or_default());
-        if hosts.iter().any(|known| known.eq_ignore_ascii_case(host)) {
+        if hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host)) {
             return None;
         }
         Some(text(
@@ -58,10 +58,10 @@ impl Access {
             return Some(HeaderValue::from_static("*"));
         };
         let origin = request.headers().get(ORIGIN)?;
-        let known = origins
+        let allowed = origins
             .iter()
-            .any(|known| known.as_bytes() == origin.as_bytes());
-        known.then(|| origin.clone())
+            .any(|allowed| allowed.as_bytes() == origin.as_bytes());
+        allowed.then(|| origin.clone())
     }
 }
 
@@ -92,7 +92,7 @@ fn without_port(host: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Serves;
+    use crate::config::Protocols;
 
     #[test]
     fn hosts_are_compared_without_their_port_and_in_the_clear_only() {
@@ -110,7 +110,7 @@ mod tests {
             ("", false, false),
         ] {
             let info = ConnectionInfo {
-                serves: Serves::All,
+                protocols: Protocols::All,
                 secure,
             };
             let refused = access.reject_host(info, &request(host));

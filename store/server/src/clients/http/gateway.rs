@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 use self::call::GatewayCall;
 use self::head::Deadline;
-use super::{not_found, problem};
+use super::{not_found, error_response};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::caller::Caller;
@@ -34,7 +34,7 @@ pub(super) async fn serve(
     mut request: Request<Upload>,
 ) -> Response<Body> {
     if request.method() != Verb::POST {
-        return refused(&Status::unimplemented("Method Not Allowed"));
+        return status_response(&Status::unimplemented("Method Not Allowed"));
     }
     let Some(method) = method(rpc) else {
         return not_found();
@@ -45,13 +45,13 @@ pub(super) async fn serve(
     if relies_on_name && let Some(refused) = certificate(&api, &request) {
         return refused;
     }
-    if api.handle.learns() && !method.is_for_learners() {
-        return refused(&ApiError::NotSupportedForLearner.into());
+    if api.handle.is_learner() && !method.allowed_on_learner() {
+        return status_response(&ApiError::NotSupportedForLearner.into());
     }
     head::add_metadata(request.headers_mut());
-    let deadline = match Deadline::of(request.headers()) {
+    let deadline = match Deadline::from_headers(request.headers()) {
         Ok(deadline) => deadline,
-        Err(malformed) => return refused(&malformed),
+        Err(malformed) => return status_response(&malformed),
     };
     let span = api.spans.as_ref();
     let span = span.map(|spans| spans.begin(method, request.headers()));
@@ -63,7 +63,7 @@ pub(super) async fn serve(
     };
     let response = services::serve(transport, method).await;
     match span {
-        Some(span) => span.follow(response),
+        Some(span) => span.attach(response),
         None => response,
     }
 }
@@ -137,7 +137,7 @@ const PATHS: &[(&str, Method)] = &[
 /// Rejects a certificate with a common name while auth is enabled. The gateway ignores that name, and the client must
 /// not assume that it was used.
 fn certificate(api: &Api, request: &Request<Upload>) -> Option<Response<Body>> {
-    let caller = Caller::of_request(request.extensions());
+    let caller = Caller::from_request(request.extensions());
     let named = caller.is_some_and(|caller| caller.common_name.is_some());
     (named && api.handle.auth_view().enabled()).then(|| {
         super::text(
@@ -147,15 +147,15 @@ fn certificate(api: &Api, request: &Request<Upload>) -> Option<Response<Body>> {
     })
 }
 
-fn refused(status: &Status) -> Response<Body> {
-    let mut refused = problem(http_status(status.code()), status.code(), status.message());
+fn status_response(status: &Status) -> Response<Body> {
+    let mut refused = error_response(http_status(status.code()), status.code(), status.message());
     // Lets the request's span record the status.
     refused.extensions_mut().insert(status.clone());
     refused
 }
 
-fn malformed(why: impl Display) -> Status {
-    Status::invalid_argument(why.to_string())
+fn malformed(reason: impl Display) -> Status {
+    Status::invalid_argument(reason.to_string())
 }
 
 /// Maps a gRPC code to an HTTP status, as grpc-gateway does.
@@ -201,7 +201,7 @@ mod tests {
             for service in &file.service {
                 for method in &service.method {
                     let name = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                    let found = Method::of(&name).unwrap();
+                    let found = Method::from_path(&name).unwrap();
                     let has_path = PATHS.iter().any(|(_, method)| *method == found);
                     assert_ne!(has_path, GRPC_ONLY.contains(&found), "{name}");
                     methods += 1;

@@ -50,21 +50,21 @@ pub(super) async fn health(api: &Api, query: &Query) -> Response<Body> {
 
 /// Why the member is not healthy.
 async fn reason(api: &Api, excluded: &[&str], consistency: Consistency) -> Option<String> {
-    let unfit = match api.handle.status().await {
-        Ok(answer) => unfit(&answer.body, excluded, consistency),
+    let unhealthy = match api.handle.status().await {
+        Ok(response) => unhealthy_reason(&response.body, excluded, consistency),
         Err(failure) => Some(read_failed(failure)),
     };
-    match unfit {
+    match unhealthy {
         Some(reason) => Some(reason),
         None => read(api, consistency).await.err(),
     }
 }
 
 /// Checks the status report for alarms and a missing leader.
-fn unfit(report: &StatusReport, excluded: &[&str], consistency: Consistency) -> Option<String> {
+fn unhealthy_reason(report: &StatusReport, excluded: &[&str], consistency: Consistency) -> Option<String> {
     // Another member's CORRUPT alarm does not make this member unhealthy.
-    let concerns = |alarm: &&Alarm| alarm.kind != AlarmKind::Corrupt || report.corrupt;
-    let kinds = report.alarms.iter().filter(concerns);
+    let is_relevant = |alarm: &&Alarm| alarm.kind != AlarmKind::Corrupt || report.corrupt;
+    let kinds = report.alarms.iter().filter(is_relevant);
     let mut kinds = kinds.map(|alarm| alarm_name(alarm.kind));
     if let Some(alarm) = kinds.find(|alarm| !excluded.contains(alarm)) {
         return Some(format!("ALARM {alarm}"));
@@ -83,7 +83,7 @@ async fn read(api: &Api, consistency: Consistency) -> Result<(), String> {
     });
     request.keys_only = true;
     // Health needs no login.
-    let handle = api.handle.by(Actor::Store);
+    let handle = api.handle.with_actor(Actor::Store);
     match handle.range(request, consistency).await {
         Ok(_) => Ok(()),
         Err(failure) => Err(read_failed(failure)),
@@ -123,8 +123,8 @@ impl Check {
 
     async fn run(self, api: &Api) -> Result<(), String> {
         let report = || async {
-            let answer = api.handle.status().await;
-            answer.map(|answer| answer.body).map_err(read_failed)
+            let response = api.handle.status().await;
+            response.map(|response| response.body).map_err(read_failed)
         };
         match self {
             Self::SerializableRead => read(api, Consistency::Serializable).await,
@@ -167,7 +167,7 @@ pub(super) fn paths() -> Vec<String> {
 
 impl Probe {
     /// The probe of `/livez`, `/readyz`, or one check of them such as `/livez/serializable_read`.
-    pub(super) fn of_path(path: &str) -> Option<Self> {
+    pub(super) fn from_path(path: &str) -> Option<Self> {
         let (name, rest, checks) = match path.strip_prefix("/livez") {
             Some(rest) => ("livez", rest, LIVEZ),
             None => ("readyz", path.strip_prefix("/readyz")?, READYZ),
@@ -202,7 +202,7 @@ pub(super) async fn probe(api: &Api, probe: Probe, query: &Query) -> Response<Bo
         let outcome = check.run(api).await;
         api.call_stats
             .checks
-            .note(probe.name, name, outcome.is_ok());
+            .record(probe.name, name, outcome.is_ok());
         // Writing to a string does not fail.
         let _ = match outcome {
             Ok(()) => writeln!(lines, "[+]{name} ok"),
@@ -246,7 +246,7 @@ mod tests {
                 checks,
                 single: path.matches('/').count() > 1,
             });
-            assert_eq!(Probe::of_path(path), wanted, "{path}");
+            assert_eq!(Probe::from_path(path), wanted, "{path}");
         }
     }
 
@@ -281,7 +281,7 @@ mod tests {
             (&lost, &[], linear, Some("RAFT NO LEADER")),
             (&lost, &[], local, None),
         ] {
-            let actual = unfit(report, excluded, consistency);
+            let actual = unhealthy_reason(report, excluded, consistency);
             assert_eq!(actual.as_deref(), wanted, "{report:?} {excluded:?}");
         }
     }

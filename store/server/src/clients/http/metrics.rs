@@ -40,7 +40,7 @@ pub(super) async fn metrics(api: &Api) -> Response<Body> {
     let mut page = page(&MetricSources {
         member: api.handle.member_id(),
         counters: api.handle.counters(),
-        report: report.as_ref().map(|answer| &answer.body),
+        report: report.as_ref().map(|reply| &reply.body),
         auth_revision: api.handle.auth_view().current().revision(),
         call_stats: &api.call_stats,
         connection_stats: &api.connection_stats,
@@ -327,25 +327,25 @@ fn peers(page: &mut Exposition, counters: &Counters, member: u64) {
         let labels = [("Local", local.as_str()), ("Remote", remote)];
         page.sample(name, &labels, counters.connected.get());
     }
-    let mut of_each = |name: &str, help, label, of: fn(&PeerCounters) -> &Number| {
+    let mut per_peer = |name: &str, help, label, of: fn(&PeerCounters) -> &Number| {
         page.metric(name, Counter, help);
         for (remote, counters) in &peers {
             page.sample(name, &[(label, remote)], of(counters).get());
         }
     };
-    of_each(
+    per_peer(
         "etcd_network_peer_sent_bytes_total",
         "Bytes sent to the member.",
         "To",
         |counters| &counters.sent_bytes,
     );
-    of_each(
+    per_peer(
         "etcd_network_peer_received_bytes_total",
         "Bytes received from the member.",
         "From",
         |counters| &counters.received_bytes,
     );
-    of_each(
+    per_peer(
         "etcd_network_peer_sent_failures_total",
         "Failed or broken connections to the member.",
         "To",

@@ -24,7 +24,7 @@ use crate::clients::body::Body;
 use crate::clients::connection::ConnectionInfo;
 use crate::clients::grpc::large::{Reservation, with_reservation};
 use crate::clients::upload::Upload;
-use crate::config::Serves;
+use crate::config::Protocols;
 use crate::process::version;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -53,7 +53,7 @@ pub(crate) async fn serve(
     info: ConnectionInfo,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    let request = Upload::of(request);
+    let request = Upload::wrap(request);
     if let Some(refused) = api.access.reject_host(info, &request) {
         return refused;
     }
@@ -63,7 +63,7 @@ pub(crate) async fn serve(
     } else if !is_served(&api, info, request.uri().path()) {
         not_found()
     } else {
-        answer(api, request).await
+        handle(api, request).await
     };
     if let Some(origin) = origin {
         access::add_cors_headers(response.headers_mut(), origin);
@@ -74,27 +74,27 @@ pub(crate) async fn serve(
 /// Whether this listener serves the path.
 fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
     let is_monitoring =
-        path == "/metrics" || path == "/health" || health::Probe::of_path(path).is_some();
-    match info.serves {
-        Serves::Metrics => is_monitoring,
+        path == "/metrics" || path == "/health" || health::Probe::from_path(path).is_some();
+    match info.protocols {
+        Protocols::Metrics => is_monitoring,
         // Monitoring endpoints are available on every port.
-        Serves::Grpc => is_monitoring || path == "/version",
-        Serves::All | Serves::Http => {
-            let of_gateway = path.starts_with("/v3/") || path.starts_with("/v3beta/");
-            (api.access.gateway || !of_gateway)
+        Protocols::Grpc => is_monitoring || path == "/version",
+        Protocols::All | Protocols::Http => {
+            let is_gateway = path.starts_with("/v3/") || path.starts_with("/v3beta/");
+            (api.access.gateway || !is_gateway)
                 && (api.access.v2 || !path.starts_with("/v2/"))
                 && (api.access.ui || !store_ui::matches_path(path))
         }
     }
 }
 
-async fn answer(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
+async fn handle(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
     let path = request.uri().path();
     // etcd 3.2 and 3.3 served the gateway under a beta path.
     let prefixes = ["/v3/", "/v3beta/"];
     if let Some(rpc) = prefixes.iter().find_map(|prefix| path.strip_prefix(prefix)) {
         let rpc = rpc.to_owned();
-        if websocket::is_wanted(&request) {
+        if websocket::is_upgrade(&request) {
             return websocket::serve(api, &rpc, request);
         }
         return gateway::serve(api, &rpc, request).await;
@@ -106,7 +106,7 @@ async fn answer(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
         // The session is empty: the page queries this member, as the user who logs in.
         return store_ui::serve(&request, Bytes::from_static(b"{}")).map(Body::from);
     }
-    let known = PATHS.contains(&path) || health::Probe::of_path(path).is_some();
+    let known = PATHS.contains(&path) || health::Probe::from_path(path).is_some();
     if !known {
         return not_found();
     }
@@ -122,7 +122,7 @@ async fn answer(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
         "/version" => json(StatusCode::OK, &Versions::new()),
         "/metrics" => metrics::metrics(&api).await,
         "/debug/vars" => vars::vars(&api),
-        path => match health::Probe::of_path(path) {
+        path => match health::Probe::from_path(path) {
             Some(probe) => health::probe(&api, probe, &query).await,
             None => not_found(),
         },
@@ -170,12 +170,12 @@ impl<'t> ErrorBody<'t> {
     }
 }
 
-fn problem(status: StatusCode, code: tonic::Code, message: &str) -> Response<Body> {
+fn error_response(status: StatusCode, code: tonic::Code, message: &str) -> Response<Body> {
     json(status, &ErrorBody::new(code, message))
 }
 
 fn not_found() -> Response<Body> {
-    problem(StatusCode::NOT_FOUND, tonic::Code::NotFound, "Not Found")
+    error_response(StatusCode::NOT_FOUND, tonic::Code::NotFound, "Not Found")
 }
 
 fn json(status: StatusCode, body: &impl Serialize) -> Response<Body> {

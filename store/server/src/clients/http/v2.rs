@@ -51,7 +51,7 @@ pub(super) const PATHS: [&str; 13] = [
 /// Answers a request whose path is `/v2/…`.
 pub(super) async fn serve(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
     let path = request.uri().path().to_owned();
-    let mut answer = match path.strip_prefix("/v2").unwrap_or_default() {
+    let mut response = match path.strip_prefix("/v2").unwrap_or_default() {
         "/keys" => keys::serve(&api, "/", request).await,
         rest if rest.starts_with("/keys/") => {
             keys::serve(&api, &rest["/keys".len()..], request).await
@@ -63,44 +63,44 @@ pub(super) async fn serve(api: Arc<Api>, request: Request<Upload>) -> Response<B
     };
     let id = format!("{:x}", api.handle.cluster_id());
     if let Ok(id) = HeaderValue::try_from(id) {
-        answer.headers_mut().insert(CLUSTER_ID, id);
+        response.headers_mut().insert(CLUSTER_ID, id);
     }
-    answer
+    response
 }
 
 /// Converts a store failure to a v2 error.
-fn failed(failure: Failure) -> Error {
+fn to_v2_error(failure: Failure) -> Error {
     // Permissions changed, or auth was enabled, after the request was authorized.
-    let judged_by_old = [Refusal::AuthOldRevision, Refusal::UserEmpty].map(Failure::Refused);
-    if judged_by_old.contains(&failure) {
+    let stale_auth = [Refusal::AuthOldRevision, Refusal::UserEmpty].map(Failure::Refused);
+    if stale_auth.contains(&failure) {
         return unauthorized();
     }
     let status = crate::clients::grpc::errors::status(failure);
     Error::without_index(Code::RaftInternal, status.message())
 }
 
-fn refused(error: &Error) -> Response<Body> {
+fn error_response(error: &Error) -> Response<Body> {
     let status = StatusCode::from_u16(error.code.status()).unwrap_or(StatusCode::BAD_REQUEST);
-    let mut answer = response(status, JSON, error.json());
-    answer.headers_mut().insert(INDEX, error.index.into());
-    answer
+    let mut reply = response(status, JSON, error.json());
+    reply.headers_mut().insert(INDEX, error.index.into());
+    reply
 }
 
 /// Adds the etcd index, raft index and raft term headers of key responses.
-fn with_index(api: &Api, answer: &mut Response<Body>, index: i64) {
+fn with_index(api: &Api, response: &mut Response<Body>, index: i64) {
     let counters = api.handle.counters();
-    let headers = answer.headers_mut();
+    let headers = response.headers_mut();
     headers.insert(INDEX, index.into());
     headers.insert(RAFT_INDEX, counters.proposals_applied.get().into());
     headers.insert(RAFT_TERM, counters.term.get().into());
 }
 
 fn not_allowed(methods: &'static str) -> Response<Body> {
-    let mut answer = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
-    answer
+    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+    response
         .headers_mut()
         .insert(ALLOW, HeaderValue::from_static(methods));
-    answer
+    response
 }
 
 fn is_read(method: &Method) -> bool {

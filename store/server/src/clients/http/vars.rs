@@ -37,7 +37,7 @@ pub(super) fn vars(api: &Api) -> Response<Body> {
     let counters = api.handle.counters();
     let (id, leader) = (api.handle.member_id(), counters.leader.get());
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    let arguments = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let arguments = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
     let vars = Vars {
         cmdline: without_secrets(arguments),
         file_descriptor_limit: limit.unwrap_or(u64::MAX),
@@ -57,21 +57,21 @@ pub(super) fn vars(api: &Api) -> Response<Body> {
     json(StatusCode::OK, &vars)
 }
 
-fn without_secrets(words: impl Iterator<Item = String>) -> Vec<String> {
+fn without_secrets(args: impl Iterator<Item = String>) -> Vec<String> {
     let mut follows = false;
-    let shown = words.map(|word| {
+    let redacted = args.map(|arg| {
         let value = std::mem::take(&mut follows);
-        let (name, rest) = word.split_once('=').unwrap_or((&word, ""));
-        if value && !word.starts_with('-') {
+        let (name, rest) = arg.split_once('=').unwrap_or((&arg, ""));
+        if value && !arg.starts_with('-') {
             "***".to_owned()
         } else if name.starts_with('-') && name.contains(SECRET) {
             follows = rest.is_empty();
-            if follows { word } else { format!("{name}=***") }
+            if follows { arg } else { format!("{name}=***") }
         } else {
-            word
+            arg
         }
     });
-    shown.collect()
+    redacted.collect()
 }
 
 #[cfg(test)]

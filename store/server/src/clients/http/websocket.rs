@@ -48,7 +48,7 @@ const WAITING_MAX: usize = 16;
 const INNER_BYTES: usize = 64 << 10;
 
 /// Whether the request asks for a WebSocket upgrade.
-pub(crate) fn is_wanted<B>(request: &Request<B>) -> bool {
+pub(crate) fn is_upgrade<B>(request: &Request<B>) -> bool {
     let upgrade = || request.headers().get(UPGRADE);
     request.version() == Version::HTTP_11
         && upgrade().is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"))
@@ -64,33 +64,33 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
             StatusCode::BAD_REQUEST,
             "Bad Request: not a WebSocket of version 13\n",
         );
-        let known = HeaderValue::from_static("13");
-        refused.headers_mut().insert(SEC_WEBSOCKET_VERSION, known);
+        let supported = HeaderValue::from_static("13");
+        refused.headers_mut().insert(SEC_WEBSOCKET_VERSION, supported);
         return refused;
     };
-    let proof = Sha1::new().chain_update(key).chain_update(ACCEPT_GUID);
-    let proof = BASE64_STANDARD.encode(proof.finalize());
+    let accept_key = Sha1::new().chain_update(key).chain_update(ACCEPT_GUID);
+    let accept_key = BASE64_STANDARD.encode(accept_key.finalize());
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let answer = response.headers_mut();
-    answer.insert(UPGRADE, HeaderValue::from_static("websocket"));
-    answer.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    if let Ok(proof) = proof.try_into() {
-        answer.insert(SEC_WEBSOCKET_ACCEPT, proof);
+    let reply = response.headers_mut();
+    reply.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    reply.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    if let Ok(accept_key) = accept_key.try_into() {
+        reply.insert(SEC_WEBSOCKET_ACCEPT, accept_key);
     }
     let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL);
     if protocols.is_some_and(|all| all.as_bytes().starts_with(BEARER.as_bytes())) {
-        answer.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
+        reply.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
     }
     let mut inner = Request::post(format!("http://localhost/v3/{rpc}"));
     if let (Some(token), Some(headers)) = (token(headers), inner.headers_mut()) {
         headers.insert(AUTHORIZATION, token);
     }
-    let caller = Caller::of_request(request.extensions()).cloned();
-    let place = request.extensions().get::<ConnectionPermit>().cloned();
+    let caller = Caller::from_request(request.extensions()).cloned();
+    let permit = request.extensions().get::<ConnectionPermit>().cloned();
     let (closing, upgraded) = (api.closing.clone(), hyper::upgrade::on(&mut request));
     // Other methods wait for the end of the request body, which a browser cannot signal.
-    let many = gateway::method(rpc).is_some_and(|method| method.kind() == Kind::BidiStream);
+    let streaming = gateway::method(rpc).is_some_and(|method| method.kind() == Kind::BidiStream);
     let (tasks, rpc) = (api.upgraded.clone(), rpc.to_owned());
     tasks.spawn(async move {
         // Safe to cancel: a connection that has not been upgraded is dropped.
@@ -104,8 +104,8 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
             .max_frame_size(text_bytes_max);
         let socket = TokioIo::new(upgraded);
         let socket = WebSocketStream::from_raw_socket(socket, Role::Server, Some(config)).await;
-        let _place = place;
-        if let Err(error) = relay(socket, (api, rpc, caller), (inner, many)).await {
+        let _permit = permit;
+        if let Err(error) = relay(socket, (api, rpc, caller), (inner, streaming)).await {
             // Client disconnects and protocol errors are routine.
             tracing::debug!(%error, "a WebSocket ended");
         }
@@ -115,13 +115,13 @@ pub(super) fn serve(api: Arc<Api>, rpc: &str, mut request: Request<Upload>) -> R
 
 /// Extracts the token from `Authorization`, or from `Sec-WebSocket-Protocol: Bearer, <token>`.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
-    let among_protocols = || {
+    let from_protocols = || {
         let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
-        let (word, token) = protocols.split_once(',')?;
+        let (scheme, token) = protocols.split_once(',')?;
         let token = token.trim();
-        (word.trim() == BEARER).then(|| token.parse().ok())?
+        (scheme.trim() == BEARER).then(|| token.parse().ok())?
     };
-    headers.get(AUTHORIZATION).cloned().or_else(among_protocols)
+    headers.get(AUTHORIZATION).cloned().or_else(from_protocols)
 }
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -130,25 +130,25 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 async fn relay<S: AsyncRead + AsyncWrite + Unpin>(
     socket: WebSocketStream<S>,
     (api, rpc, caller): (Arc<Api>, String, Option<Arc<Caller>>),
-    (request, many): (http::request::Builder, bool),
+    (request, streaming): (http::request::Builder, bool),
 ) -> Result<(), BoxError> {
-    let (near, far) = tokio::io::duplex(INNER_BYTES);
+    let (client_io, server_io) = tokio::io::duplex(INNER_BYTES);
     let serve = service_fn(move |mut request: Request<Incoming>| {
         if let Some(caller) = &caller {
             request.extensions_mut().insert(Arc::clone(caller));
         }
         let (api, rpc) = (Arc::clone(&api), rpc.clone());
-        async move { Ok::<_, Infallible>(gateway::serve(api, &rpc, Upload::of(request)).await) }
+        async move { Ok::<_, Infallible>(gateway::serve(api, &rpc, Upload::wrap(request)).await) }
     });
     let served = server::Builder::new(TokioExecutor::new());
-    let served = served.serve_connection(TokioIo::new(far), serve);
+    let served = served.serve_connection(TokioIo::new(server_io), serve);
     let (mut sender, connection) =
-        client::handshake(TokioExecutor::new(), TokioIo::new(near)).await?;
+        client::handshake(TokioExecutor::new(), TokioIo::new(client_io)).await?;
     let (texts, body) = mpsc::channel(WAITING_MAX);
     let mut texts = Some(texts);
     let request = request.body(StreamBody::new(body))?;
     let (mut out, mut incoming) = socket.split();
-    let inward = async {
+    let inbound = async {
         while let Some(message) = incoming.next().await {
             let text: Bytes = match message? {
                 Message::Text(text) => text.into(),
@@ -161,45 +161,45 @@ async fn relay<S: AsyncRead + AsyncWrite + Unpin>(
             object.put_slice(&text);
             object.put_u8(b'\n');
             let object = Ok::<_, Infallible>(Frame::data(object.freeze()));
-            let taken = match &mut texts {
+            let sent = match &mut texts {
                 Some(texts) => texts.send(object).await.is_ok(),
                 None => continue,
             };
-            if !many || !taken {
+            if !streaming || !sent {
                 texts = None;
             }
         }
         Ok(())
     };
-    let outward = async {
+    let outbound = async {
         let mut body = sender.send_request(request).await?.into_body();
-        let mut begun = false;
+        let mut started = false;
         while let Some(frame) = body.frame().await {
             if let Ok(bytes) = frame?.into_data() {
-                lines(&mut out, bytes, &mut begun).await?;
+                lines(&mut out, bytes, &mut started).await?;
             }
         }
-        if begun {
-            out.send(piece(Bytes::new(), true, true)).await?;
+        if started {
+            out.send(fragment(Bytes::new(), true, true)).await?;
         }
         out.close().await?;
         Ok(())
     };
     // All are safe to cancel: the session is over when any of them ends.
     tokio::select! {
-        ended = inward => ended,
-        ended = outward => ended,
+        ended = inbound => ended,
+        ended = outbound => ended,
         ended = served => Ok(ended?),
         ended = connection => Ok(ended?),
     }
 }
 
-/// Sends each line as a text message, fragmented as it arrives, so that a long line is never buffered whole. `begun` is
+/// Sends each line as a text message, fragmented as it arrives, so that a long line is never buffered whole. `started` is
 /// true while a message is unfinished.
 async fn lines(
     out: &mut (impl Sink<Message, Error = tungstenite::Error> + Unpin),
     mut bytes: Bytes,
-    begun: &mut bool,
+    started: &mut bool,
 ) -> Result<(), tungstenite::Error> {
     while !bytes.is_empty() {
         let end = bytes.iter().position(|byte| *byte == b'\n');
@@ -207,17 +207,17 @@ async fn lines(
         if end.is_some() {
             bytes.advance(1);
         }
-        if line.is_empty() && !*begun {
+        if line.is_empty() && !*started {
             continue;
         }
-        out.send(piece(line, *begun, end.is_some())).await?;
-        *begun = end.is_none();
+        out.send(fragment(line, *started, end.is_some())).await?;
+        *started = end.is_none();
     }
     Ok(())
 }
 
-fn piece(bytes: Bytes, goes_on: bool, last: bool) -> Message {
-    let kind = if goes_on { Data::Continue } else { Data::Text };
+fn fragment(bytes: Bytes, is_continuation: bool, last: bool) -> Message {
+    let kind = if is_continuation { Data::Continue } else { Data::Text };
     Message::Frame(Piece::message(bytes, OpCode::Data(kind), last))
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 
-fn read(flags: &[&str], environment: &[(&str, &str)]) -> Result<ParsedSettings, LineError> {
+fn read(flags: &[&str], environment: &[(&str, &str)]) -> Result<ParsedSettings, ArgsError> {
     ParsedSettings::read(
         flags.iter().map(OsString::from),
         environment
@@ -135,7 +135,7 @@ fn flags_not_acted_on_are_refused_when_they_ask_for_something() {
         ),
     ] {
         match read(flags, environment) {
-            Err(LineError::Config(error @ ConfigError::Unsupported { .. })) => {
+            Err(ArgsError::Config(error @ ConfigError::Unsupported { .. })) => {
                 assert!(error.to_string().starts_with(setting), "{error}");
                 let hint = error.hint().unwrap();
                 assert!(hint.starts_with("remove the flag"), "{hint}");
@@ -196,7 +196,7 @@ fn mistakes_are_clap_errors_with_a_suggestion() {
         &["--grpc-keepalive-timeout=5"],
     ] {
         assert!(
-            matches!(read(flags, &[]), Err(LineError::Clap(_))),
+            matches!(read(flags, &[]), Err(ArgsError::Clap(_))),
             "{flags:?}"
         );
     }
@@ -260,6 +260,6 @@ fn a_file_stands_below_the_environment_and_that_below_flags() {
     }
     assert!(matches!(
         read(&["--config-file=/nowhere/c.yaml"], &[]),
-        Err(LineError::Config(ConfigError::File { .. }))
+        Err(ArgsError::Config(ConfigError::File { .. }))
     ));
 }

@@ -11,9 +11,9 @@ use tracing_subscriber::fmt::format::{FormatEvent, FormatFields, Writer};
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::registry::LookupSpan;
 
-pub(super) struct AsEtcd;
+pub(super) struct EtcdFormat;
 
-impl<S, N> FormatEvent<S, N> for AsEtcd
+impl<S, N> FormatEvent<S, N> for EtcdFormat
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -129,7 +129,7 @@ mod tests {
         let kept = Kept::default();
         let out = kept.clone();
         let log = tracing_subscriber::fmt()
-            .event_format(AsEtcd)
+            .event_format(EtcdFormat)
             .with_writer(move || out.clone())
             .finish();
         tracing::subscriber::with_default(log, || {

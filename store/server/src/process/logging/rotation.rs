@@ -63,14 +63,14 @@ impl RotatingFile {
         // Writing to a string does not fail.
         let _ = tracing_subscriber::fmt::time::SystemTime.format_time(&mut Writer::new(&mut time));
         let time = time.replace(':', "-");
-        fs::rename(&self.path, self.part(&time))?;
+        fs::rename(&self.path, self.backup_path(&time))?;
         self.file = append_to(&self.path)?;
         self.bytes = 0;
         self.prune(rotation)
     }
 
     /// Path of a rotated file: `etcd.log` becomes `etcd-<time>.log`.
-    fn part(&self, time: &str) -> PathBuf {
+    fn backup_path(&self, time: &str) -> PathBuf {
         let (stem, end) = self.name();
         self.path.with_file_name(format!("{stem}-{time}{end}"))
     }
@@ -86,7 +86,7 @@ impl RotatingFile {
     fn prune(&self, rotation: &Rotation) -> io::Result<()> {
         let (stem, end) = self.name();
         let folder = self.path.parent().filter(|folder| *folder != Path::new(""));
-        let mut parts: Vec<PathBuf> = fs::read_dir(folder.unwrap_or(Path::new(".")))?
+        let mut backups: Vec<PathBuf> = fs::read_dir(folder.unwrap_or(Path::new(".")))?
             .filter_map(|entry| Some(entry.ok()?.path()))
             .filter(|path| {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -96,20 +96,20 @@ impl RotatingFile {
             })
             .collect();
         // Newest first, since the names sort by time.
-        parts.sort_unstable_by(|a, b| b.cmp(a));
+        backups.sort_unstable_by(|a, b| b.cmp(a));
         let kept = match rotation.maxbackups {
             0 => usize::MAX,
-            parts => parts,
+            backups => backups,
         };
         let days = Duration::from_hours(24 * rotation.maxage);
-        for (place, part) in parts.iter().enumerate() {
-            let age = fs::metadata(part).and_then(|data| data.modified());
+        for (position, backup) in backups.iter().enumerate() {
+            let age = fs::metadata(backup).and_then(|data| data.modified());
             let age = age
                 .ok()
                 .and_then(|then| SystemTime::now().duration_since(then).ok());
             let old = rotation.maxage > 0 && age.is_some_and(|age| age > days);
-            if place >= kept || old {
-                fs::remove_file(part)?;
+            if position >= kept || old {
+                fs::remove_file(backup)?;
             }
         }
         Ok(())

@@ -19,14 +19,14 @@ impl LogThrottle {
     pub(crate) fn admit(&self) -> Option<u64> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *last {
-            Some((when, quiet)) if when.elapsed() < LOG_INTERVAL => {
-                *quiet += 1;
+            Some((logged_at, suppressed)) if logged_at.elapsed() < LOG_INTERVAL => {
+                *suppressed += 1;
                 None
             }
             before => {
-                let quiet = before.map_or(0, |(_, quiet)| quiet);
+                let suppressed = before.map_or(0, |(_, suppressed)| suppressed);
                 *before = Some((Instant::now(), 0));
-                Some(quiet)
+                Some(suppressed)
             }
         }
     }

@@ -64,7 +64,7 @@ impl<D: Disk> Log<D> {
         appends: Vec<Append>,
         mut wait: impl FnMut(&mut Self) -> bool,
     ) -> Option<Durable> {
-        let began = Instant::now();
+        let started = Instant::now();
         let mut durable = Durable {
             number: 0,
             released: Vec::new(),
@@ -103,9 +103,9 @@ impl<D: Disk> Log<D> {
             Exit::DiskFailed.end(&error, error.hint().as_deref());
         }
         let counters = &self.counters;
-        counters.wal_write.observe(written - began);
+        counters.wal_write.observe(written - started);
         counters.wal_sync.observe(written.elapsed());
-        counters.delays.note(Cause::Disk, began, began.elapsed());
+        counters.delays.record(Cause::Disk, started, started.elapsed());
         counters.wal_bytes.add(durable.bytes as u64);
         counters.wal_entries.add(entries as u64);
         Some(durable)

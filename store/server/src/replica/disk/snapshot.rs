@@ -31,7 +31,7 @@ struct Work<D: Disk> {
     inbox: Arc<Inbox>,
     counters: Arc<Counters>,
     stop: Arc<AtomicBool>,
-    began: Instant,
+    started_at: Instant,
 }
 
 impl SnapshotTask {
@@ -44,13 +44,13 @@ impl SnapshotTask {
     ) -> Option<Self> {
         let Snapshot { mark, content } = snapshot;
         let voters = mark.voters.encode();
-        let begun = lock(log)
+        let started = lock(log)
             .wal()
             .snapshot_begin(mark.index, mark.term, &voters);
-        let writer = match begun {
+        let writer = match started {
             Ok(writer) => writer,
             Err(error) => {
-                give_up(inbox, &error);
+                report_failure(inbox, &error);
                 return None;
             }
         };
@@ -60,7 +60,7 @@ impl SnapshotTask {
             inbox: Arc::clone(inbox),
             counters: Arc::clone(counters),
             stop: Arc::clone(&stop),
-            began: Instant::now(),
+            started_at: Instant::now(),
         };
         let name = "store-snapshot";
         let thread = std::thread::Builder::new()
@@ -95,24 +95,24 @@ impl<D: Disk> Work<D> {
             }
             if let Err(error) = writer.write(&chunk) {
                 drop(writer);
-                give_up(&self.inbox, &error);
+                report_failure(&self.inbox, &error);
                 return;
             }
         }
         let finished = lock(&self.log).wal().snapshot_finish(writer);
         match finished {
             Ok(()) => {
-                self.counters.snapshot.observe(self.began.elapsed());
+                self.counters.snapshot.observe(self.started_at.elapsed());
                 self.inbox.push(DriverMessage::SnapshotSynced);
             }
-            Err(error) => give_up(&self.inbox, &error),
+            Err(error) => report_failure(&self.inbox, &error),
         }
     }
 }
 
 /// Reports a failed snapshot. It only serves to shorten the log, so it can be retried later. A disk failure exits the
 /// process.
-fn give_up(inbox: &Inbox, error: &WalError) {
+fn report_failure(inbox: &Inbox, error: &WalError) {
     if error.is_fatal() {
         Exit::DiskFailed.end(error, error.hint().as_deref());
     }

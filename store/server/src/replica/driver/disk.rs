@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use store_member::effects::Append;
 
 use crate::replica::disk::log::{DirectLog, Durable};
-use crate::replica::disk::{DiskQueue, Order};
+use crate::replica::disk::{DiskQueue, DiskTask};
 
 /// Maximum entries in a direct write. More entries indicate concurrent clients, for which overlapping the sync pays
 /// off.
@@ -33,10 +33,10 @@ pub(crate) struct DriverDisk {
     queue: Arc<DiskQueue>,
     log: Arc<dyn DirectLog>,
     /// Numbers of the last append queued and of the last one synced.
-    ordered: u64,
+    submitted: u64,
     durable: u64,
     /// Moving average of the duration of direct writes.
-    took: Duration,
+    write_latency: Duration,
     /// Appends remaining until the driver may write directly again.
     cooldown: u32,
 }
@@ -46,24 +46,24 @@ impl DriverDisk {
         Self {
             queue,
             log,
-            ordered: 0,
+            submitted: 0,
             durable: 0,
-            took: Duration::ZERO,
+            write_latency: Duration::ZERO,
             cooldown: 0,
         }
     }
 
     /// The disk thread has reported an append durable.
-    pub(crate) const fn note_durable(&mut self, number: u64) {
+    pub(crate) const fn on_durable(&mut self, number: u64) {
         self.durable = number;
     }
 
     /// Gives the orders to the disk thread.
-    pub(crate) fn order(&mut self, orders: impl IntoIterator<Item = Order>) {
-        let ordered = &mut self.ordered;
+    pub(crate) fn submit(&mut self, tasks: impl IntoIterator<Item = DiskTask>) {
+        let ordered = &mut self.submitted;
         let cooldown = &mut self.cooldown;
-        self.queue.order(orders.into_iter().inspect(|order| {
-            if let Order::Append(append) = order {
+        self.queue.submit(tasks.into_iter().inspect(|task| {
+            if let DiskTask::Append(append) = task {
                 *ordered = append.number;
                 *cooldown = cooldown.saturating_sub(1);
             }
@@ -74,17 +74,17 @@ impl DriverDisk {
     pub(crate) fn append_now(&mut self, append: Append) -> Result<Durable, Append> {
         let bytes: usize = append.entries.iter().map(|entry| entry.body.len()).sum();
         let small = append.entries.len() <= ENTRIES_MAX && bytes <= BYTES_MAX;
-        let idle = self.ordered == self.durable;
+        let idle = self.submitted == self.durable;
         if !small || !idle || self.cooldown > 0 || !append.then.is_empty() {
             return Err(append);
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let durable = self.log.append_now(append)?;
-        (self.ordered, self.durable) = (durable.number, durable.number);
-        self.took = (self.took * (SMOOTHING - 1) + began.elapsed()) / SMOOTHING;
-        if self.took > SYNC_MAX {
+        (self.submitted, self.durable) = (durable.number, durable.number);
+        self.write_latency = (self.write_latency * (SMOOTHING - 1) + started.elapsed()) / SMOOTHING;
+        if self.write_latency > SYNC_MAX {
             self.cooldown = COOLDOWN;
-            self.took = Duration::ZERO;
+            self.write_latency = Duration::ZERO;
         }
         Ok(durable)
     }

@@ -67,8 +67,8 @@ pub(super) fn resume_wakes() -> bool {
 #[derive(Debug)]
 pub(crate) enum DriverMessage {
     Request {
-        ask: Request,
-        answer: oneshot::Sender<Outcome>,
+        request: Request,
+        reply_tx: oneshot::Sender<Outcome>,
     },
     OpenStream {
         stream: StreamId,
@@ -99,7 +99,7 @@ impl DriverMessage {
         matches!(
             self,
             Self::Request {
-                ask: Request::Read(..),
+                request: Request::Read(..),
                 ..
             } | Self::OpenStream { .. }
                 | Self::Stream { .. }
@@ -115,7 +115,7 @@ struct InboxState {
     /// Size of the queued peer messages.
     peer_bytes: u64,
     /// A peer stream is waiting for the queue to drain.
-    peers_wait: bool,
+    peer_blocked: bool,
     /// The driver's thread sleeps and must be woken.
     asleep: bool,
     /// When the driver wakes by itself. `None` if it has no deadline.
@@ -132,7 +132,7 @@ pub(crate) struct Inbox {
     state: Mutex<InboxState>,
     wake: Condvar,
     /// Whether recent turns had at most one message each. Readable without the lock.
-    lone: AtomicBool,
+    low_traffic: AtomicBool,
     peer_capacity: Notify,
 }
 
@@ -148,11 +148,11 @@ impl Inbox {
     }
 
     /// Queues a request of approximately `bytes`.
-    pub(crate) fn ask(
+    pub(crate) fn submit(
         &self,
-        ask: Request,
+        request: Request,
         bytes: u64,
-        answer: oneshot::Sender<Outcome>,
+        reply_tx: oneshot::Sender<Outcome>,
     ) -> Result<(), Failure> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.closed {
@@ -163,7 +163,7 @@ impl Inbox {
         }
         state.requests += 1;
         state.bytes += bytes;
-        state.queue.push(DriverMessage::Request { ask, answer });
+        state.queue.push(DriverMessage::Request { request, reply_tx });
         self.wake_driver(state);
         Ok(())
     }
@@ -188,15 +188,15 @@ impl Inbox {
     /// Waits until the queue can accept more peer messages. Safe to cancel.
     pub(crate) async fn peer_capacity(&self) {
         loop {
-            let room = self.peer_capacity.notified();
+            let notified = self.peer_capacity.notified();
             {
                 let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
                 if state.peer_bytes < PEER_BYTES_MAX || state.closed {
                     return;
                 }
-                state.peers_wait = true;
+                state.peer_blocked = true;
             }
-            room.await;
+            notified.await;
         }
     }
 
@@ -241,16 +241,16 @@ impl Inbox {
         }
     }
 
-    /// Moves all queued messages into `taken`, which must be empty.
-    pub(crate) fn take(&self, taken: &mut Vec<DriverMessage>) {
+    /// Moves all queued messages into `batch`, which must be empty.
+    pub(crate) fn drain_into(&self, batch: &mut Vec<DriverMessage>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.recent_peak = state.queue.len().max(state.recent_peak / 2);
-        self.lone.store(state.recent_peak <= 1, Ordering::Relaxed);
+        self.low_traffic.store(state.recent_peak <= 1, Ordering::Relaxed);
         state.requests = 0;
         state.bytes = 0;
         state.peer_bytes = 0;
-        std::mem::swap(&mut state.queue, taken);
-        let peers_wait = std::mem::take(&mut state.peers_wait);
+        std::mem::swap(&mut state.queue, batch);
+        let peers_wait = std::mem::take(&mut state.peer_blocked);
         drop(state);
         if peers_wait {
             self.peer_capacity.notify_waiters();
@@ -268,21 +268,21 @@ impl Inbox {
     }
 
     /// Whether the driver thread is asleep and recent messages have arrived one at a time.
-    pub(crate) fn is_quiet(&self) -> bool {
-        if !self.lone.load(Ordering::Relaxed) {
+    pub(crate) fn is_idle(&self) -> bool {
+        if !self.low_traffic.load(Ordering::Relaxed) {
             return false;
         }
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.asleep && !state.closed
     }
 
-    /// Wakes the driver thread if it would sleep past `wanted`.
-    pub(crate) fn wake_by(&self, wanted: Option<Instant>) {
-        let Some(wanted) = wanted else {
+    /// Wakes the driver thread if it would sleep past `deadline`.
+    pub(crate) fn wake_by(&self, deadline: Option<Instant>) {
+        let Some(deadline) = deadline else {
             return;
         };
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.asleep && state.until.is_none_or(|until| wanted < until) {
+        if state.asleep && state.until.is_none_or(|until| deadline < until) {
             self.wake_driver(state);
         }
     }

@@ -24,7 +24,7 @@ pub(crate) struct DriverLock {
     /// `None` after the driver has stopped, so that remaining handles do not keep the data folder locked.
     driver: Mutex<Option<Driver>>,
     /// Counts the requests that arrived while the driver was idle.
-    asked: AtomicU64,
+    idle_arrivals: AtomicU64,
 }
 
 /// Holds back this thread's messages for the driver until it is dropped. Must not be held across an `await`.
@@ -36,7 +36,7 @@ impl Drop for RequestBatch<'_> {
             return;
         }
         let lock = self.0;
-        if let Some(driver) = lock.free()
+        if let Some(driver) = lock.try_lock()
             && let Some(reads) = lock.inbox.take_reads()
         {
             lock.turn_inline(driver, reads);
@@ -51,7 +51,7 @@ impl DriverLock {
         Self {
             inbox,
             driver: Mutex::new(Some(driver)),
-            asked: AtomicU64::new(0),
+            idle_arrivals: AtomicU64::new(0),
         }
     }
 
@@ -68,7 +68,7 @@ impl DriverLock {
             let Some(driver) = driver_lock.as_mut() else {
                 return;
             };
-            self.inbox.take(&mut messages);
+            self.inbox.drain_into(&mut messages);
             if !driver.turns(&mut messages) {
                 if let Some(driver) = driver_lock.take() {
                     driver.stop();
@@ -83,33 +83,33 @@ impl DriverLock {
 
     /// Queues a write of approximately `bytes`, or runs its turn inline. Dropping the future early may discard the
     /// request.
-    pub(crate) fn ask(
+    pub(crate) fn submit(
         &self,
-        ask: Request,
+        request: Request,
         bytes: u64,
-        answer: oneshot::Sender<Outcome>,
+        reply_tx: oneshot::Sender<Outcome>,
     ) -> Submission<'_> {
-        if self.inbox.is_quiet() {
+        if self.inbox.is_idle() {
             // Boxed so that the state held across the yield does not enlarge the future of every call.
-            Either::Right(Box::pin(self.ask_in_quiet(ask, bytes, answer)))
+            Either::Right(Box::pin(self.submit_when_idle(request, bytes, reply_tx)))
         } else {
-            Either::Left(ready(self.inbox.ask(ask, bytes, answer)))
+            Either::Left(ready(self.inbox.submit(request, bytes, reply_tx)))
         }
     }
 
-    async fn ask_in_quiet(
+    async fn submit_when_idle(
         &self,
-        ask: Request,
+        request: Request,
         bytes: u64,
-        answer: oneshot::Sender<Outcome>,
+        reply_tx: oneshot::Sender<Outcome>,
     ) -> Result<(), Failure> {
-        if self.is_alone().await
-            && let Some(driver_lock) = self.free()
+        if self.is_only_request().await
+            && let Some(driver_lock) = self.try_lock()
         {
-            self.turn_inline(driver_lock, vec![DriverMessage::Request { ask, answer }]);
+            self.turn_inline(driver_lock, vec![DriverMessage::Request { request, reply_tx }]);
             return Ok(());
         }
-        self.inbox.ask(ask, bytes, answer)
+        self.inbox.submit(request, bytes, reply_tx)
     }
 
     /// If the driver has stopped, drops the messages, which fails their requests with `Stopped`.
@@ -132,13 +132,13 @@ impl DriverLock {
 
     /// Yields, then checks that no other request has arrived. A worker that blocks on the disk reads no requests, so
     /// without this check a thousand clients could each run a separate turn and sync.
-    async fn is_alone(&self) -> bool {
-        let mine = self.asked.fetch_add(1, Ordering::Relaxed) + 1;
+    async fn is_only_request(&self) -> bool {
+        let ticket = self.idle_arrivals.fetch_add(1, Ordering::Relaxed) + 1;
         tokio::task::yield_now().await;
-        self.asked.load(Ordering::Relaxed) == mine && self.inbox.is_quiet()
+        self.idle_arrivals.load(Ordering::Relaxed) == ticket && self.inbox.is_idle()
     }
 
-    fn free(&self) -> Option<MutexGuard<'_, Option<Driver>>> {
+    fn try_lock(&self) -> Option<MutexGuard<'_, Option<Driver>>> {
         match self.driver.try_lock() {
             Ok(driver_lock) => Some(driver_lock),
             Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),

@@ -40,15 +40,15 @@ pub(super) fn log(notice: Notice) {
             );
         }
         Notice::TransferringLeadership { to, reason } => {
-            let why = match reason {
+            let explanation = match reason {
                 TransferReason::SlowDisk => "this member's disk is slower than its peers'",
                 TransferReason::FullDisk => "this member's disk is full",
                 TransferReason::Corrupt => "this member's state is corrupt",
             };
-            tracing::warn!(to = id(to), "transferring leadership: {why}");
+            tracing::warn!(to = id(to), "transferring leadership: {explanation}");
         }
-        Notice::QuorumShortfall(left) => too_few(&left),
-        Notice::Diverged(difference) => differs(&difference),
+        Notice::QuorumShortfall(left) => log_shortfall(&left),
+        Notice::Diverged(difference) => log_divergence(&difference),
         Notice::StoppedServing => tracing::error!(
             hint = "remove this member and add it again with an empty data folder, then disarm the alarm",
             "this member stopped serving clients: it has a CORRUPT alarm"
@@ -60,7 +60,7 @@ pub(super) fn log(notice: Notice) {
     }
 }
 
-fn too_few(left: &Shortfall) {
+fn log_shortfall(left: &Shortfall) {
     let Shortfall {
         voters,
         quorum,
@@ -81,8 +81,8 @@ fn too_few(left: &Shortfall) {
     );
 }
 
-fn differs(difference: &Difference) {
-    let what = match difference.aspect {
+fn log_divergence(difference: &Difference) {
+    let description = match difference.aspect {
         Aspect::Changes => "applied different changes than its peers",
         Aspect::Contents => {
             "holds different data than its peers, although it applied the same changes"
@@ -93,16 +93,16 @@ fn differs(difference: &Difference) {
     match difference.since {
         Some(span) => match span.exact() {
             Some(revision) => {
-                tracing::error!(member, first_revision = revision.0, "a member {what}");
+                tracing::error!(member, first_revision = revision.0, "a member {description}");
             }
             None => tracing::error!(
                 member,
                 after_revision = span.after.0,
                 until_revision = span.until.0,
-                "a member {what}"
+                "a member {description}"
             ),
         },
-        None => tracing::error!(member, "a member {what}"),
+        None => tracing::error!(member, "a member {description}"),
     }
 }
 

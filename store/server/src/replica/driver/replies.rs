@@ -52,9 +52,9 @@ impl Replies {
 }
 
 fn deliver(deliveries: impl IntoIterator<Item = Delivery>) {
-    for (answer, outcome) in deliveries {
+    for (response, outcome) in deliveries {
         // The request may have been cancelled.
-        let _ = answer.send(outcome);
+        let _ = response.send(outcome);
     }
 }
 

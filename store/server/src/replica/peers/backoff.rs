@@ -21,12 +21,12 @@ impl Backoff {
         Self(FIRST)
     }
 
-    /// Returns the next delay. `refused` means that a retry will probably be rejected too. The random `chance` in
+    /// Returns the next delay. `refused` means that a retry will probably be rejected too. The random `jitter` in
     /// `0..1` shortens the delay by up to half, so members do not dial in lockstep.
-    pub(super) fn next(&mut self, refused: bool, chance: f64) -> Duration {
+    pub(super) fn next(&mut self, refused: bool, jitter: f64) -> Duration {
         let pause = if refused { REFUSED } else { self.0 };
         self.0 = (self.0 * 2).min(LONGEST);
-        pause.mul_f64(1.0 - chance / 2.0)
+        pause.mul_f64(1.0 - jitter / 2.0)
     }
 }
 

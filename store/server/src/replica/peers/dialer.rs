@@ -19,18 +19,18 @@ pub struct Dialer {
     /// Certificates for URLs that require TLS.
     pub tls: Option<Arc<TlsReloader>>,
     /// Source address. `None` leaves the choice to the routing table.
-    pub from: Option<IpAddr>,
+    pub source_ip: Option<IpAddr>,
 }
 
 impl Dialer {
     pub(super) async fn dial(&self, url: &Address) -> io::Result<Stream> {
-        let place = url.place();
+        let destination = url.destination();
         let options = Some(SocketOptions {
-            address: self.from,
+            address: self.source_ip,
             send_buffer_bytes: Some(SEND_BUFFER_BYTES),
         });
         if !url.scheme.is_secure() {
-            return Ok(Stream::Plain(dial::plain(&place, options).await?));
+            return Ok(Stream::Plain(dial::plain(&destination, options).await?));
         }
         let reloader = self.tls.as_ref();
         let config = reloader.and_then(|reloader| reloader.material().client.clone());
@@ -42,6 +42,6 @@ impl Dialer {
         };
         // Verify the certificate against the host as written in the URL.
         let name = url.file().is_none().then_some(url.host.as_str());
-        dial::secure(&place, name, config, options).await
+        dial::secure(&destination, name, config, options).await
     }
 }

@@ -19,7 +19,7 @@ pub(crate) type Others = BTreeMap<u64, Arc<Peer>>;
 #[derive(Debug, Default)]
 struct Membership {
     members: Vec<MemberInfo>,
-    former: BTreeSet<u64>,
+    removed: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -47,8 +47,8 @@ impl Directory {
     }
 
     /// Whether the member has been removed.
-    pub(super) fn is_former(&self, id: u64) -> bool {
-        self.membership().former.contains(&id)
+    pub(super) fn is_removed(&self, id: u64) -> bool {
+        self.membership().removed.contains(&id)
     }
 
     fn membership(&self) -> MutexGuard<'_, Membership> {
@@ -58,11 +58,11 @@ impl Directory {
     }
 
     /// Updates the current and the permanently removed members. A peer keeps its link unless its URLs changed.
-    pub(crate) fn set(&self, members: &[MemberInfo], former: BTreeSet<u64>) {
+    pub(crate) fn set(&self, members: &[MemberInfo], removed: BTreeSet<u64>) {
         // Update this first, so that subscribers of `others` see it.
         *self.membership() = Membership {
             members: members.to_vec(),
-            former,
+            removed,
         };
         let others = members.iter().filter(|member| member.id != self.own);
         let url = |url: &String| {
@@ -70,11 +70,11 @@ impl Directory {
             read.inspect_err(|error| tracing::warn!("ignoring an invalid peer URL: {error}"))
                 .ok()
         };
-        self.others.send_modify(|known| {
-            *known = others
+        self.others.send_modify(|current| {
+            *current = others
                 .map(|member| {
                     let urls: Vec<Address> = member.peer_urls.iter().filter_map(url).collect();
-                    let before = known.get(&member.id);
+                    let before = current.get(&member.id);
                     if let Some(same) = before.filter(|before| before.urls == urls) {
                         return (member.id, Arc::clone(same));
                     }
@@ -89,7 +89,7 @@ impl Directory {
                     (member.id, Arc::new(peer))
                 })
                 .collect();
-            let counters: Vec<(u64, Arc<PeerCounters>)> = known
+            let counters: Vec<(u64, Arc<PeerCounters>)> = current
                 .values()
                 .map(|peer| (peer.id, Arc::clone(&peer.counters)))
                 .collect();
@@ -152,7 +152,7 @@ mod tests {
             ],
             BTreeSet::from([4]),
         );
-        assert!(directory.is_former(4) && !directory.is_former(2));
+        assert!(directory.is_removed(4) && !directory.is_removed(2));
         assert_eq!(directory.members().len(), 4);
         let (two, three) = (directory.find(2).unwrap(), directory.find(3).unwrap());
         assert!(Arc::ptr_eq(&before[0], &two));

@@ -70,13 +70,13 @@ impl Frame {
     }
 
     /// Returns the length field of the first frame in `buffer`, or 0 if that field is incomplete.
-    pub(super) fn announced(buffer: &[u8]) -> usize {
+    pub(super) fn peek_len(buffer: &[u8]) -> usize {
         let length = buffer.first_chunk::<4>();
         length.map_or(0, |length| u32::from_be_bytes(*length) as usize)
     }
 
     /// Removes the first frame from `buffer`. Returns `None` if it is incomplete.
-    pub(super) fn take(buffer: &mut BytesMut) -> Result<Option<Self>, FrameError> {
+    pub(super) fn decode(buffer: &mut BytesMut) -> Result<Option<Self>, FrameError> {
         let Some((head, rest)) = buffer.split_first_chunk::<HEAD_BYTES>() else {
             return Ok(None);
         };
@@ -146,7 +146,7 @@ mod tests {
             let mut read = Vec::new();
             for part in bytes.chunks(step) {
                 buffer.extend_from_slice(part);
-                while let Some(frame) = Frame::take(&mut buffer).unwrap() {
+                while let Some(frame) = Frame::decode(&mut buffer).unwrap() {
                     read.push(frame);
                 }
             }
@@ -163,7 +163,7 @@ mod tests {
             changed[position] ^= 0x10;
             let mut buffer = BytesMut::from(&changed[..]);
             // With a corrupted, longer length, the reader waits until the stream times out.
-            let read = Frame::take(&mut buffer);
+            let read = Frame::decode(&mut buffer);
             assert!(
                 matches!(read, Err(_) | Ok(None)),
                 "byte {position}: {read:?}"
@@ -186,7 +186,7 @@ mod tests {
             (head(3, &[PING, 0, 0]), FrameError::Content(PING)),
             (head(3, &[MESSAGE, 255, 255]), FrameError::Content(MESSAGE)),
         ] {
-            assert_eq!(Frame::take(&mut bytes), Err(wanted));
+            assert_eq!(Frame::decode(&mut bytes), Err(wanted));
         }
     }
 }

@@ -39,12 +39,12 @@ pub(super) struct Hello {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HelloReply {
     pub(super) version: u16,
-    pub(super) verdict: Verdict,
-    pub(super) by: Identity,
+    pub(super) status: HelloStatus,
+    pub(super) responder: Identity,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum HelloStatus {
     Accepted,
     Version,
     Cluster,
@@ -64,12 +64,12 @@ pub(crate) enum HandshakeError {
         "the peer belongs to cluster {theirs:016x}, but this member belongs to cluster {ours:016x}"
     )]
     Cluster { theirs: u64, ours: u64 },
-    #[error("the peer expected member {wanted:016x}, but this is member {ours:016x}")]
-    NotWanted { wanted: u64, ours: u64 },
-    #[error("expected member {wanted:016x}, but reached member {found:016x}")]
-    NotFound { found: u64, wanted: u64 },
+    #[error("the peer expected member {expected:016x}, but this is member {ours:016x}")]
+    WrongRecipient { expected: u64, ours: u64 },
+    #[error("expected member {expected:016x}, but reached member {found:016x}")]
+    WrongResponder { found: u64, expected: u64 },
     #[error("the peer has the same id as this member, {0:016x}")]
-    Itself(u64),
+    SelfConnection(u64),
     #[error("member {0:016x} has been removed from the cluster")]
     Removed(u64),
     #[error("the remote side does not speak the peer protocol")]
@@ -86,11 +86,11 @@ impl HandshakeError {
                 "all members need the same --initial-cluster and --initial-cluster-token at their first start; \
                  after that, the cluster id is fixed in the data folder"
             }
-            Self::NotWanted { .. } | Self::NotFound { .. } => {
+            Self::WrongRecipient { .. } | Self::WrongResponder { .. } => {
                 "check that each URL in --initial-cluster points to the member it names, and that each member \
                  uses its own data folder"
             }
-            Self::Itself(_) => "two members use copies of the same data folder: give each its own",
+            Self::SelfConnection(_) => "two members use copies of the same data folder: give each its own",
             Self::Removed(_) => {
                 "the removed member exits automatically; to rejoin, add it as a new member and start it with \
                  an empty data folder and --initial-cluster-state=existing"
@@ -123,7 +123,7 @@ impl Hello {
         out[10..18].copy_from_slice(&self.from.cluster.to_be_bytes());
         out[18..26].copy_from_slice(&self.from.member.to_be_bytes());
         out[26..34].copy_from_slice(&self.to.to_be_bytes());
-        seal(&mut out);
+        write_checksum(&mut out);
         out
     }
 
@@ -133,7 +133,7 @@ impl Hello {
         if version != VERSION {
             return Err(HandshakeError::Version { theirs: version });
         }
-        sealed(bytes)?;
+        verify_checksum(bytes)?;
         Ok(Self {
             version,
             from: Identity {
@@ -153,13 +153,13 @@ impl Hello {
             });
         }
         if self.to != own.member {
-            return Err(HandshakeError::NotWanted {
-                wanted: self.to,
+            return Err(HandshakeError::WrongRecipient {
+                expected: self.to,
                 ours: own.member,
             });
         }
         if self.from.member == own.member {
-            return Err(HandshakeError::Itself(own.member));
+            return Err(HandshakeError::SelfConnection(own.member));
         }
         Ok(())
     }
@@ -167,27 +167,27 @@ impl Hello {
 
 impl HelloReply {
     /// Builds the reply for the result of [`Hello::check`].
-    pub(super) const fn to(checked: Result<(), HandshakeError>, own: Identity) -> Self {
-        let verdict = match checked {
-            Ok(()) => Verdict::Accepted,
-            Err(HandshakeError::Version { .. }) => Verdict::Version,
-            Err(HandshakeError::Cluster { .. }) => Verdict::Cluster,
-            Err(HandshakeError::Removed(_)) => Verdict::Removed,
-            Err(_) => Verdict::Member,
+    pub(super) const fn from_check(checked: Result<(), HandshakeError>, own: Identity) -> Self {
+        let status = match checked {
+            Ok(()) => HelloStatus::Accepted,
+            Err(HandshakeError::Version { .. }) => HelloStatus::Version,
+            Err(HandshakeError::Cluster { .. }) => HelloStatus::Cluster,
+            Err(HandshakeError::Removed(_)) => HelloStatus::Removed,
+            Err(_) => HelloStatus::Member,
         };
         Self {
             version: VERSION,
-            verdict,
-            by: own,
+            status,
+            responder: own,
         }
     }
 
     /// Builds the reply to [`Hello::INQUIRY`].
-    pub(super) const fn member_list(by: Identity) -> Self {
+    pub(super) const fn member_list(responder: Identity) -> Self {
         Self {
             version: VERSION,
-            verdict: Verdict::MemberList,
-            by,
+            status: HelloStatus::MemberList,
+            responder,
         }
     }
 
@@ -195,44 +195,44 @@ impl HelloReply {
         let mut out = [0; REPLY_BYTES];
         out[..8].copy_from_slice(&MAGIC);
         out[8..10].copy_from_slice(&self.version.to_be_bytes());
-        out[10] = self.verdict as u8;
-        out[11..19].copy_from_slice(&self.by.cluster.to_be_bytes());
-        out[19..27].copy_from_slice(&self.by.member.to_be_bytes());
-        seal(&mut out);
+        out[10] = self.status as u8;
+        out[11..19].copy_from_slice(&self.responder.cluster.to_be_bytes());
+        out[19..27].copy_from_slice(&self.responder.member.to_be_bytes());
+        write_checksum(&mut out);
         out
     }
 
-    /// Decodes the reply to `asked`. Returns the responder's identity or the reason for the rejection.
+    /// Decodes the reply to `hello`. Returns the responder's identity or the reason for the rejection.
     pub(super) fn decode(
         bytes: &[u8; REPLY_BYTES],
-        asked: &Hello,
+        hello: &Hello,
     ) -> Result<Identity, HandshakeError> {
         let version = version(bytes)?;
-        sealed(bytes)?;
+        verify_checksum(bytes)?;
         let (cluster, member) = (number(&bytes[11..]), number(&bytes[19..]));
-        let hoped = if *asked == Hello::INQUIRY {
-            Verdict::MemberList
+        let expected_status = if *hello == Hello::INQUIRY {
+            HelloStatus::MemberList
         } else {
-            Verdict::Accepted
+            HelloStatus::Accepted
         };
         match bytes[10] {
-            verdict if verdict == hoped as u8 => Ok(Identity { cluster, member }),
-            verdict if verdict == Verdict::Removed as u8 => {
-                Err(HandshakeError::Removed(asked.from.member))
+            status if status == expected_status as u8 => Ok(Identity { cluster, member }),
+            status if status == HelloStatus::Removed as u8 => {
+                Err(HandshakeError::Removed(hello.from.member))
             }
-            verdict if verdict == Verdict::Version as u8 => {
+            status if status == HelloStatus::Version as u8 => {
                 Err(HandshakeError::Version { theirs: version })
             }
-            verdict if verdict == Verdict::Cluster as u8 => Err(HandshakeError::Cluster {
+            status if status == HelloStatus::Cluster as u8 => Err(HandshakeError::Cluster {
                 theirs: cluster,
-                ours: asked.from.cluster,
+                ours: hello.from.cluster,
             }),
-            verdict if verdict == Verdict::Member as u8 && member == asked.from.member => {
-                Err(HandshakeError::Itself(member))
+            status if status == HelloStatus::Member as u8 && member == hello.from.member => {
+                Err(HandshakeError::SelfConnection(member))
             }
-            verdict if verdict == Verdict::Member as u8 => Err(HandshakeError::NotFound {
+            status if status == HelloStatus::Member as u8 => Err(HandshakeError::WrongResponder {
                 found: member,
-                wanted: asked.to,
+                expected: hello.to,
             }),
             _ => Err(HandshakeError::Unknown),
         }
@@ -252,13 +252,13 @@ fn number(bytes: &[u8]) -> u64 {
         .map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
-fn seal(bytes: &mut [u8]) {
+fn write_checksum(bytes: &mut [u8]) {
     if let Some((content, checksum)) = bytes.split_last_chunk_mut::<4>() {
         *checksum = crc32c::crc32c(content).to_be_bytes();
     }
 }
 
-fn sealed(bytes: &[u8]) -> Result<(), HandshakeError> {
+fn verify_checksum(bytes: &[u8]) -> Result<(), HandshakeError> {
     match bytes.split_last_chunk() {
         Some((content, checksum)) if crc32c::crc32c(content) == u32::from_be_bytes(*checksum) => {
             Ok(())
@@ -295,22 +295,22 @@ mod tests {
             ),
             (
                 hello(1, 3, 4),
-                Err(HandshakeError::NotWanted { wanted: 4, ours: 2 }),
-                Err(HandshakeError::NotFound {
+                Err(HandshakeError::WrongRecipient { expected: 4, ours: 2 }),
+                Err(HandshakeError::WrongResponder {
                     found: 2,
-                    wanted: 4,
+                    expected: 4,
                 }),
             ),
             (
                 hello(1, 2, 2),
-                Err(HandshakeError::Itself(2)),
-                Err(HandshakeError::Itself(2)),
+                Err(HandshakeError::SelfConnection(2)),
+                Err(HandshakeError::SelfConnection(2)),
             ),
         ] {
             let read = Hello::decode(&asked.encode()).unwrap();
             assert_eq!(read, asked);
             assert_eq!(read.check(HERE), here);
-            let answer = HelloReply::to(read.check(HERE), HERE).encode();
+            let answer = HelloReply::from_check(read.check(HERE), HERE).encode();
             assert_eq!(HelloReply::decode(&answer, &asked).map(|_| ()), there);
         }
     }
@@ -319,7 +319,7 @@ mod tests {
     fn former_members_are_told_and_inquiries_answered() {
         let asked = hello(1, 3, 2);
         let removed = HandshakeError::Removed(3);
-        let answer = HelloReply::to(Err(removed), HERE).encode();
+        let answer = HelloReply::from_check(Err(removed), HERE).encode();
         assert_eq!(HelloReply::decode(&answer, &asked), Err(removed));
         let member_list = HelloReply::member_list(HERE).encode();
         assert_eq!(HelloReply::decode(&member_list, &Hello::INQUIRY), Ok(HERE));
@@ -337,7 +337,7 @@ mod tests {
         bytes[9] = 7;
         let refusal = Hello::decode(&bytes).unwrap_err();
         assert_eq!(refusal, HandshakeError::Version { theirs: 7 });
-        let answer = HelloReply::to(Err(refusal), HERE).encode();
+        let answer = HelloReply::from_check(Err(refusal), HERE).encode();
         assert_eq!(
             HelloReply::decode(&answer, &hello(1, 3, 2)),
             Err(HandshakeError::Version { theirs: VERSION })

@@ -30,11 +30,11 @@ const LIST_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberList {
     /// The responding member.
-    pub(crate) by: Identity,
+    pub(crate) responder: Identity,
     /// All members, including the responder.
     pub(crate) members: Vec<MemberInfo>,
     /// Whether the responder supports `store_member::peer::admission`. Earlier versions do not.
-    pub(crate) admits: bool,
+    pub(crate) supports_admission: bool,
 }
 
 #[derive(Debug, Error)]
@@ -48,45 +48,45 @@ pub(crate) enum InquiryError {
 }
 
 /// Requests the member list from the peer at `url`.
-pub(crate) async fn ask(url: &Address, dialer: &Dialer) -> Result<MemberList, InquiryError> {
-    let asked = async {
+pub(crate) async fn fetch_members(url: &Address, dialer: &Dialer) -> Result<MemberList, InquiryError> {
+    let request = async {
         let mut stream = dialer.dial(url).await?;
         stream.write_all(&Hello::INQUIRY.encode()).await?;
         stream.flush().await?;
-        let mut answer = [0; REPLY_BYTES];
-        match stream.read_exact(&mut answer).await {
+        let mut response = [0; REPLY_BYTES];
+        match stream.read_exact(&mut response).await {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Err(HandshakeError::Unknown.into());
             }
             Err(error) => return Err(error.into()),
         }
-        let by = HelloReply::decode(&answer, &Hello::INQUIRY)?;
-        let (members, admits) = read(&mut stream).await?.ok_or(HandshakeError::Unknown)?;
+        let responder = HelloReply::decode(&response, &Hello::INQUIRY)?;
+        let (members, supports_admission) = read(&mut stream).await?.ok_or(HandshakeError::Unknown)?;
         Ok(MemberList {
-            by,
+            responder,
             members,
-            admits,
+            supports_admission,
         })
     };
-    timeout(CONNECT_TIMEOUT, asked)
+    timeout(CONNECT_TIMEOUT, request)
         .await
         .map_err(|_| InquiryError::TimedOut)?
 }
 
 /// Encodes the handshake reply, followed by the member list.
-pub(super) fn answer(by: Identity, members: Vec<MemberInfo>) -> Vec<u8> {
+pub(super) fn encode_response(responder: Identity, members: Vec<MemberInfo>) -> Vec<u8> {
     let list = pb::MemberListResponse {
         // The header signals admission support. Earlier versions omit and ignore it.
         header: Some(pb::ResponseHeader {
-            cluster_id: by.cluster,
-            member_id: by.member,
+            cluster_id: responder.cluster,
+            member_id: responder.member,
             ..pb::ResponseHeader::default()
         }),
         members: members.into_iter().map(roster::entry).collect(),
     };
     let list = list.encode_to_vec();
-    let mut out = HelloReply::member_list(by).encode().to_vec();
+    let mut out = HelloReply::member_list(responder).encode().to_vec();
     out.extend_from_slice(&u32::try_from(list.len()).unwrap_or(u32::MAX).to_be_bytes());
     out.extend_from_slice(&crc32c::crc32c(&list).to_be_bytes());
     out.extend_from_slice(&list);
@@ -131,7 +131,7 @@ mod tests {
             cluster: 1,
             member: 2,
         };
-        let bytes = answer(by, members.clone());
+        let bytes = encode_response(by, members.clone());
         let list = &bytes[REPLY_BYTES..];
         assert_eq!(read(&mut &*list).await.unwrap(), Some((members, true)));
         for length in 0..list.len() {

@@ -95,7 +95,7 @@ impl Lanes {
     }
 
     /// Cuts the link's reconnect delay short, because the peer has just contacted us.
-    pub(super) fn nudge(&self) {
+    pub(super) fn request_reconnect(&self) {
         if !self.lock().connected {
             self.wake.notify_one();
         }
@@ -116,12 +116,12 @@ impl Lanes {
     }
 
     /// Waits for a nudge. Safe to cancel.
-    pub(super) async fn nudged(&self) {
+    pub(super) async fn reconnect_requested(&self) {
         self.wake.notified().await;
     }
 
     /// Encodes all urgent messages and one chunk of bulk messages into `out`.
-    pub(super) fn take(&self, out: &mut Vec<u8>) {
+    pub(super) fn drain_into(&self, out: &mut Vec<u8>) {
         let mut state = self.lock();
         let urgent = std::mem::take(&mut state.urgent);
         let mut bulk = Vec::new();
@@ -186,9 +186,9 @@ mod tests {
 
     fn taken(lanes: &Lanes) -> Vec<Frame> {
         let mut out = Vec::new();
-        lanes.take(&mut out);
+        lanes.drain_into(&mut out);
         let mut buffer = BytesMut::from(&out[..]);
-        std::iter::from_fn(|| Frame::take(&mut buffer).unwrap()).collect()
+        std::iter::from_fn(|| Frame::decode(&mut buffer).unwrap()).collect()
     }
 
     #[test]

@@ -84,9 +84,9 @@ impl Link {
         for url in peer.urls.iter().cycle() {
             let error = match self.connect(url).await {
                 Ok(stream) => {
-                    let began = Instant::now();
-                    let error = self.carry(stream, url).await;
-                    if began.elapsed() >= STABLE_AFTER {
+                    let started = Instant::now();
+                    let error = self.run_stream(stream, url).await;
+                    if started.elapsed() >= STABLE_AFTER {
                         backoff = Backoff::new();
                     }
                     error
@@ -113,14 +113,14 @@ impl Link {
                 () = sleep(pause) => {}
                 // Safe to cancel: a missed nudge stays pending. Ignored after a rejection, which needs an operator: the
                 // peer's own retries would cause a busy loop.
-                () = peer.lanes.nudged(), if !refused => {}
+                () = peer.lanes.reconnect_requested(), if !refused => {}
             }
         }
     }
 
     async fn connect(&self, url: &Address) -> Result<Stream, LinkError> {
         let text = || url.to_string();
-        let greeted = async {
+        let handshake = async {
             let mut stream = self.dialer.dial(url).await?;
             let hello = Hello {
                 version: VERSION,
@@ -129,14 +129,14 @@ impl Link {
             };
             stream.write_all(&hello.encode()).await?;
             stream.flush().await?;
-            let mut answer = [0; REPLY_BYTES];
-            let verdict = match stream.read_exact(&mut answer).await {
+            let mut response = [0; REPLY_BYTES];
+            let verdict = match stream.read_exact(&mut response).await {
                 // A TLS alert (RFC 8446, 5.1).
-                Ok(_) if answer.starts_with(&[0x15, 3]) => Err(HandshakeError::SpeaksTls),
-                Ok(_) => HelloReply::decode(&answer, &hello),
+                Ok(_) if response.starts_with(&[0x15, 3]) => Err(HandshakeError::SpeaksTls),
+                Ok(_) => HelloReply::decode(&response, &hello),
                 // The remote side could not parse the hello and closed the connection.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                    Err(if answer.starts_with(&[0x15, 3]) {
+                    Err(if response.starts_with(&[0x15, 3]) {
                         HandshakeError::SpeaksTls
                     } else {
                         HandshakeError::Unknown
@@ -146,7 +146,7 @@ impl Link {
             };
             Ok((stream, verdict))
         };
-        match timeout(CONNECT_TIMEOUT, greeted).await {
+        match timeout(CONNECT_TIMEOUT, handshake).await {
             Ok(Ok((stream, Ok(_)))) => Ok(stream),
             Ok(Ok((_, Err(source)))) => Err(LinkError::Refused {
                 url: text(),
@@ -161,7 +161,7 @@ impl Link {
     }
 
     /// Sends messages until the stream fails.
-    async fn carry(&mut self, stream: Stream, url: &Address) -> LinkError {
+    async fn run_stream(&mut self, stream: Stream, url: &Address) -> LinkError {
         let peer = Arc::clone(&self.peer);
         tracing::info!(
             peer = format!("{:016x}", peer.id),
@@ -187,29 +187,29 @@ impl Link {
 
     async fn send(&self, stream: Stream) -> io::Result<std::convert::Infallible> {
         let peer = &self.peer;
-        let (mut back, mut forth) = tokio::io::split(stream);
+        let (mut reader, mut writer) = tokio::io::split(stream);
         let mut pings = interval(PING_PERIOD);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut out = Vec::new();
-        let mut nothing = [0; 1];
+        let mut probe = [0; 1];
         loop {
             tokio::select! {
                 biased;
                 // Safe to cancel: no tick is lost. Polled first, because the lanes may never be empty.
                 _ = pings.tick() => self.ping().write(&mut out),
                 // Safe to cancel: messages stay in the lanes.
-                () = peer.lanes.wait() => peer.lanes.take(&mut out),
+                () = peer.lanes.wait() => peer.lanes.drain_into(&mut out),
                 // Safe to cancel: no data is expected. Detects a closed connection immediately instead of at the next
                 // write.
-                read = back.read(&mut nothing) => {
+                read = reader.read(&mut probe) => {
                     read?;
                     return Err(io::ErrorKind::ConnectionAborted.into());
                 }
             }
             let written = async {
-                forth.write_all(&out).await?;
+                writer.write_all(&out).await?;
                 // TLS buffers data that the socket has not accepted yet.
-                forth.flush().await
+                writer.flush().await
             };
             timeout(WRITE_TIMEOUT, written)
                 .await

@@ -14,17 +14,17 @@ const URGENT_BYTES_MAX: usize = 1 << 10;
 pub(super) fn bytes(message: &PeerMessage) -> usize {
     /// Allowance for the small fixed fields.
     const REST: usize = 64;
-    let of_all = |sizes: u64| usize::try_from(sizes).unwrap_or(usize::MAX);
+    let to_usize = |sizes: u64| usize::try_from(sizes).unwrap_or(usize::MAX);
     match message {
         PeerMessage::Raft(message) => message.compute_size() as usize,
         PeerMessage::Forward(forward) => {
-            REST + of_all(forward.commands.iter().map(command_bytes).sum())
+            REST + to_usize(forward.commands.iter().map(command_bytes).sum())
         }
         PeerMessage::LeaseQuery(_) => REST,
-        PeerMessage::LeaseResponse(answer) => {
-            REST + match &answer.outcome {
+        PeerMessage::LeaseResponse(response) => {
+            REST + match &response.outcome {
                 Ok(Body::Leases(leases)) => size_of_val(&**leases),
-                Ok(Body::LeaseTtl(Some(life))) => life.keys.iter().map(bytes::Bytes::len).sum(),
+                Ok(Body::LeaseTtl(Some(lease_ttl))) => lease_ttl.keys.iter().map(bytes::Bytes::len).sum(),
                 _ => 0,
             }
         }

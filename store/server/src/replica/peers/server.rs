@@ -132,20 +132,20 @@ impl PeerServer {
     }
 
     async fn serve(&self, socket: Socket, remote: Remote, tls: Option<&TlsReloader>) {
-        let Ok(greeting) = self.handshakes.try_acquire() else {
+        let Ok(permit) = self.handshakes.try_acquire() else {
             return;
         };
-        let met = timeout(HELLO_TIMEOUT, self.handshake(socket, remote, tls)).await;
-        let (stream, hello) = match met {
+        let handshake = timeout(HELLO_TIMEOUT, self.handshake(socket, remote, tls)).await;
+        let (stream, hello) = match handshake {
             Ok(Ok((_, Hello::INQUIRY))) => return,
-            Ok(Ok(met)) => met,
+            Ok(Ok(handshake)) => handshake,
             Ok(Err(error)) => return self.reject(remote, &error),
             Err(_) => {
                 tracing::debug!(%remote, "peer handshake timed out");
                 return;
             }
         };
-        drop(greeting);
+        drop(permit);
         let from = hello.from.member;
         let Some(mut replaced) = self.replace(from) else {
             tracing::warn!(
@@ -155,11 +155,11 @@ impl PeerServer {
             return;
         };
         // The member may have been removed during the handshake.
-        if self.directory.is_former(from) {
+        if self.directory.is_removed(from) {
             return;
         }
         if let Some(peer) = self.directory.find(from) {
-            peer.lanes.nudge();
+            peer.lanes.request_reconnect();
         }
         let ended = tokio::select! {
             // Safe to cancel: the peer has opened a newer stream and will retransmit.
@@ -187,32 +187,32 @@ impl PeerServer {
             None if Preamble::peek(&socket).await? == Preamble::Tls => return Err(AcceptError::Tls),
             None => Stream::Plain(socket),
         };
-        let hello = self.greet(&mut stream).await??;
+        let hello = self.exchange_hello(&mut stream).await??;
         Ok((stream, hello))
     }
 
-    async fn greet(&self, stream: &mut Stream) -> io::Result<Result<Hello, HandshakeError>> {
+    async fn exchange_hello(&self, stream: &mut Stream) -> io::Result<Result<Hello, HandshakeError>> {
         let mut bytes = [0; HELLO_BYTES];
         stream.read_exact(&mut bytes).await?;
         let hello = Hello::decode(&bytes);
         if hello == Ok(Hello::INQUIRY) {
-            let answer = inquiry::answer(self.own, self.directory.members());
-            stream.write_all(&answer).await?;
+            let response = inquiry::encode_response(self.own, self.directory.members());
+            stream.write_all(&response).await?;
             stream.flush().await?;
             return Ok(hello);
         }
         let checked = hello.and_then(|hello| {
             hello.check(self.own)?;
             let from = hello.from.member;
-            if self.directory.is_former(from) {
+            if self.directory.is_removed(from) {
                 return Err(HandshakeError::Removed(from));
             }
             Ok(())
         });
         // A client of another protocol could not parse the reply.
         if checked != Err(HandshakeError::Unknown) {
-            let answer = HelloReply::to(checked, self.own);
-            stream.write_all(&answer.encode()).await?;
+            let response = HelloReply::from_check(checked, self.own);
+            stream.write_all(&response.encode()).await?;
             stream.flush().await?;
         }
         Ok(checked.and(hello))
@@ -234,9 +234,9 @@ impl PeerServer {
     }
 
     /// Closes the streams of removed members. They learn of their removal when they reconnect.
-    pub(super) fn end_former(&self) {
+    pub(super) fn close_removed(&self) {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
-        streams.retain(|member, _| !self.directory.is_former(*member));
+        streams.retain(|member, _| !self.directory.is_removed(*member));
     }
 
     /// Forwards the peer's messages until its stream ends.
@@ -253,7 +253,7 @@ impl PeerServer {
             }
             // Looked up each time, because the member may be added or change its URLs during the stream.
             let peer = self.directory.find(from);
-            while let Some(frame) = Frame::take(&mut buffer)? {
+            while let Some(frame) = Frame::decode(&mut buffer)? {
                 reservation = None;
                 match (frame, &peer) {
                     (Frame::Message(message), _) => messages.push(message),
@@ -279,7 +279,7 @@ impl PeerServer {
 
     /// Reserves memory for a partial frame from an unknown member. Frames that fit one read need no reservation.
     fn reserve(&self, buffer: &BytesMut) -> Result<Option<SemaphorePermit<'_>>, StreamError> {
-        let bytes = Frame::announced(buffer);
+        let bytes = Frame::peek_len(buffer);
         if bytes <= READ_BYTES {
             return Ok(None);
         }
@@ -309,7 +309,7 @@ impl PeerServer {
             .unwrap_or_else(PoisonError::into_inner);
         if last_logged
             .as_ref()
-            .is_some_and(|(before, when)| *before == text && when.elapsed() < LOG_INTERVAL)
+            .is_some_and(|(before, logged_at)| *before == text && logged_at.elapsed() < LOG_INTERVAL)
         {
             return;
         }

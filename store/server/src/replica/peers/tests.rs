@@ -56,7 +56,7 @@ fn end_over(
     let peers = Peers::start(
         own,
         vec![listener],
-        Dialer { tls, from: None },
+        Dialer { tls, source_ip: None },
         known,
         Arc::clone(&inbox),
     )
@@ -112,7 +112,7 @@ impl End {
             assert!(Instant::now() < deadline, "heard only {heard:?}");
             let mut messages = Vec::new();
             self.inbox.wait(Some(deadline));
-            self.inbox.take(&mut messages);
+            self.inbox.drain_into(&mut messages);
             heard.extend(messages.into_iter().filter_map(|message| match message {
                 DriverMessage::Peer { message, .. } => Some(Some(message)),
                 DriverMessage::PeerUnreachable(_) => Some(None),
@@ -193,7 +193,7 @@ fn a_peer_that_moves_is_followed_and_one_that_leaves_is_let_go() {
     here.wait("disconnected or connected again", |_| {
         here.send(2, append(2, 1, 9));
         let mut messages = Vec::new();
-        moved.inbox.take(&mut messages);
+        moved.inbox.drain_into(&mut messages);
         messages
             .iter()
             .any(|message| matches!(message, DriverMessage::Peer { .. }))
@@ -326,14 +326,14 @@ async fn who_is_to_join_is_told_who_is_there() {
     let (here, there) = (listener(), listener());
     let url = Address::http(here.local_addr().unwrap());
     let end = end(id(7, 1), here, 2, &there);
-    let member_list = inquiry::ask(&url, &Dialer::default()).await.unwrap();
-    assert_eq!(member_list.by, id(7, 1));
+    let member_list = inquiry::fetch_members(&url, &Dialer::default()).await.unwrap();
+    assert_eq!(member_list.responder, id(7, 1));
     assert_eq!(member_list.members, [member(2, &there)]);
     drop(end);
     // Something else listens there.
     let url = Address::http(there.local_addr().unwrap());
     let stranger = std::thread::spawn(move || drop(there.accept()));
-    let error = inquiry::ask(&url, &Dialer::default()).await.unwrap_err();
+    let error = inquiry::fetch_members(&url, &Dialer::default()).await.unwrap_err();
     stranger.join().unwrap();
     let refused = matches!(
         error,

@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::StoreConfig;
 use super::joining::{self, JoinError, addresses};
 use crate::config::cluster::ClusterState;
-use crate::config::cluster::same;
+use crate::config::cluster::same_urls;
 use crate::process::identity;
 
 /// The member list contradicts the data folder or the running cluster.
@@ -97,8 +97,8 @@ pub(super) struct Bootstrap {
     /// The cluster id derived from the flags, if it differs from the folder's. Only the log can show whether it is the
     /// same cluster: see [`check_cluster`].
     pub(super) unverified_cluster: Option<u64>,
-    /// See `store_member::Config::asks_peers`.
-    pub(super) asks_peers: bool,
+    /// See `store_member::Config::admission_check`.
+    pub(super) admission_check: bool,
 }
 
 /// Resolves identity and membership. `found` is the identity stored in the data folder.
@@ -128,7 +128,7 @@ pub(super) fn resolve(
         });
     }
     let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
-    let expected = identity::of_member(&ids, own);
+    let expected = identity::for_member(&ids, own);
     let Some(found) = found else {
         if config.cluster_state == ClusterState::Existing {
             return Ok(joining::join(config, None)?);
@@ -138,7 +138,7 @@ pub(super) fn resolve(
             members,
             joining: false,
             unverified_cluster: None,
-            asks_peers: true,
+            admission_check: true,
         });
     };
     let mut unverified_cluster = None;
@@ -160,7 +160,7 @@ pub(super) fn resolve(
         members,
         joining: config.cluster_state == ClusterState::Existing || found != expected,
         unverified_cluster,
-        asks_peers: true,
+        admission_check: true,
     })
 }
 
@@ -197,15 +197,15 @@ pub(super) fn check_cluster(
 ) -> Result<(), BootstrapError> {
     let listed = config.members.iter().find(|(name, _)| *name == config.name);
     let ours = listed.map(|(_, urls)| addresses(urls)).unwrap_or_default();
-    let is_here = |member: &MemberRecord| {
-        member.id == found.member && same(&addresses(&member.peer_urls), &ours)
+    let is_self = |member: &MemberRecord| {
+        member.id == found.member && same_urls(&addresses(&member.peer_urls), &ours)
     };
-    let of_token = |member: &MemberRecord| {
+    let matches_token = |member: &MemberRecord| {
         member.id == identity::member_id(&member.peer_urls, &config.cluster_token)
     };
     let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
     let changed = identity::cluster_id(&ids) != found.cluster;
-    if members.iter().any(is_here) && (changed || members.iter().any(of_token)) {
+    if members.iter().any(is_self) && (changed || members.iter().any(matches_token)) {
         return Ok(());
     }
     Err(BootstrapError::OtherCluster {
@@ -224,7 +224,7 @@ pub(super) fn check_folder(
 ) -> Result<(), BootstrapError> {
     let listed = config.members.iter().find(|(name, _)| *name == config.name);
     let ours = listed.map(|(_, urls)| addresses(urls)).unwrap_or_default();
-    let is_ours = |member: &MemberRecord| same(&addresses(&member.peer_urls), &ours);
+    let is_ours = |member: &MemberRecord| same_urls(&addresses(&member.peer_urls), &ours);
     let (Some(owner), Some(expected)) = (
         members.iter().find(|member| member.id == found),
         members.iter().find(|member| is_ours(member)),

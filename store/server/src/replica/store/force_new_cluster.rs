@@ -8,23 +8,23 @@ use super::{StartError, recovery};
 use crate::replica::disk::log::kind;
 
 /// The records to append, computed before the log is opened for writing.
-pub(super) struct Survivor {
+pub(super) struct Plan {
     entries: Vec<store_member::record::Entry>,
     vote: store_member::record::Vote,
 }
 
 /// Reads a stopped member's data folder. Returns `None` if there are no other members to remove.
-pub(super) fn survivor<D: Disk>(
+pub(super) fn plan<D: Disk>(
     disk: &D,
     config: &WalConfig,
-) -> Result<Option<Survivor>, StartError> {
-    let Some((identity, machine, recovered)) = recovery::whole(disk, config)? else {
+) -> Result<Option<Plan>, StartError> {
+    let Some((identity, machine, recovered)) = recovery::read_with_log(disk, config)? else {
         tracing::warn!("--force-new-cluster has no effect on an empty data folder");
         return Ok(None);
     };
     let Some((entries, vote)) = store_member::force_new_cluster(identity.member, &machine, &recovered)
     else {
-        return Err(StartError::NoSurvivor {
+        return Err(StartError::MemberRemoved {
             dir: config.dir.clone(),
         });
     };
@@ -36,10 +36,10 @@ pub(super) fn survivor<D: Disk>(
         lost = entries.len(),
         "--force-new-cluster: removing all other members; omit the flag on future starts"
     );
-    Ok(Some(Survivor { entries, vote }))
+    Ok(Some(Plan { entries, vote }))
 }
 
-impl Survivor {
+impl Plan {
     /// Appends the records to the log and to `recovered`.
     pub(super) fn write<D: Disk>(
         self,
@@ -64,7 +64,7 @@ impl Survivor {
             commit: self.vote.commit,
         }));
         let written = wal.append(&records).and_then(|_| wal.sync());
-        written.map_err(StartError::Survivor)?;
+        written.map_err(StartError::ForceNewCluster)?;
         recovered.entries.extend(self.entries);
         recovered.vote = self.vote;
         Ok(())

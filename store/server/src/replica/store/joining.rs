@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::StoreConfig;
 use super::bootstrap::Bootstrap;
 use crate::config::address::Address;
-use crate::config::cluster::{same, texts};
+use crate::config::cluster::{same_urls, texts};
 use crate::replica::peers::Dialer;
 use crate::replica::peers::inquiry::{self, MemberList};
 
@@ -32,7 +32,7 @@ pub enum JoinError {
     #[error("--initial-cluster lists no other member to contact")]
     NoOtherMembers,
     #[error("no member of --initial-cluster returned the member list: {reasons}")]
-    Unanswered {
+    NoResponse {
         /// The error for each URL.
         reasons: String,
     },
@@ -92,7 +92,7 @@ impl JoinError {
             Self::NoOtherMembers => "list all members in --initial-cluster, as `member add` prints it, or start a new \
              cluster with --initial-cluster-state=new"
                 .to_owned(),
-            Self::Unanswered { .. } => {
+            Self::NoResponse { .. } => {
                 "the URLs must match the --listen-peer-urls of running members; to create a new cluster, start \
                  all members with --initial-cluster-state=new"
                     .to_owned()
@@ -122,16 +122,16 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Boot
     if urls.is_empty() {
         return Err(JoinError::NoOtherMembers);
     }
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
         let mut reasons = Vec::new();
         let mut refusal = None;
-        let (mut settled, mut unfit) = (None, None);
-        let member_list = ask(&urls, &config.dialer)?;
-        let asks_peers = member_list
+        let (mut settled, mut mismatch) = (None, None);
+        let member_list = query_peers(&urls, &config.dialer)?;
+        let admission_check = member_list
             .iter()
             .flatten()
-            .all(|member_list| member_list.admits);
+            .all(|member_list| member_list.supports_admission);
         for (url, member_list) in urls.iter().zip(member_list) {
             match member_list.map(|member_list| resolve(config, found, &member_list)) {
                 Ok(Ok(bootstrap)) => settled = Some(bootstrap),
@@ -139,17 +139,17 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Boot
                 Ok(Err(error @ JoinError::NotListed { .. })) => refusal = Some(error),
                 // Final: a peer that disagrees has an older list.
                 Ok(Err(error @ JoinError::Started { .. })) => return Err(error),
-                Ok(Err(error)) => unfit = Some(error),
+                Ok(Err(error)) => mismatch = Some(error),
                 Err(error) => reasons.push(format!("{url}: failed to {}", chain(&error))),
             }
         }
         if let Some(bootstrap) = settled {
             return Ok(Bootstrap {
-                asks_peers,
+                admission_check,
                 ..bootstrap
             });
         }
-        if let Some(error) = unfit {
+        if let Some(error) = mismatch {
             return Err(error);
         }
         let timeout = if refusal.is_some() {
@@ -157,9 +157,9 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Boot
         } else {
             UNREACHABLE_TIMEOUT
         };
-        if began.elapsed() >= timeout {
+        if started.elapsed() >= timeout {
             let reasons = reasons.join("; ");
-            return Err(refusal.unwrap_or(JoinError::Unanswered { reasons }));
+            return Err(refusal.unwrap_or(JoinError::NoResponse { reasons }));
         }
         tracing::info!(
             waits_for = refusal.map_or_else(|| reasons.join("; "), |refusal| refusal.to_string()),
@@ -173,9 +173,9 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Boot
 /// anything is written. `admission.rs` in `store_member` covers peers that respond later.
 pub(super) fn check_new(config: &StoreConfig) -> Result<(), JoinError> {
     let (ours, urls) = own_and_others(config);
-    for member_list in ask(&urls, &config.dialer)?.into_iter().flatten() {
+    for member_list in query_peers(&urls, &config.dialer)?.into_iter().flatten() {
         let mut members = member_list.members.iter();
-        let known = members.find(|member| same(&addresses(&member.peer_urls), &ours));
+        let known = members.find(|member| same_urls(&addresses(&member.peer_urls), &ours));
         // A member has client URLs only after it has served.
         if let Some(known) = known.filter(|known| !known.client_urls.is_empty()) {
             return Err(JoinError::Started {
@@ -194,15 +194,15 @@ fn own_and_others(config: &StoreConfig) -> (Vec<Address>, Vec<Address>) {
         .members
         .iter()
         .partition(|(name, _)| *name == config.name);
-    let places = |members: Vec<&(String, Vec<String>)>| {
+    let addresses_of = |members: Vec<&(String, Vec<String>)>| {
         let urls = members.into_iter().flat_map(|(_, urls)| addresses(urls));
         urls.collect()
     };
-    (places(own), places(others))
+    (addresses_of(own), addresses_of(others))
 }
 
 /// Queries all URLs concurrently. Uses a separate thread, because the caller may be inside a runtime.
-fn ask(
+fn query_peers(
     urls: &[Address],
     dialer: &Dialer,
 ) -> std::io::Result<Vec<Result<MemberList, inquiry::InquiryError>>> {
@@ -210,12 +210,12 @@ fn ask(
         .enable_io()
         .enable_time()
         .build()?;
-    let asked = async {
-        let asked = urls.iter().map(|url| inquiry::ask(url, dialer));
-        futures::future::join_all(asked).await
+    let queries = async {
+        let queries = urls.iter().map(|url| inquiry::fetch_members(url, dialer));
+        futures::future::join_all(queries).await
     };
     thread::scope(
-        |scope| match scope.spawn(|| runtime.block_on(asked)).join() {
+        |scope| match scope.spawn(|| runtime.block_on(queries)).join() {
             Ok(member_list) => Ok(member_list),
             Err(panic) => std::panic::resume_unwind(panic),
         },
@@ -229,10 +229,10 @@ fn resolve(
     member_list: &MemberList,
 ) -> Result<Bootstrap, JoinError> {
     let (ours, _) = own_and_others(config);
-    let cluster = member_list.by.cluster;
+    let cluster = member_list.responder.cluster;
     let urls = texts(&ours);
-    let place = |member: &&MemberInfo| same(&addresses(&member.peer_urls), &ours);
-    let Some(own) = member_list.members.iter().find(place) else {
+    let has_own_urls = |member: &&MemberInfo| same_urls(&addresses(&member.peer_urls), &ours);
+    let Some(own) = member_list.members.iter().find(has_own_urls) else {
         return Err(JoinError::NotListed {
             cluster,
             urls,
@@ -262,11 +262,11 @@ fn resolve(
         });
     }
     if !same_lists(config, &member_list.members) {
-        let given = config.members.iter();
-        let given: Vec<String> = given.map(|(name, urls)| entry(name, urls)).collect();
+        let configured = config.members.iter();
+        let configured: Vec<String> = configured.map(|(name, urls)| entry(name, urls)).collect();
         return Err(JoinError::OtherList {
             cluster,
-            given: given.join(","),
+            given: configured.join(","),
             listed: list(&member_list.members),
         });
     }
@@ -285,16 +285,16 @@ fn resolve(
         members: members.collect(),
         joining: true,
         unverified_cluster: None,
-        asks_peers: true,
+        admission_check: true,
     })
 }
 
 /// Whether the configured list contains exactly these members.
 fn same_lists(config: &StoreConfig, members: &[MemberInfo]) -> bool {
     let has = |member: &MemberInfo| {
-        let places = addresses(&member.peer_urls);
-        let mut given = config.members.iter();
-        given.any(|(_, urls)| same(&addresses(urls), &places))
+        let member_addresses = addresses(&member.peer_urls);
+        let mut configured = config.members.iter();
+        configured.any(|(_, urls)| same_urls(&addresses(urls), &member_addresses))
     };
     config.members.len() == members.len() && members.iter().all(has)
 }
@@ -351,12 +351,12 @@ mod tests {
             learner: false,
         };
         MemberList {
-            by: Identity {
+            responder: Identity {
                 cluster: 7,
                 member: 1,
             },
             members: members.iter().map(info).collect(),
-            admits: true,
+            supports_admission: true,
         }
     }
 

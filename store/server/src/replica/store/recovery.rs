@@ -22,12 +22,12 @@ pub fn read(
     log_dir: Option<&Path>,
 ) -> Result<Option<(store_wal::Identity, Machine)>, StartError> {
     let config = WalConfig::new(dir).with_log(log_dir);
-    let found = whole(&RealDisk, &config)?;
+    let found = read_with_log(&RealDisk, &config)?;
     Ok(found.map(|(identity, machine, _)| (identity, machine)))
 }
 
 /// Like [`read`], with a custom disk. Also returns the recovered log.
-pub(super) fn whole<D: Disk>(
+pub(super) fn read_with_log<D: Disk>(
     disk: &D,
     config: &WalConfig,
 ) -> Result<Option<(store_wal::Identity, Machine, Recovered)>, StartError> {
@@ -69,12 +69,12 @@ pub(super) fn recover<D: Disk>(
             index,
             source,
         };
-        let unfit = |what| StartError::SnapshotMark {
+        let invalid_mark = |part| StartError::SnapshotMark {
             dir: dir.to_owned(),
             index,
-            what,
+            part,
         };
-        let voters = Voters::decode(&snapshot.meta).ok_or_else(|| unfit("the list of voters"))?;
+        let voters = Voters::decode(&snapshot.meta).ok_or_else(|| invalid_mark("the list of voters"))?;
         mark = Some(Mark {
             index: snapshot.index,
             term: snapshot.term,
@@ -86,7 +86,7 @@ pub(super) fn recover<D: Disk>(
         }
         machine = restore.finish().map_err(unreadable)?;
         if machine.applied().0 != index {
-            return Err(unfit("the applied index"));
+            return Err(invalid_mark("the applied index"));
         }
     }
     let entries = found.entries.into_iter().map(|entry| {

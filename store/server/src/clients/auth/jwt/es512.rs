@@ -21,8 +21,8 @@ pub(super) const METHOD: &str = "ES512";
 
 pub(super) struct Es512 {
     /// `None` if the store only verifies tokens.
-    signs: Option<SigningKey>,
-    checks: VerifyingKey,
+    signing_key: Option<SigningKey>,
+    verifying_key: VerifyingKey,
 }
 
 /// The JWT header.
@@ -36,27 +36,27 @@ struct Head<'t> {
 impl Es512 {
     pub(super) fn load(config: &JwtConfig) -> Result<Self, JwtError> {
         let private = config.private_key.as_ref();
-        let signs = private.map(|path| key(config, path, |pem| signing(&curve_key(P521, pem)?)));
+        let signing_key = private.map(|path| key(config, path, |pem| to_signing_key(&curve_key(P521, pem)?)));
         let public = config.public_key.as_ref();
-        let given = public.map(|path| {
+        let configured = public.map(|path| {
             key(config, path, |pem| {
-                checking(&DecodingKey::from_ec_pem(pem)?)
+                to_verifying_key(&DecodingKey::from_ec_pem(pem)?)
             })
         });
-        let (signs, given) = (signs.transpose()?, given.transpose()?);
+        let (signing_key, configured) = (signing_key.transpose()?, configured.transpose()?);
         let point = |key: &VerifyingKey| key.to_encoded_point(false);
-        let checks = match (signs.as_ref().map(VerifyingKey::from), given) {
-            (Some(own), Some(given)) if point(&own) != point(&given) => {
+        let verifying_key = match (signing_key.as_ref().map(VerifyingKey::from), configured) {
+            (Some(own), Some(configured)) if point(&own) != point(&configured) => {
                 return Err(JwtError::Mismatch);
             }
-            (Some(checks), _) | (None, Some(checks)) => checks,
+            (Some(verifying_key), _) | (None, Some(verifying_key)) => verifying_key,
             (None, None) => return Err(JwtError::Missing),
         };
-        Ok(Self { signs, checks })
+        Ok(Self { signing_key, verifying_key })
     }
 
     pub(super) fn sign(&self, claims: &impl Serialize) -> Option<String> {
-        let signs = self.signs.as_ref()?;
+        let signing_key = self.signing_key.as_ref()?;
         let head = Head {
             alg: METHOD,
             typ: "JWT",
@@ -66,7 +66,7 @@ impl Es512 {
             serde_json::to_vec(claims).ok()?,
         );
         let signed = format!("{}.{}", BASE64.encode(head), BASE64.encode(claims));
-        let signature: Signature = signs.try_sign(signed.as_bytes()).ok()?;
+        let signature: Signature = signing_key.try_sign(signed.as_bytes()).ok()?;
         Some(format!("{signed}.{}", BASE64.encode(signature.to_bytes())))
     }
 
@@ -78,20 +78,20 @@ impl Es512 {
             return None;
         }
         let signature = Signature::from_slice(&BASE64.decode(signature).ok()?).ok()?;
-        self.checks.verify(signed.as_bytes(), &signature).ok()?;
+        self.verifying_key.verify(signed.as_bytes(), &signature).ok()?;
         serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()
     }
 }
 
-fn signing(key: &EncodingKey) -> jsonwebtoken::errors::Result<SigningKey> {
+fn to_signing_key(key: &EncodingKey) -> jsonwebtoken::errors::Result<SigningKey> {
     let secret = SecretKey::from_pkcs8_der(key.as_bytes());
-    let signs = secret
+    let signing_key = secret
         .ok()
         .and_then(|key| SigningKey::from_bytes(&key.to_bytes()).ok());
-    signs.ok_or_else(|| ErrorKind::InvalidEcdsaKey.into())
+    signing_key.ok_or_else(|| ErrorKind::InvalidEcdsaKey.into())
 }
 
-fn checking(key: &DecodingKey) -> jsonwebtoken::errors::Result<VerifyingKey> {
-    let checks = VerifyingKey::from_sec1_bytes(key.try_get_as_bytes()?);
-    checks.map_err(|_| ErrorKind::InvalidEcdsaKey.into())
+fn to_verifying_key(key: &DecodingKey) -> jsonwebtoken::errors::Result<VerifyingKey> {
+    let verifying_key = VerifyingKey::from_sec1_bytes(key.try_get_as_bytes()?);
+    verifying_key.map_err(|_| ErrorKind::InvalidEcdsaKey.into())
 }

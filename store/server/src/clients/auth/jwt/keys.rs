@@ -20,8 +20,8 @@ pub(super) enum Keys {
     Common {
         method: Algorithm,
         /// `None` if the store only verifies tokens.
-        signs: Option<EncodingKey>,
-        checks: DecodingKey,
+        signing_key: Option<EncodingKey>,
+        verifying_key: DecodingKey,
     },
     Es512(Box<Es512>),
 }
@@ -34,14 +34,14 @@ impl Keys {
         let method: Algorithm = config.method.parse().map_err(|_| JwtError::Method {
             method: config.method.clone(),
         })?;
-        let signs = match &config.private_key {
+        let signing_key = match &config.private_key {
             Some(path) => Some(key(config, path, |bytes| private_key(method, bytes))?),
             None => None,
         };
-        let of_private = match &signs {
-            Some(signs) => {
+        let derived = match &signing_key {
+            Some(signing_key) => {
                 Some(
-                    Jwk::from_encoding_key(signs, method).map_err(|source| JwtError::Key {
+                    Jwk::from_encoding_key(signing_key, method).map_err(|source| JwtError::Key {
                         path: config.private_key.clone().unwrap_or_default(),
                         method: config.method.clone(),
                         source,
@@ -57,33 +57,33 @@ impl Keys {
             }
             _ => None,
         };
-        let checks = match (public, of_private) {
-            (Some(public), Some(of_private)) => {
+        let verifying_key = match (public, derived) {
+            (Some(public), Some(derived)) => {
                 let same = Jwk::from_decoding_key(&public, Some(method))
-                    .is_ok_and(|jwk| jwk.algorithm == of_private.algorithm);
+                    .is_ok_and(|jwk| jwk.algorithm == derived.algorithm);
                 if !same {
                     return Err(JwtError::Mismatch);
                 }
                 public
             }
             (Some(public), None) => public,
-            (None, Some(of_private)) => {
-                DecodingKey::from_jwk(&of_private).map_err(|_| JwtError::Mismatch)?
+            (None, Some(derived)) => {
+                DecodingKey::from_jwk(&derived).map_err(|_| JwtError::Mismatch)?
             }
             (None, None) => return Err(JwtError::Missing),
         };
         Ok(Self::Common {
             method,
-            signs,
-            checks,
+            signing_key,
+            verifying_key,
         })
     }
 
     /// A signed token; `None` without a private key.
     pub(super) fn sign(&self, claims: &impl Serialize) -> Option<String> {
         match self {
-            Self::Common { method, signs, .. } => {
-                jsonwebtoken::encode(&Header::new(*method), claims, signs.as_ref()?).ok()
+            Self::Common { method, signing_key, .. } => {
+                jsonwebtoken::encode(&Header::new(*method), claims, signing_key.as_ref()?).ok()
             }
             Self::Es512(keys) => keys.sign(claims),
         }
@@ -92,12 +92,12 @@ impl Keys {
     /// Returns the claims if the signature is valid. The caller checks the validity period.
     pub(super) fn claims<C: DeserializeOwned>(&self, token: &str) -> Option<C> {
         match self {
-            Self::Common { method, checks, .. } => {
+            Self::Common { method, verifying_key, .. } => {
                 let mut validation = Validation::new(*method);
                 validation.validate_exp = false;
                 validation.required_spec_claims.clear();
                 validation.validate_aud = false;
-                let token = jsonwebtoken::decode(token, checks, &validation);
+                let token = jsonwebtoken::decode(token, verifying_key, &validation);
                 token.ok().map(|token| token.claims)
             }
             Self::Es512(keys) => keys.claims(token),
@@ -168,7 +168,7 @@ pub(super) const P521: &[u8] = &[
 
 /// Parses an EC private key in SEC 1 or PKCS#8 format.
 pub(super) fn curve_key(curve: &[u8], pem: &[u8]) -> jsonwebtoken::errors::Result<EncodingKey> {
-    match pkcs8_of_sec1(curve, pem) {
+    match sec1_to_pkcs8(curve, pem) {
         Some(der) => Ok(EncodingKey::from_ec_der(&der)),
         None => EncodingKey::from_ec_pem(pem),
     }
@@ -176,7 +176,7 @@ pub(super) fn curve_key(curve: &[u8], pem: &[u8]) -> jsonwebtoken::errors::Resul
 
 /// Converts SEC 1, which OpenSSL writes, to PKCS#8, which `jsonwebtoken` reads. PKCS#8 adds an envelope that names the
 /// curve (RFC 5208, RFC 5915).
-fn pkcs8_of_sec1(curve: &[u8], pem: &[u8]) -> Option<Vec<u8>> {
+fn sec1_to_pkcs8(curve: &[u8], pem: &[u8]) -> Option<Vec<u8>> {
     const BEGIN: &str = "-----BEGIN EC PRIVATE KEY-----";
     const END: &str = "-----END EC PRIVATE KEY-----";
     let text = std::str::from_utf8(pem).ok()?;

@@ -179,7 +179,7 @@ fn a_remembered_token_still_begins_and_ends() {
     let it = VerifiedToken {
         name: "u".into(),
         revision: 1,
-        good: 90..100,
+        validity: 90..100,
     };
     for (now, good) in [(89, false), (90, true), (99, true), (100, false)] {
         assert_eq!(it.actor(now).is_ok(), good, "{now}");

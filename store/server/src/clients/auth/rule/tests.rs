@@ -234,7 +234,7 @@ async fn every_method_for_everybody() {
     config.auth.bcrypt_cost = 4;
     let server = Server::start(config).await.unwrap();
     server.ready().await.unwrap();
-    let own = server.handle().by(Actor::Store);
+    let own = server.handle().with_actor(Actor::Store);
     fill(&own).await;
     let stream = TcpStream::connect(server.client_addrs()[0]).await.unwrap();
     let io = TokioIo::new(stream);
@@ -253,7 +253,7 @@ async fn every_method_for_everybody() {
         tokens.push(login(&mut sender, name).await);
     }
     for &method in Method::ALL {
-        let open = Rule::of(method) == Rule::Open;
+        let open = Rule::for_method(method) == Rule::Open;
         let [without, reader, writer] = may(method);
         let say = |allowed: bool, text: &str| (!allowed).then(|| format!("etcdserver: {text}"));
         let denied = "permission denied";

@@ -8,7 +8,7 @@ use store_machine::request::{RangeEnd, RangeRequest, TxnOp, TxnRequest};
 use tonic::Status;
 
 use super::budget::{self, Reservation};
-use super::{LARGE_BYTES, sendable};
+use super::{LARGE_BYTES, check_send_size};
 use crate::clients::body::Body;
 use crate::clients::call::Call;
 use crate::clients::grpc::errors::{ApiError, status};
@@ -42,8 +42,8 @@ impl<R> Budgeted<R> {
 
 impl<R: prost::Message> Budgeted<R> {
     /// Returns the gRPC body and the message length, or grpc-go's error if it exceeds the send limit.
-    pub(crate) fn written(self) -> Result<(Body, usize), Status> {
-        let bytes = sendable(self.response.encoded_len())?;
+    pub(crate) fn into_body(self) -> Result<(Body, usize), Status> {
+        let bytes = check_send_size(self.response.encoded_len())?;
         let message = framed(&self.response);
         drop(self.response);
         Ok((
@@ -77,14 +77,14 @@ pub(crate) fn with_reservation(bytes: Bytes, reservation: Option<Reservation>) -
 /// The budget is exhausted. A response larger than the whole budget is admitted alone if it has at most one unbounded
 /// range, because it then cannot exceed the size of the store.
 pub(crate) async fn admit(call: &Call, txn: &TxnRequest) -> Result<Option<Reservation>, Status> {
-    let demand = Demand::of(txn);
+    let demand = Demand::for_txn(txn);
     if demand.ranges == 0 && demand.pairs <= LIGHT_PAIRS {
         return Ok(None);
     }
     // Boxed so that this rare path does not enlarge the future of every transaction.
     Box::pin(async {
         let all = call.ranges.bytes();
-        let weight = call.handle().weigh(txn.clone(), all / COPIES).await;
+        let weight = call.handle().estimate_size(txn.clone(), all / COPIES).await;
         let bytes = weight.map_err(status)?.saturating_mul(COPIES);
         if bytes <= LARGE_BYTES as u64 {
             return Ok(None);
@@ -92,7 +92,7 @@ pub(crate) async fn admit(call: &Call, txn: &TxnRequest) -> Result<Option<Reserv
         if bytes >= all && demand.ranges > 1 {
             return Err(ApiError::TooManyRequests.into());
         }
-        let reservation = call.ranges.take(bytes, budget::RESERVE_TIMEOUT).await?;
+        let reservation = call.ranges.reserve(bytes, budget::RESERVE_TIMEOUT).await?;
         Ok(Some(reservation))
     })
     .await
@@ -108,10 +108,10 @@ struct Demand {
 }
 
 impl Demand {
-    fn of(txn: &TxnRequest) -> Self {
+    fn for_txn(txn: &TxnRequest) -> Self {
         let branch = |ops: &[TxnOp]| {
             ops.iter().fold(Self::default(), |sum, op| {
-                let op = Self::of_op(op);
+                let op = Self::for_op(op);
                 Self {
                     pairs: sum.pairs.saturating_add(op.pairs),
                     ranges: sum.ranges.saturating_add(op.ranges),
@@ -125,18 +125,18 @@ impl Demand {
         }
     }
 
-    fn of_op(op: &TxnOp) -> Self {
+    fn for_op(op: &TxnOp) -> Self {
         match op {
-            TxnOp::Range(range) => Self::of_range(range),
+            TxnOp::Range(range) => Self::for_range(range),
             TxnOp::Put(put) => Self::pairs(put.prev_kv.into()),
             TxnOp::Delete(delete) if !delete.prev_kv => Self::default(),
             TxnOp::Delete(delete) if delete.keys.end == RangeEnd::Single => Self::pairs(1),
             TxnOp::Delete(_) => Self::range(),
-            TxnOp::Txn(nested) => Self::of(nested),
+            TxnOp::Txn(nested) => Self::for_txn(nested),
         }
     }
 
-    fn of_range(range: &RangeRequest) -> Self {
+    fn for_range(range: &RangeRequest) -> Self {
         if range.keys.end == RangeEnd::Single {
             return Self::pairs(u64::from(!range.count_only));
         }
@@ -214,13 +214,13 @@ mod tests {
                 pairs: pairs * times,
                 ranges: ranges * times,
             };
-            assert_eq!(Demand::of(&txn(1, 0)), times(1), "{op:?}");
-            assert_eq!(Demand::of(&txn(3, 2)), times(3), "{op:?}");
+            assert_eq!(Demand::for_txn(&txn(1, 0)), times(1), "{op:?}");
+            assert_eq!(Demand::for_txn(&txn(3, 2)), times(3), "{op:?}");
             let nested = TxnRequest {
                 failure: vec![TxnOp::Txn(txn(1, 2)), op.clone()],
                 ..TxnRequest::default()
             };
-            assert_eq!(Demand::of(&nested), times(3), "{op:?}");
+            assert_eq!(Demand::for_txn(&nested), times(3), "{op:?}");
         }
     }
 }

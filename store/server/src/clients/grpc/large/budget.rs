@@ -39,12 +39,12 @@ impl Budget {
     }
 
     /// Reserves `bytes`, capped at the whole budget.
-    pub(crate) async fn take(
+    pub(crate) async fn reserve(
         &self,
         bytes: u64,
         timeout: Duration,
     ) -> Result<Reservation, ApiError> {
-        self.take_units(self.units(bytes), timeout)
+        self.reserve_units(self.units(bytes), timeout)
             .await
             .map(Reservation)
     }
@@ -61,7 +61,7 @@ impl Budget {
             // Two calls may wait for each other's permits here. The timeout breaks that deadlock.
             reservation
                 .0
-                .merge(self.take_units(missing, timeout).await?);
+                .merge(self.reserve_units(missing, timeout).await?);
         }
         Ok(())
     }
@@ -81,7 +81,7 @@ impl Budget {
         units.min(self.units)
     }
 
-    async fn take_units(
+    async fn reserve_units(
         &self,
         units: u32,
         timeout: Duration,
@@ -104,12 +104,12 @@ mod tests {
     #[tokio::test]
     async fn who_waits_too_long_for_memory_is_refused() {
         let budget = Budget::new(1 << 20);
-        let all = budget.take(u64::MAX, AT_ONCE).await.ok().unwrap();
-        let refused = budget.take(PERMIT_BYTES, AT_ONCE).await.err();
+        let all = budget.reserve(u64::MAX, AT_ONCE).await.ok().unwrap();
+        let refused = budget.reserve(PERMIT_BYTES, AT_ONCE).await.err();
         assert_eq!(refused, Some(ApiError::TooManyRequests));
         drop(all);
-        let half = budget.take(1 << 19, AT_ONCE).await.ok().unwrap();
-        let other = budget.take(1 << 19, RESERVE_TIMEOUT).await.ok().unwrap();
+        let half = budget.reserve(1 << 19, AT_ONCE).await.ok().unwrap();
+        let other = budget.reserve(1 << 19, RESERVE_TIMEOUT).await.ok().unwrap();
         drop((half, other));
     }
 
@@ -117,7 +117,7 @@ mod tests {
     async fn a_part_becomes_what_is_needed() {
         let budget = Budget::new(100 * PERMIT_BYTES);
         let free = || budget.permits.available_permits();
-        let mut reservation = budget.take(10 * PERMIT_BYTES, AT_ONCE).await.ok().unwrap();
+        let mut reservation = budget.reserve(10 * PERMIT_BYTES, AT_ONCE).await.ok().unwrap();
         assert_eq!(free(), 90);
         for (bytes, left) in [(1, 90), (20 * PERMIT_BYTES - 1, 80), (u64::MAX, 0), (1, 0)] {
             let grown = budget.grow(&mut reservation, bytes, AT_ONCE).await;
@@ -127,7 +127,7 @@ mod tests {
         assert_eq!(free(), 70);
         budget.shrink(&mut reservation, 31 * PERMIT_BYTES);
         assert_eq!(free(), 70);
-        let other = budget.take(70 * PERMIT_BYTES, AT_ONCE).await.ok().unwrap();
+        let other = budget.reserve(70 * PERMIT_BYTES, AT_ONCE).await.ok().unwrap();
         let refused = budget
             .grow(&mut reservation, 31 * PERMIT_BYTES, AT_ONCE)
             .await;

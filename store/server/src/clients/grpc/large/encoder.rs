@@ -32,7 +32,7 @@ pub(crate) enum RangeEncoding {
 
 impl RangeResult {
     /// Chooses whole or chunked encoding. Returns grpc-go's error if the message exceeds the send limit.
-    pub(crate) fn written(self) -> Result<RangeEncoding, Status> {
+    pub(crate) fn into_encoding(self) -> Result<RangeEncoding, Status> {
         let bytes = self.bytes()?;
         if !Self::is_large(bytes) {
             return Ok(RangeEncoding::Whole(self.response));
@@ -104,8 +104,8 @@ mod tests {
                 count: pairs + 1,
             };
             let whole = response.encode_to_vec();
-            let ranged = RangeResult::free(response);
-            let RangeEncoding::Chunks(mut writing, length) = ranged.written().unwrap() else {
+            let ranged = RangeResult::unreserved(response);
+            let RangeEncoding::Chunks(mut writing, length) = ranged.into_encoding().unwrap() else {
                 panic!("{pairs} of {bytes} are large");
             };
             let mut joined = Vec::new();
@@ -123,7 +123,7 @@ mod tests {
             assert!(joined[5..] == whole, "{pairs} of {bytes}");
             assert!(pairs == 1 || pieces > 10);
         }
-        let small = RangeResult::free(pb::RangeResponse::default());
-        assert!(matches!(small.written().unwrap(), RangeEncoding::Whole(_)));
+        let small = RangeResult::unreserved(pb::RangeResponse::default());
+        assert!(matches!(small.into_encoding().unwrap(), RangeEncoding::Whole(_)));
     }
 }

@@ -18,12 +18,12 @@ use tonic::Status;
 use crate::clients::api::Api;
 use crate::clients::body_reader::BodyError;
 use crate::clients::grpc::stats::{MessageCount, RequestCounter};
-use crate::clients::grpc::unary::{PREFIX_BYTES, decoded, unwrapped, wanted_bytes};
+use crate::clients::grpc::unary::{PREFIX_BYTES, decode, unframe, frame_len};
 
 pub(super) struct RequestStream<M> {
     source: Source,
     /// Bytes received but not yet decoded.
-    rest: Bytes,
+    buffered: Bytes,
     api: Arc<Api>,
     stats: RequestCounter,
     messages: PhantomData<fn() -> M>,
@@ -41,7 +41,7 @@ impl<M: Message + Default> RequestStream<M> {
     pub(super) fn new(body: Incoming, api: Arc<Api>, stats: RequestCounter) -> Self {
         Self {
             source: Source::Body(body),
-            rest: Bytes::new(),
+            buffered: Bytes::new(),
             api,
             stats,
             messages: PhantomData,
@@ -49,12 +49,12 @@ impl<M: Message + Default> RequestStream<M> {
     }
 
     /// Decodes the first buffered message, if it is complete.
-    fn whole(&mut self) -> Result<Option<M>, Status> {
-        let Some(message) = split(&mut self.rest, self.api.limits.receive_bytes_max)? else {
+    fn decode_buffered(&mut self) -> Result<Option<M>, Status> {
+        let Some(message) = split(&mut self.buffered, self.api.limits.receive_bytes_max)? else {
             return Ok(None);
         };
         self.stats.received(MessageCount::one(message.len()));
-        decoded(message).map(Some)
+        decode(message).map(Some)
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<M>, Status>> {
@@ -64,15 +64,15 @@ impl<M: Message + Default> RequestStream<M> {
                 Source::Joining(joining) => {
                     let (body, joined) = ready!(joining.as_mut().poll(cx))?;
                     self.source = Source::Body(body);
-                    self.rest = joined;
+                    self.buffered = joined;
                 }
-                Source::Body(_) if !self.rest.is_empty() => {
-                    if let Some(message) = self.whole()? {
+                Source::Body(_) if !self.buffered.is_empty() => {
+                    if let Some(message) = self.decode_buffered()? {
                         return Poll::Ready(Ok(Some(message)));
                     }
-                    let begun = std::mem::take(&mut self.rest);
+                    let partial = std::mem::take(&mut self.buffered);
                     if let Source::Body(body) = std::mem::replace(&mut self.source, Source::Ended) {
-                        let joining = joined(Arc::clone(&self.api), body, begun);
+                        let joining = read_remainder(Arc::clone(&self.api), body, partial);
                         self.source = Source::Joining(Box::pin(joining));
                     }
                 }
@@ -81,7 +81,7 @@ impl<M: Message + Default> RequestStream<M> {
                     Some(frame) => {
                         let frame = frame.map_err(BodyError::Broken)?;
                         // The only other frames are trailers, which are ignored.
-                        self.rest = frame.into_data().unwrap_or_default();
+                        self.buffered = frame.into_data().unwrap_or_default();
                     }
                 },
             }
@@ -97,7 +97,7 @@ impl<M: Message + Default> Stream for RequestStream<M> {
         let message = ready!(this.poll(cx));
         if message.is_err() {
             this.source = Source::Ended;
-            this.rest = Bytes::new();
+            this.buffered = Bytes::new();
         }
         Poll::Ready(message.transpose())
     }
@@ -105,33 +105,33 @@ impl<M: Message + Default> Stream for RequestStream<M> {
 
 /// Splits off the first message, if it is complete, and strips its prefix.
 fn split(bytes: &mut Bytes, bytes_max: usize) -> Result<Option<Bytes>, Status> {
-    let wanted = wanted_bytes(bytes, bytes_max)?;
-    if bytes.len() < wanted {
+    let needed = frame_len(bytes, bytes_max)?;
+    if bytes.len() < needed {
         return Ok(None);
     }
-    unwrapped(bytes.split_to(wanted), bytes_max).map(Some)
+    unframe(bytes.split_to(needed), bytes_max).map(Some)
 }
 
-/// Reads until the message that starts in `begun` is complete. The result includes any bytes after it.
-async fn joined(
+/// Reads until the message that starts in `partial` is complete. The result includes any bytes after it.
+async fn read_remainder(
     api: Arc<Api>,
     mut body: Incoming,
-    begun: Bytes,
+    partial: Bytes,
 ) -> Result<(Incoming, Bytes), Status> {
     let bytes_max = api.limits.receive_bytes_max;
-    let mut joined = BytesMut::from(begun);
+    let mut joined = BytesMut::from(partial);
     let mut reservation = None;
     loop {
-        let wanted = wanted_bytes(&joined, bytes_max)?;
-        if joined.len() >= wanted {
+        let needed = frame_len(&joined, bytes_max)?;
+        if joined.len() >= needed {
             return Ok((body, joined.freeze()));
         }
         if joined.len() >= PREFIX_BYTES && reservation.is_none() {
-            reservation = Some(api.body_reader.reserve(wanted).await?);
-            joined.reserve(wanted - joined.len());
+            reservation = Some(api.body_reader.reserve(needed).await?);
+            joined.reserve(needed - joined.len());
         }
         match api.body_reader.next_chunk(&mut body).await? {
-            Some(piece) => joined.put_slice(&piece),
+            Some(chunk) => joined.put_slice(&chunk),
             None => return Err(Status::internal("grpc: the stream ends inside a message")),
         }
     }

@@ -37,16 +37,16 @@ impl<A: StreamMessage, S: Stream<Item = Result<A, Status>> + Send> Writes for S 
         out: &mut BytesMut,
     ) -> Poll<Option<Result<(), Status>>> {
         self.poll_next(cx)
-            .map(|next| next.map(|answer| answer.map(|answer| write(&answer, out))))
+            .map(|next| next.map(|response| response.map(|response| write(&response, out))))
     }
 }
 
 /// Appends a response with its prefix. The quota and the request limits keep it far below gRPC's 4 GiB maximum.
-fn write(answer: &impl StreamMessage, out: &mut BytesMut) {
+fn write(response: &impl StreamMessage, out: &mut BytesMut) {
     let start = out.len();
     out.reserve(SMALL_RESPONSE_BYTES);
     out.put_bytes(0, PREFIX_BYTES);
-    answer.write(out);
+    response.write(out);
     let bytes = out.len() - start - PREFIX_BYTES;
     let length = u32::try_from(bytes).unwrap_or(u32::MAX).to_be_bytes();
     out[start + 1..][..length.len()].copy_from_slice(&length);
@@ -55,7 +55,7 @@ fn write(answer: &impl StreamMessage, out: &mut BytesMut) {
 /// The response body of a streaming call.
 pub(crate) struct ResponseStream {
     /// `None` once the responses have ended.
-    answers: Option<Pin<Box<dyn Writes>>>,
+    responses: Option<Pin<Box<dyn Writes>>>,
     /// The final status, until it is sent.
     status: Option<Status>,
     stats: StreamStats,
@@ -63,23 +63,23 @@ pub(crate) struct ResponseStream {
 
 impl ResponseStream {
     pub(super) fn new<A: StreamMessage>(
-        answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
+        responses: impl Stream<Item = Result<A, Status>> + Send + 'static,
         stats: StreamStats,
     ) -> Self {
         Self {
-            answers: Some(Box::pin(answers)),
+            responses: Some(Box::pin(responses)),
             status: None,
             stats,
         }
     }
 
     pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
-        if let Some(answers) = &mut self.answers {
+        if let Some(responses) = &mut self.responses {
             let mut out = BytesMut::new();
             let mut sent = MessageCount::default();
             let ended = loop {
                 let before = out.len();
-                match answers.as_mut().poll_write(cx, &mut out) {
+                match responses.as_mut().poll_write(cx, &mut out) {
                     Poll::Ready(Some(Ok(()))) => sent.add(out.len() - before - PREFIX_BYTES),
                     Poll::Ready(Some(Err(status))) => break Some(status),
                     Poll::Ready(None) => break Some(Status::new(Code::Ok, "")),
@@ -91,7 +91,7 @@ impl ResponseStream {
                 }
             };
             if ended.is_some() {
-                self.answers = None;
+                self.responses = None;
                 self.status = ended;
             }
             if !out.is_empty() {
@@ -100,14 +100,14 @@ impl ResponseStream {
             }
         }
         Poll::Ready(self.status.take().map(|status| {
-            self.stats.ended(status.code());
+            self.stats.record_status(status.code());
             Frame::trailers(trailers(&status))
         }))
     }
 
     /// Whether the trailers have been sent.
     pub(crate) const fn has_ended(&self) -> bool {
-        self.answers.is_none() && self.status.is_none()
+        self.responses.is_none() && self.status.is_none()
     }
 }
 
@@ -177,7 +177,7 @@ mod tests {
         assert!(next().is_none());
         assert!(outward.has_ended());
         drop(outward);
-        let counters = call_stats.of(Method::LeaseKeepAlive);
+        let counters = call_stats.for_method(Method::LeaseKeepAlive);
         assert_eq!(counters.sent.load(std::sync::atomic::Ordering::Relaxed), 2);
         let ended = &counters.handled[Code::Unavailable as usize];
         assert_eq!(ended.load(std::sync::atomic::Ordering::Relaxed), 1);

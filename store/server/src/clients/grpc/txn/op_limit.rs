@@ -73,10 +73,10 @@ fn txn(encoded: &[u8], levels: usize, left: &mut usize) -> ScanResult {
         if !matches!(field, COMPARE | SUCCESS | FAILURE) {
             return ScanResult::All;
         }
-        let Some(less) = left.checked_sub(1) else {
+        let Some(remaining) = left.checked_sub(1) else {
             return ScanResult::TooMany;
         };
-        *left = less;
+        *left = remaining;
         if field == COMPARE {
             return ScanResult::All;
         }

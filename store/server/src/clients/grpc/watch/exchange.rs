@@ -19,7 +19,7 @@ const REQUESTS_AHEAD_MAX: usize = 256;
 
 /// Maximum create requests whose responses the client has not read. The hub queues these responses regardless of
 /// credit, so they need a separate bound.
-const CREATIONS_UNANSWERED_MAX: usize = 256;
+const PENDING_CREATES_MAX: usize = 256;
 
 /// Retry delay while the driver's inbox is full.
 const INBOX_FULL_PAUSE: Duration = Duration::from_millis(1);
@@ -46,7 +46,7 @@ pub(super) struct Exchange {
     /// Requests forwarded since the last wait for the driver.
     ahead: usize,
     /// Create requests that the hub has not answered yet.
-    unanswered: usize,
+    pending_creates: usize,
 }
 
 impl Exchange {
@@ -58,12 +58,12 @@ impl Exchange {
             handle: handle.clone(),
             batch_first: false,
             ahead: 0,
-            unanswered: 0,
+            pending_creates: 0,
         }
     }
 
     pub(super) fn create(&mut self, spec: WatchSpec) {
-        self.unanswered += 1;
+        self.pending_creates += 1;
         self.hub.create(spec);
     }
 
@@ -88,11 +88,11 @@ impl Exchange {
         if self.batch_first {
             self.batch_first = false;
             if let Some(batch) = self.hub.try_next() {
-                return self.handed(batch);
+                return self.on_batch(batch);
             }
         }
         loop {
-            let listens = !self.requests_ended && self.unanswered < CREATIONS_UNANSWERED_MAX;
+            let listens = !self.requests_ended && self.pending_creates < PENDING_CREATES_MAX;
             tokio::select! {
                 biased;
                 // Safe to cancel: a partly read request stays in the decoder's buffer.
@@ -107,16 +107,16 @@ impl Exchange {
                 },
                 // Safe to cancel: a batch is either still queued or returned.
                 batch = self.hub.next() => return match batch {
-                    Some(batch) => self.handed(batch),
+                    Some(batch) => self.on_batch(batch),
                     None => Step::Stopped,
                 },
             }
         }
     }
 
-    fn handed(&mut self, (header, batch): (Header, Batch)) -> Step {
+    fn on_batch(&mut self, (header, batch): (Header, Batch)) -> Step {
         if let Batch::Created { .. } | Batch::Refused { .. } = batch {
-            self.unanswered -= 1;
+            self.pending_creates -= 1;
         }
         Step::Batch(header, batch)
     }
@@ -224,7 +224,7 @@ mod tests {
                 Step::Stopped => panic!("stopped"),
             }
             assert!(
-                asked - answered <= CREATIONS_UNANSWERED_MAX,
+                asked - answered <= PENDING_CREATES_MAX,
                 "{asked} asked, {answered} answered"
             );
         }

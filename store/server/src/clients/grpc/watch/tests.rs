@@ -146,7 +146,7 @@ fn control_answers_have_the_shapes_of_the_reference() {
             },
         ),
     ] {
-        assert_eq!(answer(HEADER, batch).decoded(), wanted);
+        assert_eq!(batch_message(HEADER, batch).decoded(), wanted);
     }
 }
 
@@ -184,7 +184,7 @@ fn spliced_events_decode_as_encoded_by_prost() {
             prev_kv,
             fragment: false,
         };
-        assert_eq!(answer(HEADER, batch).decoded(), wanted, "prev_kv {prev_kv}");
+        assert_eq!(batch_message(HEADER, batch).decoded(), wanted, "prev_kv {prev_kv}");
     }
 }
 

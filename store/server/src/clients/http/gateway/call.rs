@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use super::head::Deadline;
 use super::objects::Objects;
-use super::{chunks, http_status, malformed, refused, text};
+use super::{chunks, http_status, malformed, status_response, text};
 use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
@@ -78,13 +78,13 @@ impl<'t> StreamError<'t> {
 
 impl GatewayCall {
     /// Checks the metadata and authenticates the call.
-    async fn admitted(&self) -> Result<(Precondition, Call), Status> {
+    async fn admit(&self) -> Result<(Precondition, Call), Status> {
         let headers = self.request.headers();
-        let wanted = metadata::wanted(headers)?;
-        let admission = Admission::of(&self.api, self.method, headers, self.request.extensions());
-        wanted.check(&self.api).await?;
+        let precondition = metadata::precondition(headers)?;
+        let admission = Admission::check(&self.api, self.method, headers, self.request.extensions());
+        precondition.check(&self.api).await?;
         let call = admission.call(&self.api, self.method).await?;
-        Ok((wanted, call))
+        Ok((precondition, call))
     }
 
     /// Reads and decodes the single request message.
@@ -93,7 +93,7 @@ impl GatewayCall {
         let body = self
             .api
             .body_reader
-            .whole(self.request.into_body(), bytes_max)
+            .read_to_end(self.request.into_body(), bytes_max)
             .await?;
         if body.is_empty() {
             // An empty body stands for an empty message.
@@ -118,32 +118,32 @@ impl GatewayCall {
         M: Message + Default + DeserializeOwned + Send,
         F: Future<Output = Result<R, Status>> + Send,
     {
-        let began = Instant::now();
+        let started = Instant::now();
         let (call_stats, method) = (Arc::clone(&self.api.call_stats), self.method);
         let deadline = self.deadline;
         call_stats.gateway_requests.fetch_add(1, Relaxed);
         let (call, message) = match self.read_request::<M>().await {
             Ok(read_request) => read_request,
-            Err(status) => return refused(&status),
+            Err(status) => return status_response(&status),
         };
-        call_stats.of(method).started.fetch_add(1, Relaxed);
+        call_stats.for_method(method).started.fetch_add(1, Relaxed);
         call_stats.unary_received(method, message.encoded_len());
-        let answer = match call {
-            Ok((_, call)) => deadline.one(serve(call.into(), message)).await,
+        let reply = match call {
+            Ok((_, call)) => deadline.unary(serve(call.into(), message)).await,
             Err(status) => Err(status),
         };
-        let answer = answer.and_then(write);
-        let (code, bytes) = match &answer {
+        let reply = reply.and_then(write);
+        let (code, bytes) = match &reply {
             Ok((_, bytes)) => (Code::Ok, *bytes),
             Err(status) => (status.code(), 0),
         };
-        call_stats.unary_finished(method, code, bytes, began.elapsed());
-        match answer {
+        call_stats.unary_finished(method, code, bytes, started.elapsed());
+        match reply {
             Ok((mut response, _)) => {
                 response.headers_mut().insert(OF_GRPC, grpc());
                 response
             }
-            Err(status) => refused(&status),
+            Err(status) => status_response(&status),
         }
     }
 
@@ -153,7 +153,7 @@ impl GatewayCall {
     where
         M: DeserializeOwned + Default,
     {
-        let call = self.admitted().await;
+        let call = self.admit().await;
         let message = match &call {
             Ok(_) => self.message().await?,
             Err(_) => M::default(),
@@ -170,7 +170,7 @@ impl CallTransport for GatewayCall {
         R: Message + Serialize,
         F: Future<Output = Result<R, Status>> + Send,
     {
-        let written = |answer: R| Ok((json(StatusCode::OK, &answer), answer.encoded_len()));
+        let written = |response: R| Ok((json(StatusCode::OK, &response), response.encoded_len()));
         self.unary_with_encoder(serve, written).await
     }
 
@@ -182,12 +182,12 @@ impl CallTransport for GatewayCall {
         F: Future<Output = Result<Budgeted<R>, Status>> + Send,
     {
         let written = |budgeted: Budgeted<R>| {
-            let (answer, reservation) = budgeted.into_parts();
-            let bytes = answer.encoded_len();
+            let (response, reservation) = budgeted.into_parts();
+            let bytes = response.encoded_len();
             // Base64 adds a third. Allocate enough up front, because growing briefly doubles the memory.
             let text = bytes + bytes / 2;
             Ok((
-                json_with_reservation(StatusCode::OK, &answer, text, reservation),
+                json_with_reservation(StatusCode::OK, &response, text, reservation),
                 bytes,
             ))
         };
@@ -198,8 +198,8 @@ impl CallTransport for GatewayCall {
         let written = |ranged: RangeResult| {
             let bytes = ranged.bytes()?;
             if !RangeResult::is_large(bytes) {
-                let (answer, _) = ranged.into_parts();
-                return Ok((json(StatusCode::OK, &answer), bytes));
+                let (reply, _) = ranged.into_parts();
+                return Ok((json(StatusCode::OK, &reply), bytes));
             }
             let body = chunks::body(ranged).map_err(|error| {
                 Status::internal(format!("failed to encode the response as JSON: {error}"))
@@ -222,25 +222,25 @@ impl CallTransport for GatewayCall {
         api.call_stats.gateway_requests.fetch_add(1, Relaxed);
         let (call, message) = match self.read_request::<M>().await {
             Ok(read_request) => read_request,
-            Err(status) => return refused(&status),
+            Err(status) => return status_response(&status),
         };
         let mut stats = StreamStats::new(&api.call_stats, method);
         stats
             .request_counter()
             .received(MessageCount::one(message.encoded_len()));
         let opened = match call {
-            Ok((wanted, call)) => {
-                let opened = deadline.one(open(call.into(), message)).await;
+            Ok((precondition, call)) => {
+                let opened = deadline.unary(open(call.into(), message)).await;
                 opened
-                    .map(|answers| require_leader(wanted, api.leader_loss.clone(), answers).boxed())
+                    .map(|responses| require_leader(precondition, api.leader_loss.clone(), responses).boxed())
             }
             Err(status) => Err(status),
         };
         match opened {
-            Ok(answers) => lines(deadline.many(answers), stats).await,
+            Ok(responses) => lines(deadline.streaming(responses), stats).await,
             Err(status) => {
-                stats.ended(status.code());
-                refused(&status)
+                stats.record_status(status.code());
+                status_response(&status)
             }
         }
     }
@@ -259,26 +259,26 @@ impl CallTransport for GatewayCall {
         self.api.call_stats.gateway_requests.fetch_add(1, Relaxed);
         let deadline = self.deadline;
         let mut stats = StreamStats::new(&self.api.call_stats, self.method);
-        match self.admitted().await {
-            Ok((wanted, call)) => {
+        match self.admit().await {
+            Ok((precondition, call)) => {
                 let leader_loss = self.api.leader_loss.clone();
                 let bytes_max = json_bytes_max(self.api.limits.receive_bytes_max);
                 let requests = Objects::new(self.api, self.request.into_body(), bytes_max);
-                let inward = stats.request_counter();
+                let request_counter = stats.request_counter();
                 let requests = requests
                     .stream()
                     .inspect(move |request: &Result<M, Status>| {
                         if let Ok(request) = request {
-                            inward.received(MessageCount::one(request.encoded_len()));
+                            request_counter.received(MessageCount::one(request.encoded_len()));
                         }
                     });
-                let answers = open(call.into(), requests.boxed()).await;
-                let answers = require_leader(wanted, leader_loss, answers).boxed();
-                lines(deadline.many(answers), stats).await
+                let responses = open(call.into(), requests.boxed()).await;
+                let responses = require_leader(precondition, leader_loss, responses).boxed();
+                lines(deadline.streaming(responses), stats).await
             }
             Err(status) => {
-                stats.ended(status.code());
-                refused(&status)
+                stats.record_status(status.code());
+                status_response(&status)
             }
         }
     }
@@ -287,34 +287,34 @@ impl CallTransport for GatewayCall {
 /// Streams one line per message. An error before the first message sets the HTTP status. A later one becomes the last
 /// line.
 async fn lines<A: StreamMessage>(
-    answers: BoxStream<'static, Result<A, Status>>,
+    responses: BoxStream<'static, Result<A, Status>>,
     mut stats: StreamStats,
 ) -> Response<Body> {
-    let mut answers = answers.fuse();
-    let first = answers.next().await;
+    let mut responses = responses.fuse();
+    let first = responses.next().await;
     let status = match &first {
         Some(Err(error)) => http_status(error.code()),
         Some(Ok(_)) | None => StatusCode::OK,
     };
     let end = FinalStatus::default();
-    let noted = end.clone();
+    let final_status = end.clone();
     let lines = stream::iter(first)
-        .chain(answers)
+        .chain(responses)
         .map(Some)
         .chain(stream::iter([None]))
-        .map(move |answer| match answer {
-            Some(Ok(answer)) => {
-                let message = answer.into_message();
+        .map(move |reply| match reply {
+            Some(Ok(reply)) => {
+                let message = reply.into_message();
                 stats.sent(MessageCount::one(message.encoded_len()));
                 line(&Line::Result(message))
             }
             Some(Err(error)) => {
-                stats.ended(error.code());
-                noted.note(&error);
+                stats.record_status(error.code());
+                final_status.record(&error);
                 line(&Line::<()>::Error(StreamError::new(&error)))
             }
             None => {
-                stats.ended(Code::Ok);
+                stats.record_status(Code::Ok);
                 None
             }
         });

@@ -17,7 +17,7 @@ struct Chunks {
     /// The text after the pairs, with `more` and `count`.
     tail: Bytes,
     /// A pair has been written, so the next one needs a comma.
-    begun: bool,
+    needs_comma: bool,
     /// Held until all has been written.
     _reservation: Option<Reservation>,
 }
@@ -48,7 +48,7 @@ impl Chunks {
             head: format!("{{{before}{}\"kvs\":[", comma(&before)).into(),
             kvs: kvs.into_iter(),
             tail: format!("]{}{behind}}}", comma(&behind)).into(),
-            begun: false,
+            needs_comma: false,
             _reservation: reservation,
         })
     }
@@ -73,7 +73,7 @@ impl Iterator for Chunks {
                 out.extend_from_slice(&std::mem::take(&mut self.tail));
                 break;
             };
-            if std::mem::replace(&mut self.begun, true) {
+            if std::mem::replace(&mut self.needs_comma, true) {
                 out.put_u8(b',');
             }
             if let Err(error) = serde_json::to_writer((&mut out).writer(), &kv) {
@@ -116,7 +116,7 @@ mod tests {
             };
             let whole = serde_json::to_value(&response).unwrap();
             let text = serde_json::to_string(&response).unwrap();
-            let pieces: Vec<Bytes> = Chunks::new(RangeResult::free(response)).unwrap().collect();
+            let pieces: Vec<Bytes> = Chunks::new(RangeResult::unreserved(response)).unwrap().collect();
             let joined = pieces.concat();
             if pairs == 0 {
                 // An empty list is equivalent to an omitted one.

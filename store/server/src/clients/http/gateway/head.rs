@@ -34,48 +34,48 @@ pub(super) struct Deadline(Option<Instant>);
 
 impl Deadline {
     /// Parses the `grpc-timeout` header.
-    pub(super) fn of(headers: &HeaderMap) -> Result<Self, Status> {
-        let Some(given) = headers.get(TIMEOUT) else {
+    pub(super) fn from_headers(headers: &HeaderMap) -> Result<Self, Status> {
+        let Some(value) = headers.get(TIMEOUT) else {
             return Ok(Self(None));
         };
-        let text = given.to_str().unwrap_or_default();
+        let text = value.to_str().unwrap_or_default();
         let time = parse(text).ok_or_else(|| malformed(format!("invalid grpc-timeout: {text}")))?;
         Ok(Self(Instant::now().checked_add(time)))
     }
 
     /// Applies the deadline to a single response.
-    pub(super) async fn one<A>(
+    pub(super) async fn unary<A>(
         self,
-        answer: impl Future<Output = Result<A, Status>>,
+        response: impl Future<Output = Result<A, Status>>,
     ) -> Result<A, Status> {
         match self.0 {
-            None => answer.await,
-            Some(end) => timeout_at(end, answer)
+            None => response.await,
+            Some(end) => timeout_at(end, response)
                 .await
-                .unwrap_or_else(|_| Err(late())),
+                .unwrap_or_else(|_| Err(exceeded())),
         }
     }
 
     /// Applies the deadline to a stream, which then ends with `DeadlineExceeded`.
-    pub(super) fn many<A: Send + 'static>(
+    pub(super) fn streaming<A: Send + 'static>(
         self,
-        answers: BoxStream<'static, Result<A, Status>>,
+        responses: BoxStream<'static, Result<A, Status>>,
     ) -> BoxStream<'static, Result<A, Status>> {
         let Some(end) = self.0 else {
-            return answers;
+            return responses;
         };
-        let in_time = unfold(Some(answers), move |answers| async move {
-            let mut answers = answers?;
-            match timeout_at(end, answers.next()).await {
-                Ok(answer) => Some((answer?, Some(answers))),
-                Err(_) => Some((Err(late()), None)),
+        let bounded = unfold(Some(responses), move |responses| async move {
+            let mut responses = responses?;
+            match timeout_at(end, responses.next()).await {
+                Ok(response) => Some((response?, Some(responses))),
+                Err(_) => Some((Err(exceeded()), None)),
             }
         });
-        in_time.boxed()
+        bounded.boxed()
     }
 }
 
-fn late() -> Status {
+fn exceeded() -> Status {
     ApiError::Deadline.into()
 }
 

@@ -26,7 +26,7 @@ struct Splitter {
     seen: usize,
     /// Open braces and brackets.
     depth: usize,
-    in_text: bool,
+    in_string: bool,
     escaped: bool,
 }
 
@@ -35,17 +35,17 @@ impl Splitter {
     /// reject.
     fn end(&mut self, bytes: &[u8]) -> Option<usize> {
         for (at, byte) in bytes.iter().enumerate().skip(self.seen) {
-            if self.in_text {
+            if self.in_string {
                 match byte {
                     _ if self.escaped => self.escaped = false,
                     b'\\' => self.escaped = true,
-                    b'"' => self.in_text = false,
+                    b'"' => self.in_string = false,
                     _ => {}
                 }
                 continue;
             }
             match byte {
-                b'"' => self.in_text = true,
+                b'"' => self.in_string = true,
                 b'{' | b'[' => self.depth += 1,
                 b'}' | b']' => self.depth = self.depth.saturating_sub(1),
                 _ => {}
@@ -96,7 +96,7 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
     /// Returns the next request. Safe to cancel: received bytes stay buffered.
     async fn next(&mut self) -> Option<Result<M, Status>> {
         while !self.ended {
-            match self.buffered() {
+            match self.decode_buffered() {
                 Ok(Some(message)) => return Some(Ok(message)),
                 Ok(None) => {}
                 Err(refused) => return self.end(refused),
@@ -116,7 +116,7 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
 
     /// Reads one more chunk. Safe to cancel.
     async fn read(&mut self) -> Result<(), BodyError> {
-        let piece = if self.bytes.is_empty() {
+        let chunk = if self.bytes.is_empty() {
             (self.reservation, self.reserved_bytes) = (None, 0);
             BodyReader::next_chunk_untimed(&mut self.body).await?
         } else {
@@ -125,15 +125,15 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
                 let more = self.bytes.len().max(RESERVATION_BYTES_MIN);
                 let reservation = self.api.body_reader.reserve(more).await?;
                 match &mut self.reservation {
-                    Some(taken) => taken.merge(reservation),
+                    Some(existing) => existing.merge(reservation),
                     None => self.reservation = Some(reservation),
                 }
                 self.reserved_bytes += more;
             }
             self.api.body_reader.next_chunk(&mut self.body).await?
         };
-        match piece {
-            Some(piece) => self.bytes.extend_from_slice(&piece),
+        match chunk {
+            Some(chunk) => self.bytes.extend_from_slice(&chunk),
             None => self.ended = true,
         }
         Ok(())
@@ -145,7 +145,7 @@ impl<M: DeserializeOwned + Default + Send + 'static> Objects<M> {
     }
 
     /// Decodes the next buffered object, if it is complete.
-    fn buffered(&mut self) -> Result<Option<M>, Status> {
+    fn decode_buffered(&mut self) -> Result<Option<M>, Status> {
         if self.splitter.seen == 0 {
             let space = self.bytes.iter().take_while(|byte| is_space(**byte));
             let space = space.count();

@@ -51,22 +51,22 @@ pub(super) fn calls(page: &mut Exposition, call_stats: &CallStats) {
     per_method(
         "grpc_server_started_total",
         "Started calls.",
-        |call_stats, method| &call_stats.of(method).started,
+        |call_stats, method| &call_stats.for_method(method).started,
     );
     per_method(
         "grpc_server_msg_received_total",
         "Messages from clients.",
-        |call_stats, method| &call_stats.of(method).received,
+        |call_stats, method| &call_stats.for_method(method).received,
     );
     per_method(
         "grpc_server_msg_sent_total",
         "Messages to clients.",
-        |call_stats, method| &call_stats.of(method).sent,
+        |call_stats, method| &call_stats.for_method(method).sent,
     );
     let name = "grpc_server_handled_total";
     page.metric(name, Counter, "Completed calls, by status code.");
     for method in Method::ALL {
-        for (code, handled) in call_stats.of(*method).handled.iter().enumerate() {
+        for (code, handled) in call_stats.for_method(*method).handled.iter().enumerate() {
             let handled = handled.load(Relaxed);
             // A row per method and code would be 800 lines of zeros; OK is always shown.
             if handled > 0 || code == 0 {
@@ -87,7 +87,7 @@ pub(super) fn call_times(page: &mut Exposition, call_stats: &CallStats) {
     let help = "Duration of a call.";
     page.metric(name, Kind::Histogram, help);
     for method in Method::ALL {
-        let times = &call_stats.of(*method).took;
+        let times = &call_stats.for_method(*method).durations;
         if times.count() > 0 {
             let buckets = times.buckets();
             let labels = labels(*method);

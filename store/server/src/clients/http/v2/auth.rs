@@ -31,7 +31,7 @@ enum AuthResource<'p> {
 }
 
 impl<'p> AuthResource<'p> {
-    fn of(rest: &'p str) -> Result<Self, Denied> {
+    fn parse(rest: &'p str) -> Result<Self, Denied> {
         let names: Vec<&str> = rest.split('/').filter(|name| !name.is_empty()).collect();
         match names[..] {
             ["enable"] => Ok(Self::Enabled),
@@ -59,22 +59,22 @@ fn denied(status: u16, text: impl Into<String>) -> Denied {
 
 /// Serves a request. `rest` is the path after `/v2/auth`.
 pub(super) async fn serve(api: &Arc<Api>, rest: &str, request: Request<Upload>) -> Response<Body> {
-    let resource = match AuthResource::of(rest) {
+    let resource = match AuthResource::parse(rest) {
         Ok(resource) => resource,
         Err(Denied { status: 404, .. }) => return super::cluster::unknown(),
         Err(refused) => return error_response(&refused),
     };
     let method = request.method().clone();
     let methods = resource.methods();
-    if !methods.split(',').any(|one| one == method.as_str()) {
+    if !methods.split(',').any(|name| name == method.as_str()) {
         return not_allowed(methods);
     }
-    let answer = if method == Method::GET {
+    let response = if method == Method::GET {
         show(api, resource, &request).await
     } else {
         change(api, resource, request).await
     };
-    answer.unwrap_or_else(|refused| error_response(&refused))
+    response.unwrap_or_else(|refused| error_response(&refused))
 }
 
 fn error_response(denied: &Denied) -> Response<Body> {
@@ -85,18 +85,18 @@ fn error_response(denied: &Denied) -> Response<Body> {
 /// Requires the root role and returns a handle that acts as the caller.
 async fn root(api: &Api, request: &Request<Upload>) -> Result<Handle, Denied> {
     let unauthorized = |_| denied(401, "Insufficient credentials");
-    let caller = V2Caller::of(api, request).await.map_err(unauthorized)?;
+    let caller = V2Caller::authenticate(api, request).await.map_err(unauthorized)?;
     caller.require(api, &Need::Root).map_err(unauthorized)?;
     Ok(match caller.actor() {
-        Some(actor) => api.handle.by(actor),
+        Some(actor) => api.handle.with_actor(actor),
         None => api.handle.clone(),
     })
 }
 
 /// Reads users and roles linearizably.
-async fn now(handle: &Handle) -> Result<Arc<Auth>, Denied> {
-    let answer = handle.auth(Consistency::Linearizable).await;
-    answer.map(|answer| answer.body).map_err(failed)
+async fn read_auth(handle: &Handle) -> Result<Arc<Auth>, Denied> {
+    let response = handle.auth(Consistency::Linearizable).await;
+    response.map(|response| response.body).map_err(to_denied)
 }
 
 async fn show(
@@ -105,18 +105,18 @@ async fn show(
     request: &Request<Upload>,
 ) -> Result<Response<Body>, Denied> {
     if matches!(resource, AuthResource::Enabled) {
-        let enabled = now(&api.handle).await?.enabled();
+        let enabled = read_auth(&api.handle).await?.enabled();
         return Ok(value(StatusCode::OK, &json!({ "enabled": enabled })));
     }
     let handle = root(api, request).await?;
-    let auth = now(&handle).await?;
-    let shown = match resource {
+    let auth = read_auth(&handle).await?;
+    let json = match resource {
         AuthResource::Users => users::users(&auth),
         AuthResource::User(name) => users::user(&auth, name)?,
         AuthResource::Role(name) => users::role(&auth, name)?,
         AuthResource::Roles | AuthResource::Enabled => users::roles(&auth),
     };
-    Ok(value(StatusCode::OK, &shown))
+    Ok(value(StatusCode::OK, &json))
 }
 
 async fn change(
@@ -131,29 +131,29 @@ async fn change(
     } else {
         Bytes::new()
     };
-    let made = match resource {
+    let planned = match resource {
         AuthResource::User(name) if puts => {
             let mut user = UserRequest::parse(name, &body)?;
             let hash = match user.password.take() {
                 Some(password) => Some(hash(api, password).await?),
                 None => None,
             };
-            user.change(&*now(&handle).await?, hash)?
+            user.change(&*read_auth(&handle).await?, hash)?
         }
-        AuthResource::User(name) => users::delete_user(&*now(&handle).await?, name)?,
-        AuthResource::Role(name) if puts => users::put_role(&*now(&handle).await?, name, &body)?,
-        AuthResource::Role(name) => users::delete_role(&*now(&handle).await?, name)?,
-        _ if puts => users::enable(&*now(&handle).await?, rand::random())?,
-        _ => users::disable(&*now(&handle).await?)?,
+        AuthResource::User(name) => users::delete_user(&*read_auth(&handle).await?, name)?,
+        AuthResource::Role(name) if puts => users::put_role(&*read_auth(&handle).await?, name, &body)?,
+        AuthResource::Role(name) => users::delete_role(&*read_auth(&handle).await?, name)?,
+        _ if puts => users::enable(&*read_auth(&handle).await?, rand::random())?,
+        _ => users::disable(&*read_auth(&handle).await?)?,
     };
     let Change {
         changes,
         status,
         mut body,
-    } = made;
-    make(&handle, changes).await?;
+    } = planned;
+    propose_all(&handle, changes).await?;
     if let (AuthResource::Role(name), true, None) = (resource, puts, &body) {
-        body = Some(users::role(&*now(&api.handle).await?, name)?);
+        body = Some(users::role(&*read_auth(&api.handle).await?, name)?);
     }
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);
     Ok(match body {
@@ -163,29 +163,29 @@ async fn change(
 }
 
 /// Proposes the changes one by one, because v3 has no batch of auth changes.
-async fn make(handle: &Handle, changes: Vec<AuthChange>) -> Result<(), Denied> {
+async fn propose_all(handle: &Handle, changes: Vec<AuthChange>) -> Result<(), Denied> {
     for change in changes {
         handle
             .propose(Command::Auth(change))
             .await
-            .map_err(failed)?;
+            .map_err(to_denied)?;
     }
     Ok(())
 }
 
 async fn hash(api: &Api, password: String) -> Result<String, Denied> {
-    let hashed = api.guard.passwords.hash(password).await;
+    let hashed = api.authenticator.passwords.hash(password).await;
     hashed.map_err(|cause| denied(400, format!("auth: {}", ApiError::from(cause).text())))
 }
 
 async fn read(api: &Api, request: Request<Upload>) -> Result<Bytes, Denied> {
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api.body_reader.whole(request.into_body(), bytes_max).await;
+    let body = api.body_reader.read_to_end(request.into_body(), bytes_max).await;
     body.map_err(|_| denied(400, "Invalid JSON in request body."))
 }
 
 /// Converts a store failure. Losing a race with another change is a conflict.
-fn failed(failure: Failure) -> Denied {
+fn to_denied(failure: Failure) -> Denied {
     let code = match failure {
         Failure::Refused(Refusal::PermissionDenied | Refusal::UserEmpty) => 401,
         Failure::Refused(_) => 409,

@@ -13,7 +13,7 @@ use store_machine::auth::{Actor, Auth, Need};
 use store_v2::users::GUEST;
 use store_v2::{Code, Error};
 
-use super::failed;
+use super::to_v2_error;
 use crate::clients::api::Api;
 use crate::clients::auth::Credentials;
 use crate::clients::upload::Upload;
@@ -38,7 +38,7 @@ enum Identity {
 
 impl V2Caller {
     /// Authenticates the request.
-    pub(super) async fn of(api: &Api, request: &Request<Upload>) -> Result<Self, Error> {
+    pub(super) async fn authenticate(api: &Api, request: &Request<Upload>) -> Result<Self, Error> {
         if !api.handle.auth_view().enabled() {
             return Ok(Self {
                 identity: Identity::AuthDisabled,
@@ -51,8 +51,8 @@ impl V2Caller {
         let identity = match basic {
             Some((name, password)) => user(api, &auth, name, password).await?,
             None => {
-                let credentials = Credentials::of(headers, request.extensions());
-                match api.guard.actor(&auth, &credentials) {
+                let credentials = Credentials::from_request(headers, request.extensions());
+                match api.authenticator.actor(&auth, &credentials) {
                     Ok(Some(actor)) => Identity::V3Credentials(actor),
                     Ok(None) if auth.role(GUEST).is_some() => Identity::Guest,
                     Ok(None) | Err(_) => return Err(unauthorized()),
@@ -96,16 +96,16 @@ impl V2Caller {
         let revision = self.revision;
         match &self.identity {
             Identity::AuthDisabled => api.handle.clone(),
-            _ => api.handle.by(Actor::Preauthorized { revision }),
+            _ => api.handle.with_actor(Actor::Preauthorized { revision }),
         }
     }
 
     /// Rereads the auth state linearizably. Returns true if it changed, so that a retry may succeed. Fails if the
     /// credentials are no longer valid.
-    pub(super) async fn renew(&mut self, api: &Api) -> Result<bool, Error> {
-        let answer = api.handle.auth(Consistency::Linearizable).await;
-        let auth = answer.map_err(failed)?.body;
-        let stands = match &self.identity {
+    pub(super) async fn refresh(&mut self, api: &Api) -> Result<bool, Error> {
+        let response = api.handle.auth(Consistency::Linearizable).await;
+        let auth = response.map_err(to_v2_error)?.body;
+        let still_valid = match &self.identity {
             Identity::AuthDisabled => !auth.enabled(),
             Identity::Guest => auth.role(GUEST).is_some(),
             Identity::User { name, generation } => auth
@@ -114,7 +114,7 @@ impl V2Caller {
             // A token carries its own validity and cannot be renewed here.
             Identity::V3Credentials(_) => return Ok(false),
         };
-        if !stands {
+        if !still_valid {
             return Err(unauthorized());
         }
         let before = std::mem::replace(&mut self.revision, auth.revision());
@@ -125,14 +125,14 @@ impl V2Caller {
 async fn user(api: &Api, auth: &Auth, name: String, password: String) -> Result<Identity, Error> {
     let user = auth.user(&name);
     let hash = user.and_then(|user| user.password.clone());
-    let fits = api.guard.passwords.verify(password, hash).await;
+    let fits = api.authenticator.passwords.verify(password, hash).await;
     match user.filter(|_| fits.is_ok_and(|fits| fits)) {
         Some(user) => Ok(Identity::User {
             name: Arc::from(name),
             generation: user.generation,
         }),
         None => {
-            api.guard.refused_password(&name);
+            api.authenticator.refused_password(&name);
             Err(unauthorized())
         }
     }

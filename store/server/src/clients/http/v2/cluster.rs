@@ -14,7 +14,7 @@ use store_proto::etcdserverpb as pb;
 use store_v2::Expiration;
 use tonic::Status;
 
-use super::{V2Caller, failed, is_read, not_allowed, refused};
+use super::{V2Caller, to_v2_error, is_read, not_allowed, error_response};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::cluster;
@@ -32,9 +32,9 @@ struct PeerUrls {
 
 /// Serves all v2 paths except keys and auth. `rest` is the path after `/v2`.
 pub(super) async fn serve(api: &Arc<Api>, rest: &str, request: Request<Upload>) -> Response<Body> {
-    let caller = match V2Caller::of(api, &request).await {
+    let caller = match V2Caller::authenticate(api, &request).await {
         Ok(caller) => caller,
-        Err(error) => return refused(&error),
+        Err(error) => return error_response(&error),
     };
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     if let Some(id) = rest.strip_prefix("/members") {
@@ -51,8 +51,8 @@ pub(super) async fn serve(api: &Arc<Api>, rest: &str, request: Request<Upload>) 
             let expired = api.handle.counters().leases_expired.get();
             value(StatusCode::OK, &api.v2.json(expired))
         }
-        "/stats/self" => about_self(api).await,
-        "/stats/leader" => about_followers(api),
+        "/stats/self" => self_stats(api).await,
+        "/stats/leader" => leader_stats(api),
         _ => unknown(),
     }
 }
@@ -61,15 +61,15 @@ pub(super) fn unknown() -> Response<Body> {
     text(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
-async fn all(api: &Api) -> Result<Vec<MemberInfo>, Response<Body>> {
+async fn list_members(api: &Api) -> Result<Vec<MemberInfo>, Response<Body>> {
     let members = api.handle.members(Consistency::Serializable).await;
     members
-        .map(|answer| answer.body)
-        .map_err(|failure| refused(&failed(failure)))
+        .map(|response| response.body)
+        .map_err(|failure| error_response(&to_v2_error(failure)))
 }
 
 async fn machines(api: &Api) -> Response<Body> {
-    match all(api).await {
+    match list_members(api).await {
         Ok(members) => {
             let urls = members.into_iter().flat_map(|member| member.client_urls);
             text(StatusCode::OK, urls.collect::<Vec<_>>().join(", "))
@@ -91,14 +91,14 @@ async fn members(
         "" => method != Method::PUT && method != Method::DELETE,
         _ => method != Method::POST,
     };
-    if !fits || !allowed.split(',').any(|one| one == method.as_str()) {
+    if !fits || !allowed.split(',').any(|name| name == method.as_str()) {
         return not_allowed(allowed);
     }
     if is_read(&method) {
         return show(api, id).await;
     }
     if let Err(error) = caller.require(api, &Need::Root) {
-        return refused(&error);
+        return error_response(&error);
     }
     let member = u64::from_str_radix(id, 16).unwrap_or(0);
     let changed = if method == Method::DELETE {
@@ -119,7 +119,7 @@ async fn members(
             *empty.status_mut() = status;
             empty
         }
-        Err(status) => unchanged(&status, id),
+        Err(status) => change_error(&status, id),
     }
 }
 
@@ -142,7 +142,7 @@ async fn change(
     done.map(|added| (StatusCode::CREATED, added.member))
 }
 
-fn unchanged(status: &Status, id: &str) -> Response<Body> {
+fn change_error(status: &Status, id: &str) -> Response<Body> {
     let text = status.message();
     if text == ApiError::MemberNotFound.text() {
         return message(StatusCode::NOT_FOUND, &format!("No such member: {id}"));
@@ -164,13 +164,13 @@ async fn peer_urls(api: &Api, request: Request<Upload>) -> Result<Vec<String>, R
     let unread =
         |cause: &dyn std::fmt::Display| message(StatusCode::BAD_REQUEST, &cause.to_string());
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api.body_reader.whole(request.into_body(), bytes_max).await;
+    let body = api.body_reader.read_to_end(request.into_body(), bytes_max).await;
     let parsed = serde_json::from_slice::<PeerUrls>(&body.map_err(|cause| unread(&cause))?);
     Ok(parsed.map_err(|cause| unread(&cause))?.urls)
 }
 
 async fn show(api: &Api, id: &str) -> Response<Body> {
-    let members = match all(api).await {
+    let members = match list_members(api).await {
         Ok(members) => members,
         Err(refused) => return refused,
     };
@@ -179,12 +179,12 @@ async fn show(api: &Api, id: &str) -> Response<Body> {
         return value(StatusCode::OK, &json!({ "members": members }));
     }
     let leader = api.handle.counters().leader.get();
-    let wanted = if id == "leader" {
+    let requested = if id == "leader" {
         leader
     } else {
         u64::from_str_radix(id, 16).unwrap_or(0)
     };
-    match members.iter().find(|member| member.id == wanted) {
+    match members.iter().find(|member| member.id == requested) {
         Some(member) => value(StatusCode::OK, &entry(member)),
         None if id == "leader" => message(StatusCode::SERVICE_UNAVAILABLE, "During election"),
         None => message(StatusCode::NOT_FOUND, "Not found"),
@@ -200,8 +200,8 @@ fn entry(member: &MemberInfo) -> Value {
     })
 }
 
-async fn about_self(api: &Api) -> Response<Body> {
-    let members = match all(api).await {
+async fn self_stats(api: &Api) -> Response<Body> {
+    let members = match list_members(api).await {
         Ok(members) => members,
         Err(refused) => return refused,
     };
@@ -214,7 +214,7 @@ async fn about_self(api: &Api) -> Response<Body> {
     };
     let since = api.handle.counters().leader_since_ms.get();
     let since = UNIX_EPOCH + Duration::from_millis(since);
-    let led_for = since.elapsed().unwrap_or_default();
+    let leader_uptime = since.elapsed().unwrap_or_default();
     value(
         StatusCode::OK,
         &json!({
@@ -224,7 +224,7 @@ async fn about_self(api: &Api) -> Response<Body> {
             "startTime": timestamp(api.started),
             "leaderInfo": {
                 "leader": format!("{leader:x}"),
-                "uptime": format!("{}.{:03}s", led_for.as_secs(), led_for.subsec_millis()),
+                "uptime": format!("{}.{:03}s", leader_uptime.as_secs(), leader_uptime.subsec_millis()),
                 "startTime": timestamp(since),
             },
         }),
@@ -232,7 +232,7 @@ async fn about_self(api: &Api) -> Response<Body> {
 }
 
 /// Follower latencies. Only the average is tracked, so current, minimum, maximum and deviation are omitted.
-fn about_followers(api: &Api) -> Response<Body> {
+fn leader_stats(api: &Api) -> Response<Body> {
     let (own, counters) = (api.handle.member_id(), api.handle.counters());
     if counters.leader.get() != own {
         return message(StatusCode::FORBIDDEN, "not current leader");

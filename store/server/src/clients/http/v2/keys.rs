@@ -16,7 +16,7 @@ use store_v2::{
     RawKeys, Verb, decide,
 };
 
-use super::{V2Caller, failed, is_read, not_allowed, now_ms, refused, watch, with_index};
+use super::{V2Caller, to_v2_error, is_read, not_allowed, now_ms, error_response, watch, with_index};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::large::{
@@ -54,8 +54,8 @@ pub(super) async fn serve(api: &Arc<Api>, raw: &str, request: Request<Upload>) -
         method if *method == Method::DELETE => Verb::Delete,
         _ => return not_allowed("HEAD,GET,PUT,POST,DELETE"),
     };
-    let answer = perform(api, verb, raw, request).await;
-    answer.unwrap_or_else(|error| refused(&error))
+    let response = perform(api, verb, raw, request).await;
+    response.unwrap_or_else(|error| error_response(&error))
 }
 
 async fn perform(
@@ -64,7 +64,7 @@ async fn perform(
     raw: &str,
     request: Request<Upload>,
 ) -> Result<Response<Body>, Error> {
-    let mut caller = V2Caller::of(api, &request).await?;
+    let mut caller = V2Caller::authenticate(api, &request).await?;
     let query = request.uri().query().unwrap_or_default().to_owned();
     let form = match verb {
         Verb::Put | Verb::Post => form(api, request).await?,
@@ -73,8 +73,8 @@ async fn perform(
     let params = Params::parse(verb, raw, &[&form, &query])?;
     for _ in 1..AUTH_ATTEMPTS_MAX {
         match attempt(api, &caller, &params).await {
-            Err(error) if error.code == Code::Unauthorized && caller.renew(api).await? => {}
-            answer => return answer,
+            Err(error) if error.code == Code::Unauthorized && caller.refresh(api).await? => {}
+            response => return response,
         }
     }
     attempt(api, &caller, &params).await
@@ -85,18 +85,18 @@ async fn attempt(
     caller: &V2Caller,
     params: &Params,
 ) -> Result<Response<Body>, Error> {
-    permitted(api, caller, params)?;
+    authorize(api, caller, params)?;
     if params.wait {
         return watch::serve(api, caller, params).await;
     }
     if params.verb == Verb::Get {
-        let answer = get(api, caller, params).await;
-        api.v2.count(Action::Get, answer.is_ok());
-        return answer.map(|(answer, reservation)| respond(api, &answer, reservation));
+        let response = get(api, caller, params).await;
+        api.v2.count(Action::Get, response.is_ok());
+        return response.map(|(response, reservation)| respond(api, &response, reservation));
     }
-    let answer = write(api, caller, params).await;
-    api.v2.count(Action::of(params), answer.is_ok());
-    answer.map(|answer| respond(api, &answer, None))
+    let response = write(api, caller, params).await;
+    api.v2.count(Action::of(params), response.is_ok());
+    response.map(|response| respond(api, &response, None))
 }
 
 /// Reads the body if it is a form. Otherwise returns an empty string.
@@ -111,12 +111,12 @@ async fn form(api: &Api, request: Request<Upload>) -> Result<String, Error> {
     }
     let unread = |cause: String| Error::without_index(Code::InvalidForm, cause);
     let bytes_max = api.limits.receive_bytes_max;
-    let body = api.body_reader.whole(request.into_body(), bytes_max).await;
+    let body = api.body_reader.read_to_end(request.into_body(), bytes_max).await;
     let body = body.map_err(|cause| unread(cause.to_string()))?;
     String::from_utf8(body.into()).map_err(|cause| unread(cause.to_string()))
 }
 
-fn permitted(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error> {
+fn authorize(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error> {
     let (key, below) = (params.path.key(), params.path.subtree());
     if RawKeys::contains(&params.path) {
         // Keys without a v2 path can be anywhere in the keyspace, and are read-only.
@@ -142,13 +142,13 @@ fn permitted(api: &Api, caller: &V2Caller, params: &Params) -> Result<(), Error>
     }
 }
 
-async fn look(handle: &Handle, path: Path, consistency: Consistency) -> Result<Lookup, Error> {
-    let answer = handle
+async fn look_up(handle: &Handle, path: Path, consistency: Consistency) -> Result<Lookup, Error> {
+    let response = handle
         .read_txn(Lookup::request(&path), consistency)
         .await
-        .map_err(failed)?;
-    let revision = answer.header.revision.0;
-    Lookup::from_reply(path, answer.body, revision).ok_or_else(|| failed(Failure::Stopped))
+        .map_err(to_v2_error)?;
+    let revision = response.header.revision.0;
+    Lookup::from_reply(path, response.body, revision).ok_or_else(|| to_v2_error(Failure::Stopped))
 }
 
 /// A response and its memory reservation.
@@ -164,7 +164,7 @@ struct ListingMemory<'b> {
 }
 
 impl<'b> ListingMemory<'b> {
-    const fn of(budget: &'b Budget, keeps_all: bool) -> Self {
+    const fn new(budget: &'b Budget, keeps_all: bool) -> Self {
         Self {
             budget,
             reservation: None,
@@ -175,13 +175,13 @@ impl<'b> ListingMemory<'b> {
 
     /// Reserves memory for another page.
     async fn add(&mut self, page: &RangeReply) -> Result<(), Error> {
-        let taken = |kv: &KeyValue| COPIES * (kv.key.len() + kv.value.len()) as u64 + NODE_BYTES;
-        let bytes: u64 = page.kvs.iter().map(taken).sum();
+        let cost = |kv: &KeyValue| COPIES * (kv.key.len() + kv.value.len()) as u64 + NODE_BYTES;
+        let bytes: u64 = page.kvs.iter().map(cost).sum();
         self.bytes += bytes;
         if self.bytes <= LARGE_BYTES as u64 {
             return Ok(());
         }
-        let full = |_| failed(Failure::TooManyRequests);
+        let full = |_| to_v2_error(Failure::TooManyRequests);
         match &mut self.reservation {
             Some(reservation) => {
                 self.budget
@@ -191,10 +191,10 @@ impl<'b> ListingMemory<'b> {
             None => {
                 let pairs = (page.kvs.len() as u64).max(1);
                 let all = (bytes / pairs).saturating_mul(page.count);
-                let wanted = if self.keeps_all { all } else { 0 };
+                let needed = if self.keeps_all { all } else { 0 };
                 let reservation = self
                     .budget
-                    .take(wanted.max(self.bytes), RESERVE_TIMEOUT)
+                    .reserve(needed.max(self.bytes), RESERVE_TIMEOUT)
                     .await;
                 reservation.map(|reservation| self.reservation = Some(reservation))
             }
@@ -210,20 +210,20 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
         Consistency::Serializable
     };
     let handle = caller.handle(api);
-    if let Some(nameless) = RawKeys::from_path(&params.path) {
-        return get_nameless(api, &handle, nameless, consistency).await;
+    if let Some(raw_keys) = RawKeys::from_path(&params.path) {
+        return get_raw_keys(api, &handle, raw_keys, consistency).await;
     }
     for _ in 0..LISTINGS_MAX {
-        let look = look(&handle, params.path.clone(), consistency).await?;
-        look.check_exists()?;
-        if look.is_dir() {
+        let lookup = look_up(&handle, params.path.clone(), consistency).await?;
+        lookup.check_exists()?;
+        if lookup.is_dir() {
             // A directory listing includes the values of its children.
             let below = params.path.subtree();
             caller.require(api, &Need::Read(&below.start, &below.end))?;
         }
-        let mut listing = Listing::new(look, params.recursive);
-        let mut memory = ListingMemory::of(&api.ranges, params.recursive);
-        let mut whole = true;
+        let mut listing = Listing::new(lookup, params.recursive);
+        let mut memory = ListingMemory::new(&api.ranges, params.recursive);
+        let mut complete = true;
         while let Some(page) = listing.request() {
             match handle.range(page, Consistency::Serializable).await {
                 Ok(page) => {
@@ -232,43 +232,43 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
                 }
                 // The revision was compacted during the read. Restart at the latest one.
                 Err(Failure::Refused(Refusal::Compacted)) => {
-                    whole = false;
+                    complete = false;
                     break;
                 }
-                Err(failure) => return Err(failed(failure)),
+                Err(failure) => return Err(to_v2_error(failure)),
             }
         }
-        if whole {
-            let lives = lives(&handle, &listing.foreign_leases()).await;
-            return Ok((listing.finish(&lives, now_ms()), memory.reservation));
+        if complete {
+            let lease_ttls = read_lease_ttls(&handle, &listing.foreign_leases()).await;
+            return Ok((listing.finish(&lease_ttls, now_ms()), memory.reservation));
         }
     }
-    Err(failed(Failure::TooManyRequests))
+    Err(to_v2_error(Failure::TooManyRequests))
 }
 
-async fn get_nameless(
+async fn get_raw_keys(
     api: &Api,
     handle: &Handle,
-    mut nameless: RawKeys,
+    mut raw_keys: RawKeys,
     mut consistency: Consistency,
 ) -> Result<Listed, Error> {
-    let mut memory = ListingMemory::of(&api.ranges, false);
-    while let Some(page) = nameless.request() {
-        let page = handle.range(page, consistency).await.map_err(failed)?;
+    let mut memory = ListingMemory::new(&api.ranges, false);
+    while let Some(page) = raw_keys.request() {
+        let page = handle.range(page, consistency).await.map_err(to_v2_error)?;
         memory.add(&page.body).await?;
-        nameless.add_page(page.body, page.header.revision.0);
+        raw_keys.add_page(page.body, page.header.revision.0);
         // Later pages use the same revision, so local reads are enough.
         consistency = Consistency::Serializable;
     }
-    let answer = nameless.finish(&LeaseTtls::new(), now_ms())?;
-    Ok((answer, memory.reservation))
+    let response = raw_keys.finish(&LeaseTtls::new(), now_ms())?;
+    Ok((response, memory.reservation))
 }
 
 async fn write(api: &Api, caller: &V2Caller, params: &Params) -> Result<KeysResponse, Error> {
     let handle = &caller.handle(api);
     let mut granted = None;
     for _ in 0..ATTEMPTS_MAX {
-        let decided = decide_now(handle, params).await;
+        let decided = plan_write(handle, params).await;
         let (plan, index) = match decided {
             Ok(decided) => decided,
             Err(error) => {
@@ -288,7 +288,7 @@ async fn write(api: &Api, caller: &V2Caller, params: &Params) -> Result<KeysResp
                 }
                 return Err(Error {
                     index,
-                    ..failed(failure)
+                    ..to_v2_error(failure)
                 });
             }
         };
@@ -299,18 +299,18 @@ async fn write(api: &Api, caller: &V2Caller, params: &Params) -> Result<KeysResp
         }
     }
     revoke_unused(api, granted).await;
-    Err(failed(Failure::TooManyRequests))
+    Err(to_v2_error(Failure::TooManyRequests))
 }
 
-async fn decide_now(handle: &Handle, params: &Params) -> Result<(Plan, i64), Error> {
-    let mut there = look(handle, params.path.clone(), Consistency::Linearizable).await?;
+async fn plan_write(handle: &Handle, params: &Params) -> Result<(Plan, i64), Error> {
+    let mut lookup = look_up(handle, params.path.clone(), Consistency::Linearizable).await?;
     if params.verb == Verb::Post {
-        let path = params.target(there.revision());
-        there = look(handle, path, Consistency::Linearizable).await?;
+        let path = params.target(lookup.revision());
+        lookup = look_up(handle, path, Consistency::Linearizable).await?;
     }
-    let lives = lives(handle, &there.foreign_leases()).await;
-    let plan = decide(params, &there, &lives, now_ms())?;
-    Ok((plan, there.revision()))
+    let lease_ttls = read_lease_ttls(handle, &lookup.foreign_leases()).await;
+    let plan = decide(params, &lookup, &lease_ttls, now_ms())?;
+    Ok((plan, lookup.revision()))
 }
 
 /// Grants a lease whose id encodes its expiry. Retries on an id collision.
@@ -320,7 +320,7 @@ async fn grant(handle: &Handle, term: Expiration, seconds: i64) -> Result<LeaseI
         match handle.lease_grant(id, seconds).await {
             Ok(_) => return Ok(id),
             Err(Failure::Refused(Refusal::LeaseExists)) => {}
-            Err(failure) => return Err(failed(failure)),
+            Err(failure) => return Err(to_v2_error(failure)),
         }
     }
 }
@@ -330,25 +330,25 @@ async fn revoke_unused(api: &Api, lease: Option<LeaseId>) {
     if let Some(id) = lease {
         let _ = api
             .handle
-            .by(Actor::Store)
+            .with_actor(Actor::Store)
             .propose(Command::LeaseRevoke { id, term: 0 })
             .await;
     }
 }
 
-async fn lives(handle: &Handle, leases: &[LeaseId]) -> LeaseTtls {
-    let mut lives = LeaseTtls::new();
+async fn read_lease_ttls(handle: &Handle, leases: &[LeaseId]) -> LeaseTtls {
+    let mut lease_ttls = LeaseTtls::new();
     for lease in leases.iter().take(TTL_LOOKUPS_MAX) {
-        let life = handle.lease_time_to_live(*lease, false).await;
-        if let Ok(Some(life)) = life.map(|answer| answer.body) {
-            lives.insert(*lease, life.remaining_seconds);
+        let lease_ttl = handle.lease_time_to_live(*lease, false).await;
+        if let Ok(Some(lease_ttl)) = lease_ttl.map(|response| response.body) {
+            lease_ttls.insert(*lease, lease_ttl.remaining_seconds);
         }
     }
-    lives
+    lease_ttls
 }
 
-fn respond(api: &Api, answer: &KeysResponse, reservation: Option<Reservation>) -> Response<Body> {
-    let status = if answer.created {
+fn respond(api: &Api, result: &KeysResponse, reservation: Option<Reservation>) -> Response<Body> {
+    let status = if result.created {
         StatusCode::CREATED
     } else {
         StatusCode::OK
@@ -356,8 +356,8 @@ fn respond(api: &Api, answer: &KeysResponse, reservation: Option<Reservation>) -
     let mut reply = response(
         status,
         JSON,
-        with_reservation(answer.json().into(), reservation),
+        with_reservation(result.json().into(), reservation),
     );
-    with_index(api, &mut reply, answer.index);
+    with_index(api, &mut reply, result.index);
     reply
 }

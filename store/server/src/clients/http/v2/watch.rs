@@ -15,7 +15,7 @@ use store_watch::batch::Batch;
 use store_watch::watcher::WatchSpec;
 use tokio_util::sync::CancellationToken;
 
-use super::{V2Caller, failed, now_ms, with_index};
+use super::{V2Caller, to_v2_error, now_ms, with_index};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::http::{JSON, response};
@@ -38,13 +38,13 @@ pub(super) async fn serve(
     caller: &V2Caller,
     params: &Params,
 ) -> Result<Response<Body>, Error> {
-    let status = caller.handle(api).status().await.map_err(failed)?;
+    let status = caller.handle(api).status().await.map_err(to_v2_error)?;
     let (revision, compacted) = (status.header.revision.0, status.body.compacted.0);
-    let asked = i64::try_from(params.wait_index).unwrap_or(i64::MAX);
-    if asked != 0 && asked < compacted {
+    let wait_index = i64::try_from(params.wait_index).unwrap_or(i64::MAX);
+    if wait_index != 0 && wait_index < compacted {
         return Err(Error {
             code: Code::EventIndexCleared,
-            cause: format!("the requested history has been cleared [{compacted}/{asked}]"),
+            cause: format!("the requested history has been cleared [{compacted}/{wait_index}]"),
             index: revision,
         });
     }
@@ -57,7 +57,7 @@ pub(super) async fn serve(
         prev_kv: true,
         ..WatchSpec::plain(
             scope.keys(),
-            Revision(if asked == 0 { revision + 1 } else { asked }),
+            Revision(if wait_index == 0 { revision + 1 } else { wait_index }),
         )
     });
     let waiting = V2Watch {
@@ -74,9 +74,9 @@ pub(super) async fn serve(
         let line = waiting.next().await?;
         Some((line, waiting))
     });
-    let mut answer = response(StatusCode::OK, JSON, Body::Lines(lines.boxed()));
-    with_index(api, &mut answer, revision);
-    Ok(answer)
+    let mut reply = response(StatusCode::OK, JSON, Body::Lines(lines.boxed()));
+    with_index(api, &mut reply, revision);
+    Ok(reply)
 }
 
 impl Drop for V2Watch {
@@ -100,21 +100,21 @@ impl V2Watch {
                 // Safe to cancel: it stays cancelled.
                 () = self.closing.cancelled() => return None,
                 // Safe to cancel: a batch is either still queued or returned.
-                batch = self.hub.next() => self.take(batch?.1)?,
+                batch = self.hub.next() => self.push_batch(batch?.1)?,
             }
         }
     }
 
     /// Queues a batch's events. Returns `None` if the watch has ended.
-    fn take(&mut self, batch: Batch) -> Option<()> {
+    fn push_batch(&mut self, batch: Batch) -> Option<()> {
         match batch {
             Batch::Events { events, .. } => {
                 let events: Vec<&Event> = events.iter().map(|shared| &shared.event).collect();
-                let mut answers = watch_responses(&self.scope, &events, now_ms());
+                let mut responses = watch_responses(&self.scope, &events, now_ms());
                 if self.once {
-                    answers.truncate(1);
+                    responses.truncate(1);
                 }
-                let lines = answers.iter().map(|answer| Bytes::from(answer.json()));
+                let lines = responses.iter().map(|response| Bytes::from(response.json()));
                 self.lines.extend(lines);
                 Some(())
             }

@@ -81,12 +81,12 @@ fn raft_message() -> store_member::effects::Envelope {
 #[test]
 fn nothing_overtakes_what_the_thread_has() {
     let (mut disk, log) = driver_disk(Fake::default());
-    disk.order([Order::Append(append(1, 1, 1))]);
+    disk.submit([DiskTask::Append(append(1, 1, 1))]);
     assert!(disk.append_now(append(2, 1, 1)).is_err());
-    disk.order([Order::Append(append(2, 1, 1))]);
-    disk.note_durable(1);
+    disk.submit([DiskTask::Append(append(2, 1, 1))]);
+    disk.on_durable(1);
     assert!(disk.append_now(append(3, 1, 1)).is_err());
-    disk.note_durable(2);
+    disk.on_durable(2);
     assert!(disk.append_now(append(3, 1, 1)).is_ok());
     assert_eq!(*log.written.lock().unwrap(), [3]);
 }
@@ -114,8 +114,8 @@ fn a_slow_disk_is_left_to_the_thread_for_a_while() {
     for _ in 0..COOLDOWN {
         number += 1;
         assert!(disk.append_now(append(number, 1, 1)).is_err());
-        disk.order([Order::Append(append(number, 1, 1))]);
-        disk.note_durable(number);
+        disk.submit([DiskTask::Append(append(number, 1, 1))]);
+        disk.on_durable(number);
     }
     assert_eq!(*log.written.lock().unwrap(), [1]);
     assert!(disk.append_now(append(number + 1, 1, 1)).is_ok());

@@ -10,7 +10,7 @@ use super::*;
 
 fn ask(inbox: &Inbox, bytes: u64) -> Result<(), Failure> {
     let (answer, _) = oneshot::channel();
-    inbox.ask(
+    inbox.submit(
         Request::Read(Read::Status, Consistency::Serializable),
         bytes,
         answer,
@@ -19,7 +19,7 @@ fn ask(inbox: &Inbox, bytes: u64) -> Result<(), Failure> {
 
 fn take_now(inbox: &Inbox) -> Vec<DriverMessage> {
     let mut taken = Vec::new();
-    inbox.take(&mut taken);
+    inbox.drain_into(&mut taken);
     taken
 }
 
@@ -65,7 +65,7 @@ fn a_sleeping_driver_is_woken() {
             let mut taken = Vec::new();
             let until = Instant::now() + Duration::from_secs(60);
             inbox.wait(Some(until));
-            inbox.take(&mut taken);
+            inbox.drain_into(&mut taken);
             (taken.len(), Instant::now() < until)
         }
     });
@@ -89,7 +89,7 @@ fn sleeps(inbox: &Arc<Inbox>, until: Option<Instant>) -> JoinHandle<()> {
         let inbox = Arc::clone(inbox);
         move || inbox.wait(until)
     });
-    while !inbox.is_quiet() {
+    while !inbox.is_idle() {
         std::thread::yield_now();
     }
     driver
@@ -99,11 +99,11 @@ fn sleeps(inbox: &Arc<Inbox>, until: Option<Instant>) -> JoinHandle<()> {
 fn it_is_quiet_when_the_driver_sleeps_and_requests_are_lone() {
     let inbox = Arc::new(Inbox::default());
     take_now(&inbox);
-    assert!(!inbox.is_quiet(), "nobody sleeps");
+    assert!(!inbox.is_idle(), "nobody sleeps");
     let driver = sleeps(&inbox, None);
     inbox.push(DriverMessage::Synced(1));
     driver.join().unwrap();
-    assert!(!inbox.is_quiet(), "it is awake");
+    assert!(!inbox.is_idle(), "it is awake");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn it_is_not_quiet_after_a_crowd_until_some_turns_were_lone() {
     }
     for lone in [false, false, true] {
         take_now(&inbox);
-        assert_eq!(inbox.lone.load(Ordering::Relaxed), lone);
+        assert_eq!(inbox.low_traffic.load(Ordering::Relaxed), lone);
     }
 }
 
@@ -126,7 +126,7 @@ fn a_sleep_is_disturbed_only_when_it_is_too_long() {
     let driver = sleeps(&inbox, Some(until));
     inbox.wake_by(None);
     inbox.wake_by(Some(until + Duration::from_secs(1)));
-    assert!(inbox.is_quiet());
+    assert!(inbox.is_idle());
     inbox.wake_by(Some(until - Duration::from_secs(1)));
     driver.join().unwrap();
     let driver = sleeps(&inbox, None);
@@ -144,7 +144,7 @@ fn deferred_reads_are_taken_without_waking_the_driver() {
     ask(&inbox, 0).unwrap();
     assert!(resume_wakes());
     assert_eq!(inbox.take_reads().unwrap().len(), 2);
-    assert!(inbox.is_quiet());
+    assert!(inbox.is_idle());
 
     defer_wakes();
     ask(&inbox, 0).unwrap();
