@@ -158,7 +158,7 @@ fn tls_advice(reason: &str) -> Option<&'static str> {
 impl From<store_utl::Failure> for Failure {
     fn from(failure: store_utl::Failure) -> Self {
         Self {
-            line: Some(failure.line),
+            line: Some(failure.message),
             hint: failure.hint,
             status: failure.exit.status(),
             is_transient: false,

@@ -56,9 +56,9 @@ impl Backup {
         let to = needed(self.backup_dir, "backup-dir")?;
         let found = store::read(&from, bootstrap::folder(&self.wal_dir).as_deref());
         let found =
-            found.map_err(|error| Failure::of("back up", &error).maybe_hint(error.hint()))?;
+            found.map_err(|error| Failure::from_error("back up", &error).maybe_hint(error.hint()))?;
         let Some((identity, machine)) = found else {
-            return Err(foreign(&from));
+            return Err(not_a_data_dir(&from));
         };
         let mut own = machine
             .member(identity.member)
@@ -79,22 +79,22 @@ impl Backup {
         let mut plan = Plan::new("back up", to, token, vec![(true, own)]);
         plan.log_dir = bootstrap::folder(&self.backup_wal_dir);
         plan.check_vacant("backup-dir")?;
-        let founded = plan.rebuild(&machine)?;
-        plan.make(&founded)?;
-        plan.print_summary(&format!("copied {}", from.display()), &founded);
+        let rebuilt = plan.rebuild(&machine)?;
+        plan.write(&rebuilt)?;
+        plan.print_summary(&format!("copied {}", from.display()), &rebuilt);
         Ok(())
     }
 }
 
 /// The error for a folder that is not a muster data folder. Recognizes etcd's folders.
-fn foreign(dir: &Path) -> Failure {
-    let shown = dir.display();
+fn not_a_data_dir(dir: &Path) -> Failure {
+    let display = dir.display();
     if dir.join("member").is_dir() {
-        return Failure::error(format!("{shown} is the data folder of an etcd")).hint(format!(
+        return Failure::error(format!("{display} is the data folder of an etcd")).hint(format!(
             "use `muster utl migrate` for its v2 keys, and `muster utl snapshot restore --skip-hash-check \
-             {shown}/member/snap/db` for its v3 keys"
+             {display}/member/snap/db` for its v3 keys"
         ));
     }
-    Failure::error(format!("{shown} is not the data folder of a member"))
+    Failure::error(format!("{display} is not the data folder of a member"))
         .hint("pass the folder that the store was started with (--data-dir)")
 }

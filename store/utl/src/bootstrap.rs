@@ -48,14 +48,14 @@ pub(crate) struct InitialCluster {
 
 impl InitialCluster {
     /// Plans this member's data folder, by default `NAME.etcd`.
-    pub(crate) fn plan(&self, doing: &'static str, dir: Option<&Path>) -> Result<Plan, Failure> {
+    pub(crate) fn plan(&self, operation: &'static str, dir: Option<&Path>) -> Result<Plan, Failure> {
         let members = cluster::initial_members(
             &self.name,
             &self.initial_advertise_peer_urls,
             Some(&self.initial_cluster),
         );
         let members =
-            members.map_err(|error| Failure::of(doing, &error).maybe_hint(error.hint()))?;
+            members.map_err(|error| Failure::from_error(operation, &error).maybe_hint(error.hint()))?;
         let own = |member: &InitialMember| member.name == self.name;
         let listed = members.iter().map(|member| {
             let record = MemberRecord {
@@ -68,13 +68,13 @@ impl InitialCluster {
         let named = || PathBuf::from(format!("{}.etcd", self.name));
         let dir = dir.map_or_else(named, Path::to_owned);
         let token = self.initial_cluster_token.clone();
-        Ok(Plan::new(doing, dir, token, listed.collect()))
+        Ok(Plan::new(operation, dir, token, listed.collect()))
     }
 }
 
 /// The data folder to create.
 pub(crate) struct Plan {
-    doing: &'static str,
+    operation: &'static str,
     pub(crate) dir: PathBuf,
     /// A separate WAL folder, if any.
     pub(crate) log_dir: Option<PathBuf>,
@@ -91,7 +91,7 @@ pub(crate) fn folder(flag: &str) -> Option<PathBuf> {
 impl Plan {
     /// The local member is marked `true` in `listed`. Member IDs are derived from the peer URLs and the token.
     pub(crate) fn new(
-        doing: &'static str,
+        operation: &'static str,
         dir: PathBuf,
         token: String,
         listed: Vec<(bool, MemberRecord)>,
@@ -109,7 +109,7 @@ impl Plan {
         members.sort_unstable_by_key(|member| member.id);
         let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
         Self {
-            doing,
+            operation,
             dir,
             log_dir: None,
             identity: identity::for_member(&ids, own),
@@ -129,7 +129,7 @@ impl Plan {
 
     /// Returns a copy of `machine` with [`Plan::reset_state`] applied.
     pub(crate) fn rebuild(&self, machine: &Machine) -> Result<Machine, Failure> {
-        let damaged = |expected| Failure::error(format!("{}: expected {expected}", self.doing));
+        let damaged = |expected| Failure::error(format!("{}: expected {expected}", self.operation));
         let mut content = machine.snapshot_begin();
         let mut state = content.state();
         self.reset_state(&mut state);
@@ -179,7 +179,7 @@ impl Plan {
     pub(crate) fn check_vacant(&self, flag: &str) -> Result<(), Failure> {
         let found = Wal::conflicting_file(&RealDisk, &self.wal());
         let found =
-            found.map_err(|error| Failure::of(self.doing, &error).maybe_hint(error.hint()))?;
+            found.map_err(|error| Failure::from_error(self.operation, &error).maybe_hint(error.hint()))?;
         let Some(found) = found else {
             return Ok(());
         };
@@ -196,7 +196,7 @@ impl Plan {
     }
 
     /// Writes the data folder.
-    pub(crate) fn make(&self, machine: &Machine) -> Result<(), Failure> {
+    pub(crate) fn write(&self, machine: &Machine) -> Result<(), Failure> {
         let voters = Voters {
             voters: self.members.iter().map(|member| member.id).collect(),
             ..Voters::default()
@@ -209,7 +209,7 @@ impl Plan {
         let mut content = machine.snapshot_begin();
         let bytes = content.bytes_left();
         let (mut progress, mut done) = (Progress::new(), 0);
-        let made = Wal::restore(
+        let result = Wal::restore(
             &RealDisk,
             self.wal(),
             self.identity,
@@ -225,9 +225,9 @@ impl Plan {
             },
         );
         progress.clear();
-        made.map_err(|error| {
-            let doing = format!("{} into {}", self.doing, self.dir.display());
-            Failure::of(&doing, &error).maybe_hint(error.hint())
+        result.map_err(|error| {
+            let operation = format!("{} into {}", self.operation, self.dir.display());
+            Failure::from_error(&operation, &error).maybe_hint(error.hint())
         })
     }
 

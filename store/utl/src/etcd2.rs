@@ -21,7 +21,7 @@ pub(crate) struct V2Data {
     /// All v2 keys, including etcd's own cluster metadata.
     pub(crate) tree: Tree,
     /// Number of v3 requests in the log. They do not affect the tree.
-    pub(crate) foreign: u64,
+    pub(crate) v3_requests: u64,
     /// Skipped snapshot files, each with the reason.
     pub(crate) skipped: Vec<String>,
     /// The log ends in a partial record, as it does after a crash.
@@ -35,7 +35,7 @@ pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<V2Data, Failure> {
     let (start, skipped) = snapshot::newest(&base.join("snap"))?;
     let log = log::read(&wal, (start.index, start.term))?;
     let mut tree = match &start.tree {
-        Some((bytes, file)) => Tree::of_json(bytes).map_err(|expected| {
+        Some((bytes, file)) => Tree::from_json(bytes).map_err(|expected| {
             damaged(
                 file,
                 format_args!("expected {expected} in the tree of keys"),
@@ -43,16 +43,16 @@ pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<V2Data, Failure> {
         })?,
         None => Tree::new(),
     };
-    let mut foreign = 0;
+    let mut v3_requests = 0;
     for entry in &log.entries {
-        let unreadable = |what: &str| {
-            let what = format_args!("entry {} is not a valid {what}", entry.index);
-            damaged(&wal, what)
+        let unreadable = |detail: &str| {
+            let detail = format_args!("entry {} is not a valid {detail}", entry.index);
+            damaged(&wal, detail)
         };
         match entry.kind() {
             EntryKind::Normal => match Proposal::decode(&entry.data) {
                 Some(Proposal::None) => {}
-                Some(Proposal::V3) => foreign += 1,
+                Some(Proposal::V3) => v3_requests += 1,
                 Some(Proposal::Request(request)) => match request.method() {
                     Some(method) => tree.perform(method, &request),
                     None => return Err(unreadable("request (unknown method)")),
@@ -68,7 +68,7 @@ pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<V2Data, Failure> {
     }
     Ok(V2Data {
         tree,
-        foreign,
+        v3_requests,
         skipped,
         torn: log.torn,
     })
@@ -79,15 +79,15 @@ fn change_members(tree: &mut Tree, change: &ConfChange) {
     let member = format!("/0/members/{:x}", change.member);
     let attributes = format!("{member}/raftAttributes");
     let removed = format!("/0/removed_members/{:x}", change.member);
-    let (known, gone) = (tree.get(&member).is_some(), tree.get(&removed).is_some());
+    let (exists, was_removed) = (tree.get(&member).is_some(), tree.get(&removed).is_some());
     match change.kind() {
-        _ if gone => {}
-        ConfChangeKind::Add if !known => tree.make(&attributes),
+        _ if was_removed => {}
+        ConfChangeKind::Add if !exists => tree.ensure_file(&attributes),
         ConfChangeKind::Add if change.promotes() => tree.touch(&attributes),
-        ConfChangeKind::Update if known => tree.touch(&attributes),
-        ConfChangeKind::Remove if known => {
+        ConfChangeKind::Update if exists => tree.touch(&attributes),
+        ConfChangeKind::Remove if exists => {
             tree.drop_all(&member);
-            tree.make(&removed);
+            tree.ensure_file(&removed);
         }
         _ => {}
     }
@@ -99,21 +99,21 @@ fn base(dir: &Path) -> Result<PathBuf, Failure> {
     if member.join("snap").is_dir() || member.join("wal").is_dir() {
         return Ok(member);
     }
-    let shown = dir.display();
+    let display = dir.display();
     if !dir.exists() {
         return Err(Failure::error(format!(
-            "stat {shown}: no such file or directory"
+            "stat {display}: no such file or directory"
         )));
     }
     Err(
-        Failure::error(format!("{shown} is not the data folder of an etcd")).hint(
+        Failure::error(format!("{display} is not the data folder of an etcd")).hint(
             "pass etcd's --data-dir, or a folder created by `etcdctl backup`; it must contain member/snap and \
              member/wal",
         ),
     )
 }
 
-fn damaged(file: &Path, what: impl std::fmt::Display) -> Failure {
-    Failure::error(format!("read {}: {what}", file.display()))
+fn damaged(file: &Path, detail: impl std::fmt::Display) -> Failure {
+    Failure::error(format!("read {}: {detail}", file.display()))
         .hint("stop etcd and copy the folder again, or use the folder of another member")
 }

@@ -46,10 +46,10 @@ impl Export {
             ));
         };
         let Format::Etcd = self.format;
-        let shown = out.display();
+        let display = out.display();
         if out.exists() {
             return Err(
-                Failure::error(format!("{shown} exists and will not be overwritten"))
+                Failure::error(format!("{display} exists and will not be overwritten"))
                     .hint("choose another file name, or remove the file"),
             );
         }
@@ -60,8 +60,8 @@ impl Export {
         };
         let imported = source::open(file, digest, Progress::new())?.import(|_| {})?;
         write(&imported.machine, out)
-            .map_err(|cause| Failure::of(&format!("write {shown}"), &cause))?;
-        println!("Snapshot exported to {shown}");
+            .map_err(|cause| Failure::from_error(&format!("write {display}"), &cause))?;
+        println!("Snapshot exported to {display}");
         Ok(())
     }
 }
@@ -76,9 +76,9 @@ fn write(machine: &Machine, out: &Path) -> io::Result<()> {
         .tempfile_in(folder)?;
     let mut pages = Pages::new(machine.snapshot_begin(), TERM);
     let mut digest = Sha256::new();
-    while let Some(piece) = pages.next_chunk(PIECE_BYTES) {
-        digest.update(&piece);
-        file.write_all(&piece)?;
+    while let Some(chunk) = pages.next_chunk(PIECE_BYTES) {
+        digest.update(&chunk);
+        file.write_all(&chunk)?;
     }
     file.write_all(&digest.finalize())?;
     file.as_file().sync_all()?;

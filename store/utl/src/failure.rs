@@ -9,7 +9,7 @@ use crate::exit::Exit;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The error message.
-    pub line: String,
+    pub message: String,
     pub hint: Option<String>,
     pub exit: Exit,
 }
@@ -17,7 +17,7 @@ pub struct Failure {
 impl Failure {
     pub(crate) fn error(line: impl Into<String>) -> Self {
         Self {
-            line: line.into(),
+            message: line.into(),
             hint: None,
             exit: Exit::Error,
         }
@@ -38,8 +38,8 @@ impl Failure {
     }
 
     /// Formats an error and its causes, prefixed with the operation that failed.
-    pub(crate) fn of(doing: &str, error: &dyn Error) -> Self {
-        Self::error(format!("{doing}: {}", diagnostics::chain(error)))
+    pub(crate) fn from_error(operation: &str, error: &dyn Error) -> Self {
+        Self::error(format!("{operation}: {}", diagnostics::chain(error)))
     }
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
@@ -55,7 +55,7 @@ impl Failure {
     /// Prints the failure and returns its exit status.
     #[must_use]
     pub fn report(&self) -> ExitCode {
-        eprintln!("Error: {}", self.line);
+        eprintln!("Error: {}", self.message);
         if let Some(hint) = &self.hint {
             eprintln!("hint: {hint}");
         }

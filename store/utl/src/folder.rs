@@ -21,20 +21,20 @@ impl Defrag {
         let Some(dir) = self.data_dir else {
             return Err(Failure::error("required flag(s) \"data-dir\" not set"));
         };
-        let shown = dir.display();
+        let display = dir.display();
         match Wal::identity(&RealDisk, &dir) {
             Ok(Some(_)) => {
                 println!(
-                    "finished defragmenting directory {shown}: there was nothing to do, because the state is kept \
+                    "finished defragmenting directory {display}: there was nothing to do, because the state is kept \
                      in memory and the log frees its space automatically"
                 );
                 Ok(())
             }
             Ok(None) => Err(
-                Failure::error(format!("{shown} is not the data folder of a member"))
+                Failure::error(format!("{display} is not the data folder of a member"))
                     .hint("pass the folder that the store was started with (--data-dir)"),
             ),
-            Err(error) => Err(Failure::of("open the data folder", &error).maybe_hint(error.hint())),
+            Err(error) => Err(Failure::from_error("open the data folder", &error).maybe_hint(error.hint())),
         }
     }
 }

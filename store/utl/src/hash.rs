@@ -32,7 +32,7 @@ impl Hashkv {
                 "hashkv requires exactly one argument",
             ));
         };
-        let file = source::open(file, Digest::IfPresent, Progress::of_format(format))?;
+        let file = source::open(file, Digest::IfPresent, Progress::for_format(format))?;
         let buckets = file
             .tree
             .buckets()
@@ -85,8 +85,8 @@ impl History {
                     last = main;
                     if rev <= 0 || main <= rev {
                         let name = Version::decode(value).unwrap_or_default().key;
-                        let place = (!is_delete(key)).then(|| Bytes::copy_from_slice(key));
-                        versions.insert(name, place);
+                        let live_key = (!is_delete(key)).then(|| Bytes::copy_from_slice(key));
+                        versions.insert(name, live_key);
                     }
                 } else if bucket.name == b"meta"
                     && (key == b"scheduledCompactRev" || key == b"finishedCompactRev")

@@ -58,7 +58,7 @@ struct Output {
 }
 
 /// Commands that etcdutl lacks. An abbreviation never resolves to one of these if it matches an etcdutl command.
-const BEYOND_ETCDUTL: [&str; 2] = ["backup", "export"];
+const EXTRA_COMMANDS: [&str; 2] = ["backup", "export"];
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -91,7 +91,7 @@ pub enum Snapshot {
 /// Runs a command line (without the program name) and returns its exit status.
 #[must_use]
 pub fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
-    let cli: Cli = match syntax::flags::read(args, Cli::command(), &BEYOND_ETCDUTL) {
+    let cli: Cli = match syntax::flags::read(args, Cli::command(), &EXTRA_COMMANDS) {
         Ok(cli) => cli,
         Err(error) if error.exit_code() == 0 => error.exit(),
         Err(error) => return Failure::error(syntax::flags::first_line(&error)).report(),
@@ -132,7 +132,7 @@ impl Snapshot {
 mod tests {
     use clap::CommandFactory as _;
 
-    use super::{BEYOND_ETCDUTL, Cli};
+    use super::{EXTRA_COMMANDS, Cli};
 
     #[test]
     fn the_command_line_is_well_formed() {
@@ -174,7 +174,7 @@ mod tests {
                     format!("{command} {rest} {apart}"),
                 ] {
                     let args = line.split_whitespace().map(Into::into);
-                    let read = syntax::flags::read::<Cli>(args, Cli::command(), &BEYOND_ETCDUTL);
+                    let read = syntax::flags::read::<Cli>(args, Cli::command(), &EXTRA_COMMANDS);
                     assert!(read.is_ok(), "{line}: {}", read.unwrap_err());
                 }
             }

@@ -55,7 +55,7 @@ pub(crate) struct Migrate {
 struct Converted {
     pairs: Vec<KeyValue>,
     /// Number of nodes with a TTL.
-    ending: u64,
+    expiring: u64,
     dirs: u64,
 }
 
@@ -85,7 +85,7 @@ impl Migrate {
         let found = etcd2::read(&from, self.wal_dir.as_deref())?;
         let mut converted = Converted::default();
         if let Some(root) = found.tree.get(KEYS) {
-            converted.take(root, &mut Vec::new(), self.no_ttl);
+            converted.convert(root, &mut Vec::new(), self.no_ttl);
         }
         let named = |path| found.tree.get(path).map_or(0, |dir| dir.children().count());
         let (users, roles) = (named(USERS), named(ROLES));
@@ -93,7 +93,7 @@ impl Migrate {
             println!("no v2 keys to migrate");
         } else {
             let machine = converted.machine(&plan, found.tree.index)?;
-            plan.make(&machine)?;
+            plan.write(&machine)?;
             plan.print_summary(&format!("migrated {}", from.display()), &machine);
             let revision = machine.revision();
             eprintln!(
@@ -118,24 +118,24 @@ impl Migrate {
             let dirs = converted.dirs;
             eprintln!("{dirs} empty directories were imported as keys that end with a slash");
         }
-        if converted.ending > 0 {
-            let (keys, what) = (
-                converted.ending,
+        if converted.expiring > 0 {
+            let (keys, outcome) = (
+                converted.expiring,
                 if self.no_ttl {
                     "were skipped"
                 } else {
                     "no longer expire"
                 },
             );
-            eprintln!("{keys} keys and directories had a time to live: they {what}");
+            eprintln!("{keys} keys and directories had a time to live: they {outcome}");
         }
         if users + roles > 0 {
             eprintln!(
                 "{users} users and {roles} roles of version 2 were not imported: create them again"
             );
         }
-        if found.foreign > 0 {
-            let requests = found.foreign;
+        if found.v3_requests > 0 {
+            let requests = found.v3_requests;
             eprintln!(
                 "the log has {requests} requests of version 3, whose keys were not imported: use `snapshot restore \
                  --skip-hash-check` on member/snap/db"
@@ -145,9 +145,9 @@ impl Migrate {
 }
 
 impl Converted {
-    fn take(&mut self, node: &Node, path: &mut Vec<u8>, no_ttl: bool) {
+    fn convert(&mut self, node: &Node, path: &mut Vec<u8>, no_ttl: bool) {
         if node.expiry.is_some() {
-            self.ending += 1;
+            self.expiring += 1;
             if no_ttl {
                 return;
             }
@@ -164,7 +164,7 @@ impl Converted {
                     let length = path.len();
                     path.push(b'/');
                     path.extend_from_slice(name);
-                    self.take(child, path, no_ttl);
+                    self.convert(child, path, no_ttl);
                     path.truncate(length);
                 }
             }
@@ -187,8 +187,8 @@ impl Converted {
     fn machine(&mut self, plan: &Plan, index: u64) -> Result<Machine, Failure> {
         let damaged = |expected| Failure::error(format!("migrate: expected {expected}"));
         self.pairs.sort_unstable_by(|one, other| {
-            let place = |pair: &KeyValue| (pair.mod_revision, pair.key.clone());
-            place(one).cmp(&place(other))
+            let sort_key = |pair: &KeyValue| (pair.mod_revision, pair.key.clone());
+            sort_key(one).cmp(&sort_key(other))
         });
         let last = self.pairs.last().map_or(1, |pair| pair.mod_revision.0);
         let index = i64::try_from(index).unwrap_or(i64::MAX).max(last);

@@ -12,7 +12,7 @@ const WIDTH: u64 = 30;
 
 #[derive(Debug)]
 pub struct Progress {
-    shown: Option<Instant>,
+    drawn_at: Option<Instant>,
     enabled: bool,
 }
 
@@ -26,14 +26,14 @@ impl Progress {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            shown: None,
+            drawn_at: None,
             enabled: std::io::stderr().is_terminal(),
         }
     }
 
     /// Disables the bar for machine-readable formats, because programs may read them through a terminal.
     #[must_use]
-    pub fn of_format(format: &str) -> Self {
+    pub fn for_format(format: &str) -> Self {
         let mut progress = Self::new();
         progress.enabled &= matches!(format, "simple" | "table");
         progress
@@ -41,16 +41,16 @@ impl Progress {
 
     /// Draws the bar. `name` describes the total.
     pub fn show(&mut self, done: u64, total: u64, name: impl FnOnce() -> String) {
-        let recent = |shown: Instant| shown.elapsed() < REDRAW_INTERVAL;
-        if !self.enabled || self.shown.is_some_and(recent) {
+        let recent = |drawn_at: Instant| drawn_at.elapsed() < REDRAW_INTERVAL;
+        if !self.enabled || self.drawn_at.is_some_and(recent) {
             return;
         }
-        self.shown = Some(Instant::now());
+        self.drawn_at = Some(Instant::now());
         eprint!("\r{}", bar(done, total, &name()));
     }
 
     pub fn clear(&self) {
-        if self.shown.is_some() {
+        if self.drawn_at.is_some() {
             eprint!("\r\x1b[K");
         }
     }

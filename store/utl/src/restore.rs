@@ -84,7 +84,7 @@ impl Restore {
                 state.compacted = state.revision.0;
             }
         })?;
-        plan.make(&imported.machine)?;
+        plan.write(&imported.machine)?;
         print_summary(&plan, file, before, &imported);
         Ok(())
     }

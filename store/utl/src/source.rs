@@ -59,17 +59,17 @@ pub(crate) fn open(
     digest: Digest,
     progress: Progress,
 ) -> Result<SnapshotFile, Failure> {
-    let shown = path.display();
+    let display = path.display();
     let file = File::open(path).map_err(|cause| match cause.kind() {
         // etcdutl's text.
         io::ErrorKind::NotFound => {
-            Failure::error(format!("stat {shown}: no such file or directory"))
+            Failure::error(format!("stat {display}: no such file or directory"))
         }
-        _ => Failure::error(format!("open {shown}: {cause}")),
+        _ => Failure::error(format!("open {display}: {cause}")),
     })?;
     let bytes = file
         .metadata()
-        .map_err(|cause| Failure::of(&format!("read {shown}"), &cause))?
+        .map_err(|cause| Failure::from_error(&format!("read {display}"), &cause))?
         .len();
     let source = Bytes { file, bytes };
     check_kind(path, &source)?;
@@ -88,13 +88,13 @@ fn check_kind(path: &Path, source: &Bytes) -> Result<(), Failure> {
     let mut head = [0; 8];
     let read = source.bytes.min(8) as usize;
     let _ = source.read_at(&mut head[..read], 0);
-    let what = match &head {
+    let description = match &head {
         b"muster s" => "an internal file of a data folder",
         _ if source.bytes == 0 => "empty",
         _ => return Ok(()),
     };
     Err(Failure::error(format!(
-        "read {}: expected a snapshot, but the file is {what}",
+        "read {}: expected a snapshot, but the file is {description}",
         path.display()
     ))
     .hint("take a snapshot of a running member with `etcdctl snapshot save`"))
@@ -106,13 +106,13 @@ fn check_digest(
     digest: Digest,
     mut progress: Progress,
 ) -> Result<(), Failure> {
-    let shown = path.display();
+    let display = path.display();
     if source.bytes % SECTOR_BYTES != DIGEST_BYTES {
         if digest == Digest::IfPresent {
             return Ok(());
         }
         return Err(Failure::error(format!(
-            "snapshot missing hash but --skip-hash-check=false: {shown} has {} bytes, expected a multiple of \
+            "snapshot missing hash but --skip-hash-check=false: {display} has {} bytes, expected a multiple of \
              {SECTOR_BYTES} and {DIGEST_BYTES} more",
             source.bytes
         ))
@@ -121,7 +121,7 @@ fn check_digest(
              --skip-hash-check",
         ));
     }
-    let failed = |cause: io::Error| Failure::of(&format!("read {shown}"), &cause);
+    let failed = |cause: io::Error| Failure::from_error(&format!("read {display}"), &cause);
     let content = source.bytes - DIGEST_BYTES;
     let mut computed = Sha256::new();
     let mut buffer = vec![0; READ_BYTES];
@@ -145,7 +145,7 @@ fn check_digest(
     }
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
     Err(Failure::error(format!(
-        "expected sha256 {}, got {}: {shown} has changed since it was saved",
+        "expected sha256 {}, got {}: {display} has changed since it was saved",
         hex(&stored),
         hex(&computed)
     ))
@@ -154,8 +154,8 @@ fn check_digest(
 
 /// The error for a file that is damaged or not a snapshot.
 pub(crate) fn unreadable(path: &Path, error: &store_bolt::etcd::ImportError) -> Failure {
-    let doing = format!("read snapshot {}", path.display());
-    Failure::of(&doing, error).hint(error.hint())
+    let operation = format!("read snapshot {}", path.display());
+    Failure::from_error(&operation, error).hint(error.hint())
 }
 
 impl SnapshotFile {

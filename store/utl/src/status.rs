@@ -38,7 +38,7 @@ impl Status {
                 "snapshot status requires exactly one argument",
             ));
         };
-        let progress = Progress::of_format(format);
+        let progress = Progress::for_format(format);
         let file = source::open(file, Digest::IfPresent, progress)?;
         let damaged = |error| file.unreadable(error);
         let (mut hash, mut revision) = (0, 0);

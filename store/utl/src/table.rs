@@ -43,7 +43,7 @@ pub(crate) fn print(format: &str, row: &Row<'_>) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes())
         .and_then(|()| out.flush())
-        .map_err(|cause| Failure::of("write to stdout", &cause))
+        .map_err(|cause| Failure::from_error("write to stdout", &cause))
 }
 
 /// Renders a table with borders and a header row.

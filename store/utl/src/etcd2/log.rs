@@ -49,14 +49,14 @@ pub(super) fn read(dir: &Path, (index, term): (u64, u64)) -> Result<Log, Failure
     let last = files.len().saturating_sub(1);
     for (at, path) in files.iter().enumerate() {
         let content = fs::read(path)
-            .map_err(|cause| Failure::of(&format!("read {}", path.display()), &cause))?;
+            .map_err(|cause| Failure::from_error(&format!("read {}", path.display()), &cause))?;
         let mut reader = Reader {
             content: Bytes::from(content),
             at: 0,
         };
         loop {
             let offset = reader.at;
-            let fault = |what: &str| damaged(path, format_args!("{what} at byte {offset}"));
+            let fault = |detail: &str| damaged(path, format_args!("{detail} at byte {offset}"));
             let record = match reader.next(&mut crc) {
                 Step::Record(record) => record,
                 Step::End => break,
@@ -65,9 +65,9 @@ pub(super) fn read(dir: &Path, (index, term): (u64, u64)) -> Result<Log, Failure
                     break;
                 }
                 Step::Torn => return Err(fault("truncated record")),
-                Step::Damaged(what) => return Err(fault(what)),
+                Step::Damaged(detail) => return Err(fault(detail)),
             };
-            take(&mut log, record, (index, term)).map_err(|what| fault(&what))?;
+            apply_record(&mut log, record, (index, term)).map_err(|detail| fault(&detail))?;
         }
     }
     Ok(log)
@@ -76,7 +76,7 @@ pub(super) fn read(dir: &Path, (index, term): (u64, u64)) -> Result<Log, Failure
 /// Returns the files in order, starting with the last one that begins at or before `index`. Names are
 /// `<number>-<index>.wal` with 16 hex digits each.
 fn files(dir: &Path, index: u64) -> Result<Vec<PathBuf>, Failure> {
-    let failed = |cause: std::io::Error| Failure::of(&format!("read {}", dir.display()), &cause);
+    let failed = |cause: std::io::Error| Failure::from_error(&format!("read {}", dir.display()), &cause);
     let mut named = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
@@ -106,20 +106,20 @@ fn files(dir: &Path, index: u64) -> Result<Vec<PathBuf>, Failure> {
     Ok(named.into_iter().map(|(_, path)| path).collect())
 }
 
-fn take(log: &mut Log, record: Record, (index, term): (u64, u64)) -> Result<(), String> {
+fn apply_record(log: &mut Log, record: Record, (index, term): (u64, u64)) -> Result<(), String> {
     match record.kind {
         kind::ENTRY => {
             let entry = RaftEntry::decode(record.data).map_err(|_| "expected an entry")?;
-            let Some(place) = entry.index.checked_sub(index + 1) else {
+            let Some(position) = entry.index.checked_sub(index + 1) else {
                 return Ok(());
             };
             // A new leader may have overwritten entries of its predecessor.
-            let place = usize::try_from(place).unwrap_or(usize::MAX);
-            if place > log.entries.len() {
+            let position = usize::try_from(position).unwrap_or(usize::MAX);
+            if position > log.entries.len() {
                 let missing = index + 1 + log.entries.len() as u64;
                 return Err(format!("entry {missing} is missing before {}", entry.index));
             }
-            log.entries.truncate(place);
+            log.entries.truncate(position);
             log.entries.push(entry);
         }
         kind::SNAPSHOT => {
@@ -177,9 +177,9 @@ impl Reader {
             return Step::Torn;
         };
         let bytes = self.content.slice(begin..begin + length);
-        let fault = |what| match never_written(&self.content, begin, length) {
+        let fault = |detail| match never_written(&self.content, begin, length) {
             true => Step::Torn,
-            false => Step::Damaged(what),
+            false => Step::Damaged(detail),
         };
         let Ok(record) = Record::decode(bytes.clone()) else {
             return fault("expected a record");

@@ -23,7 +23,7 @@ pub(super) struct Start {
 /// Returns the newest valid snapshot and the errors of any newer ones. Names are `<term>-<index>.snap` with 16 hex
 /// digits each, so they sort by age.
 pub(super) fn newest(dir: &Path) -> Result<(Start, Vec<String>), Failure> {
-    let failed = |cause: io::Error| Failure::of(&format!("read {}", dir.display()), &cause);
+    let failed = |cause: io::Error| Failure::from_error(&format!("read {}", dir.display()), &cause);
     let mut skipped = Vec::new();
     let mut files = Vec::new();
     match fs::read_dir(dir) {
@@ -44,7 +44,7 @@ pub(super) fn newest(dir: &Path) -> Result<(Start, Vec<String>), Failure> {
     }
     files.sort_unstable();
     for path in files.into_iter().rev() {
-        match opened(&path) {
+        match open(&path) {
             Ok(start) => return Ok((start, skipped)),
             Err(reason) => skipped.push(format!("{}: {reason}", path.display())),
         }
@@ -52,7 +52,7 @@ pub(super) fn newest(dir: &Path) -> Result<(Start, Vec<String>), Failure> {
     Ok((Start::default(), skipped))
 }
 
-fn opened(path: &Path) -> Result<Start, String> {
+fn open(path: &Path) -> Result<Start, String> {
     let bytes = fs::read(path).map_err(|cause| cause.to_string())?;
     let file = SnapshotFile::decode(Bytes::from(bytes)).map_err(|_| "not a snapshot file")?;
     let computed = crc32c::crc32c(&file.data);

@@ -130,9 +130,9 @@ fn a_log_is_done_again_behind_its_snapshot() {
     written(folder.path(), &log(10, &requests()), None);
     let refused = read(folder.path(), None).err().unwrap();
     assert!(
-        refused.line.contains("entry 1 is missing before 10"),
+        refused.message.contains("entry 1 is missing before 10"),
         "{}",
-        refused.line
+        refused.message
     );
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct Tree {
     /// Index of the last change.
     pub(crate) index: u64,
     /// All nodes with an expiry time, earliest first.
-    ending: BTreeSet<(i128, Names)>,
+    expiring: BTreeSet<(i128, Names)>,
 }
 
 /// The segments of a path.
@@ -74,7 +74,7 @@ impl Node {
     }
 
     /// Checks `prevIndex` and `prevValue`. As in etcd, an unset condition matches.
-    fn fits(&self, request: &Request) -> bool {
+    fn matches_preconditions(&self, request: &Request) -> bool {
         let Content::File(value) = &self.content else {
             return false;
         };
@@ -88,18 +88,18 @@ impl Tree {
         Self {
             root: Node::dir(0, None),
             index: 0,
-            ending: BTreeSet::new(),
+            expiring: BTreeSet::new(),
         }
     }
 
     /// Parses etcd's JSON snapshot. The error names the element that was expected.
-    pub(super) fn of_json(bytes: &[u8]) -> Result<Self, &'static str> {
+    pub(super) fn from_json(bytes: &[u8]) -> Result<Self, &'static str> {
         let saved: Value = serde_json::from_slice(bytes).map_err(|_| "JSON")?;
         let index = saved["CurrentIndex"].as_u64().ok_or("its index")?;
         let mut tree = Self {
             root: Node::dir(0, None),
             index,
-            ending: BTreeSet::new(),
+            expiring: BTreeSet::new(),
         };
         tree.root = tree.node(&saved["Root"], &mut Vec::new())?;
         if tree.root.is_dir() {
@@ -134,7 +134,7 @@ impl Tree {
             _ => return Err("the children of a directory"),
         };
         if let Some(expiry) = expiry {
-            self.ending.insert((expiry, names.clone()));
+            self.expiring.insert((expiry, names.clone()));
         }
         Ok(Node {
             created: number("CreatedIndex")?,
@@ -164,7 +164,7 @@ impl Tree {
     }
 
     /// Creates an empty file if the path does not exist.
-    pub(super) fn make(&mut self, path: &str) {
+    pub(super) fn ensure_file(&mut self, path: &str) {
         let _ = self.create(names(path.as_bytes()), &Request::default(), false);
     }
 
@@ -209,7 +209,7 @@ impl Tree {
 
     /// Creates a node and its parent directories. `replace` allows overwriting a file.
     fn create(&mut self, path: Names, request: &Request, replace: bool) -> Result<(), Refused> {
-        changeable(&path)?;
+        check_writable(&path)?;
         let next = self.index + 1;
         let expiry = expiry(request).filter(|expiry| *expiry >= EXPIRY_NANOS_MIN);
         let Some((name, above)) = path.split_last() else {
@@ -265,7 +265,7 @@ impl Tree {
     }
 
     fn update(&mut self, path: Names, request: &Request) -> Result<(), Refused> {
-        changeable(&path)?;
+        check_writable(&path)?;
         let next = self.index + 1;
         let node = self.find(&path).ok_or(Refused)?;
         match &mut node.content {
@@ -287,9 +287,9 @@ impl Tree {
     }
 
     fn compare_and_swap(&mut self, path: Names, request: &Request) -> Result<(), Refused> {
-        changeable(&path)?;
+        check_writable(&path)?;
         let node = self.find(&path).ok_or(Refused)?;
-        if node.fits(request) {
+        if node.matches_preconditions(request) {
             self.update(path, request)
         } else {
             Err(Refused)
@@ -298,7 +298,7 @@ impl Tree {
 
     fn compare_and_delete(&mut self, path: &[Vec<u8>], request: &Request) -> Result<(), Refused> {
         let node = self.find(path).ok_or(Refused)?;
-        if node.fits(request) {
+        if node.matches_preconditions(request) {
             self.delete(path, &Request::default())
         } else {
             Err(Refused)
@@ -306,19 +306,19 @@ impl Tree {
     }
 
     fn delete(&mut self, path: &[Vec<u8>], request: &Request) -> Result<(), Refused> {
-        changeable(path)?;
+        check_writable(path)?;
         let node = self.find(path).ok_or(Refused)?;
         if let Content::Dir(children) = &node.content
             && !(request.recursive || request.dir && children.is_empty())
         {
             return Err(Refused);
         }
-        self.take_out(path);
+        self.remove(path);
         self.index += 1;
         Ok(())
     }
 
-    fn take_out(&mut self, path: &[Vec<u8>]) {
+    fn remove(&mut self, path: &[Vec<u8>]) {
         let Some((name, above)) = path.split_last() else {
             return;
         };
@@ -336,7 +336,7 @@ impl Tree {
 
     fn remove_expiries(&mut self, node: &Node, path: &mut Names) {
         if let Some(expiry) = node.expiry {
-            self.ending.remove(&(expiry, path.clone()));
+            self.expiring.remove(&(expiry, path.clone()));
         }
         for (name, child) in node.children() {
             path.push(name.clone());
@@ -347,21 +347,21 @@ impl Tree {
 
     fn update_expiry(&mut self, path: Names, before: Option<i128>, after: Option<i128>) {
         if let Some(before) = before {
-            self.ending.remove(&(before, path.clone()));
+            self.expiring.remove(&(before, path.clone()));
         }
         if let Some(after) = after {
-            self.ending.insert((after, path));
+            self.expiring.insert((after, path));
         }
     }
 
     /// Deletes expired nodes with their children. Each expired node advances the index.
     fn expire_until(&mut self, now: i128) {
-        while let Some((expiry, _)) = self.ending.first()
+        while let Some((expiry, _)) = self.expiring.first()
             && *expiry <= now
-            && let Some((_, path)) = self.ending.pop_first()
+            && let Some((_, path)) = self.expiring.pop_first()
         {
             self.index += 1;
-            self.take_out(&path);
+            self.remove(&path);
         }
     }
 }
@@ -371,7 +371,7 @@ fn expiry(request: &Request) -> Option<i128> {
 }
 
 /// The root, `/0` (cluster metadata) and `/1` (user keys) are read-only.
-fn changeable(path: &[Vec<u8>]) -> Result<(), Refused> {
+fn check_writable(path: &[Vec<u8>]) -> Result<(), Refused> {
     match path {
         [] => Err(Refused),
         [name] if name == b"0" || name == b"1" => Err(Refused),
